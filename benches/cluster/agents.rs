@@ -27,27 +27,27 @@ impl Agent {
     pub(crate) fn start(place: &Sandbox, name: &str, flags: &[&str]) -> Result<Self> {
         let address = place.address();
         let text = address.to_string();
-        let folder = place.folder(name)?;
+        let dir = place.dir(name)?;
         let mut command = Command::new(corediscover()?);
         command.args(["agent", "-node", name, "-bind", &text, "-client", &text]);
-        command.arg("-data-dir").arg(folder.join("data")).args(flags);
-        Self::run(address, &mut command, &folder)
+        command.arg("-data-dir").arg(dir.join("data")).args(flags);
+        Self::run(address, &mut command, &dir)
     }
 
     /// Starts a machine that discovers the others through etcd.
     pub(crate) fn bootstrap(place: &Sandbox, name: &str, etcd: &str, expect: &str) -> Result<Self> {
         let address = place.address();
         let text = address.to_string();
-        let folder = place.folder(name)?;
+        let dir = place.dir(name)?;
         let mut command = Command::new(corediscover()?);
         command.args(["bootstrap", "--etcd", etcd, "--machine-id", name, "--advertise", &text]);
-        command.args(["--expect", expect, "--data-dir"]).arg(folder.join("data"));
+        command.args(["--expect", expect, "--data-dir"]).arg(dir.join("data"));
         command.args(["--", "-node", name, "-bind", &text, "-client", &text]);
-        Self::run(address, &mut command, &folder)
+        Self::run(address, &mut command, &dir)
     }
 
-    fn run(address: Ipv4Addr, command: &mut Command, folder: &Path) -> Result<Self> {
-        Ok(Self { address, process: Running::start(command, &folder.join("log"))? })
+    fn run(address: Ipv4Addr, command: &mut Command, dir: &Path) -> Result<Self> {
+        Ok(Self { address, process: Running::start(command, &dir.join("log"))? })
     }
 
     /// The leader's address according to this agent.

@@ -48,7 +48,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     let mut command = Command::new(corediscover()?);
     command.args(["registrator", "-explicit", "-ip", "10.0.0.1"]);
     command.arg(format!("consul://{}:8500", cluster.agents[3].address));
-    let registrator = Running::start(&mut command, &place.folder("registrator")?.join("log"))?;
+    let registrator = Running::start(&mut command, &place.dir("registrator")?.join("log"))?;
     let network = format!("cd-bench-{}", std::process::id());
     let _network = Cleanup(&["network", "rm"], network.clone());
     docker(&["network", "create", &network])?;

@@ -52,7 +52,7 @@ pub(crate) async fn start(place: &Sandbox, body: &[u8]) -> Result<(Ipv4Addr, Run
     let (address, file) = (place.address(), place.file("body", body)?);
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["echo", &address.to_string()]).arg(file);
-    let process = Running::start(&mut command, &place.folder("echo")?.join("log"))?;
+    let process = Running::start(&mut command, &place.dir("echo")?.join("log"))?;
     eventually("the echo server listens", async || TcpStream::connect((address, PORT)).await.ok()).await?;
     Ok((address, process))
 }

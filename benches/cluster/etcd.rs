@@ -47,16 +47,16 @@ impl Etcd {
         let all: Vec<String> =
             addresses.iter().map(|address| format!("{address}={}", peer(*address))).collect();
         let start = |address: Ipv4Addr| {
-            let folder = place.folder("etcd")?;
+            let dir = place.dir("etcd")?;
             let (client, peer) = (url(address), peer(address));
             let mut command = Command::new("etcd");
             command
                 .args(["--name", &address.to_string(), "--data-dir"])
-                .arg(folder.join("data"))
+                .arg(dir.join("data"))
                 .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
                 .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
                 .args(["--initial-cluster", &all.join(","), "--log-level", "error", "--logger", "zap"]);
-            anyhow::Ok((address, Running::start(&mut command, &folder.join("log"))?))
+            anyhow::Ok((address, Running::start(&mut command, &dir.join("log"))?))
         };
         addresses.into_iter().map(start).collect()
     }

@@ -44,7 +44,7 @@ pub(crate) async fn peers(place: &Sandbox) -> Result<Vec<NameServer>> {
 }
 
 fn knot(place: &Sandbox) -> Result<NameServer> {
-    let (folder, address) = (place.folder("knot")?, place.address());
+    let (dir, address) = (place.dir("knot")?, place.address());
     let mut zone = String::from(
         "$TTL 0\nconsul. SOA ns.consul. hostmaster.consul. 1 3600 600 86400 0\nconsul. NS ns.consul.\n\
          ns.consul. A 10.1.0.1\n",
@@ -55,28 +55,28 @@ fn knot(place: &Sandbox) -> Result<NameServer> {
     let zone = place.file("consul.zone", zone.as_bytes())?;
     let cores = std::thread::available_parallelism()?;
     let configuration = format!(
-        "server:\n    listen: {address}@{PORT}\n    rundir: {folder}\n    udp-workers: {cores}\n\
+        "server:\n    listen: {address}@{PORT}\n    rundir: {dir}\n    udp-workers: {cores}\n\
          log:\n  - target: stderr\n    any: warning\n\
-         database:\n    storage: {folder}\n\
-         zone:\n  - domain: consul.\n    storage: {folder}\n    file: {zone}\n",
-        folder = folder.display(),
+         database:\n    storage: {dir}\n\
+         zone:\n  - domain: consul.\n    storage: {dir}\n    file: {zone}\n",
+        dir = dir.display(),
         zone = zone.display(),
     );
     let configuration = place.file("knot.conf", configuration.as_bytes())?;
     let mut command = Command::new("knotd");
     command.arg("-c").arg(configuration);
-    let process = Running::start(&mut command, &folder.join("log"))?;
+    let process = Running::start(&mut command, &dir.join("log"))?;
     Ok(NameServer { name: "Knot", address, process })
 }
 
 fn unbound(place: &Sandbox) -> Result<NameServer> {
-    let (folder, address) = (place.folder("unbound")?, place.address());
+    let (dir, address) = (place.dir("unbound")?, place.address());
     let cores = std::thread::available_parallelism()?;
     let mut configuration = format!(
         "server:\n  interface: {address}\n  port: {PORT}\n  do-daemonize: no\n  num-threads: {cores}\n  \
          so-reuseport: yes\n  username: \"\"\n  chroot: \"\"\n  directory: \"{}\"\n  pidfile: \"\"\n  \
          use-syslog: no\n  access-control: 127.0.0.0/8 allow\n  local-zone: \"consul.\" static\n",
-        folder.display(),
+        dir.display(),
     );
     for (name, data) in records() {
         writeln!(configuration, "  local-data: \"{name} 0 IN {data}\"")?;
@@ -85,6 +85,6 @@ fn unbound(place: &Sandbox) -> Result<NameServer> {
     let configuration = place.file("unbound.conf", configuration.as_bytes())?;
     let mut command = Command::new("unbound");
     command.arg("-d").arg("-c").arg(configuration);
-    let process = Running::start(&mut command, &folder.join("log"))?;
+    let process = Running::start(&mut command, &dir.join("log"))?;
     Ok(NameServer { name: "Unbound", address, process })
 }

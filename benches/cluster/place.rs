@@ -18,7 +18,7 @@ const SYNCS: usize = 200;
 
 /// The temporary directory and address allocator of this run. The directory is removed on drop.
 pub(crate) struct Sandbox {
-    folder: PathBuf,
+    dir: PathBuf,
     next: Cell<u16>,
     /// The load average of the last minute at the start; above 0.5 the machine is too busy for reliable figures.
     pub(crate) busy: String,
@@ -26,11 +26,11 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     pub(crate) fn new() -> Result<Self> {
-        let folder = std::env::temp_dir().join(format!("corediscover-bench-{}", std::process::id()));
-        fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        let dir = std::env::temp_dir().join(format!("corediscover-bench-{}", std::process::id()));
+        fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let load = fs::read_to_string("/proc/loadavg")?;
         let busy = load.split(' ').next().unwrap_or_default().to_owned();
-        Ok(Self { folder, next: Cell::new(1), busy })
+        Ok(Self { dir, next: Cell::new(1), busy })
     }
 
     fn number(&self) -> u16 {
@@ -49,15 +49,15 @@ impl Sandbox {
     }
 
     /// Creates an empty directory.
-    pub(crate) fn folder(&self, name: &str) -> Result<PathBuf> {
-        let folder = self.folder.join(format!("{name}-{}", self.number()));
-        fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        Ok(folder)
+    pub(crate) fn dir(&self, name: &str) -> Result<PathBuf> {
+        let dir = self.dir.join(format!("{name}-{}", self.number()));
+        fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        Ok(dir)
     }
 
     /// Creates a file with this content.
     pub(crate) fn file(&self, name: &str, text: &[u8]) -> Result<PathBuf> {
-        let path = self.folder(name)?.join(name);
+        let path = self.dir(name)?.join(name);
         File::create(&path)?.write_all(text).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     }
@@ -82,8 +82,8 @@ impl Sandbox {
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.folder) {
-            super::say(&format!("cannot remove {}: {error}", self.folder.display()));
+        if let Err(error) = fs::remove_dir_all(&self.dir) {
+            super::say(&format!("cannot remove {}: {error}", self.dir.display()));
         }
     }
 }

@@ -55,7 +55,7 @@ impl Drop for Running {
 /// Fails if `program` is not in PATH. The error names the package to install.
 pub(crate) fn require(program: &str, package: &str) -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    if !std::env::split_paths(&path).any(|folder| folder.join(program).is_file()) {
+    if !std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
         bail!("{program} is missing; install it: apt-get install {package}");
     }
     Ok(())
@@ -119,11 +119,11 @@ pub(crate) fn fine_cpu(id: u32) -> Result<Duration> {
 pub(crate) fn thread_cpu(id: u32) -> Result<BTreeMap<PathBuf, Duration>> {
     let mut threads = BTreeMap::new();
     for thread in fs::read_dir(format!("/proc/{id}/task")).context("a process has exited")? {
-        let folder = thread?.path();
+        let dir = thread?.path();
         // An idle thread may exit between listing and reading.
-        let Ok(text) = fs::read_to_string(folder.join("schedstat")) else { continue };
+        let Ok(text) = fs::read_to_string(dir.join("schedstat")) else { continue };
         let time = text.split(' ').next().context("schedstat is empty")?.parse::<u64>()?;
-        threads.insert(folder, Duration::from_nanos(time));
+        threads.insert(dir, Duration::from_nanos(time));
     }
     Ok(threads)
 }

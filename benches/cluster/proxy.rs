@@ -98,12 +98,12 @@ async fn compare(proxies: &[Proxy; 2], title: &str, peer: Peer, time: Duration) 
 
 /// Starts `corediscover proxy` against the client agent.
 fn start_ours(place: &Sandbox, cluster: &Cluster, flags: &[&str]) -> Result<Proxy> {
-    let (folder, address) = (place.folder("proxy")?, place.address());
+    let (dir, address) = (place.dir("proxy")?, place.address());
     let mut command = Command::new(corediscover()?);
     command.args(["proxy", "--http-addr", &format!("{}:8500", cluster.agents[1].address)]);
     command.args(["--bind", &address.to_string(), "--http-port", "8500"]);
-    command.args(["--stats", &format!("{address}:1936"), "--run-dir"]).arg(folder.join("run")).args(flags);
-    Ok(Proxy { address, process: Running::start(&mut command, &folder.join("log"))? })
+    command.args(["--stats", &format!("{address}:1936"), "--run-dir"]).arg(dir.join("run")).args(flags);
+    Ok(Proxy { address, process: Running::start(&mut command, &dir.join("log"))? })
 }
 
 /// Starts HAProxy with a typical static configuration: it routes by `Host` and sets `X-Forwarded-For`.
@@ -123,5 +123,5 @@ fn start_plain(place: &Sandbox, servers: &[Ipv4Addr], peer: Peer) -> Result<Prox
     let file = place.file("haproxy.cfg", configuration.as_bytes())?;
     let mut command = Command::new("haproxy");
     command.args(["-db", "-f"]).arg(file);
-    Ok(Proxy { address, process: Running::start(&mut command, &place.folder("haproxy")?.join("log"))? })
+    Ok(Proxy { address, process: Running::start(&mut command, &place.dir("haproxy")?.join("log"))? })
 }

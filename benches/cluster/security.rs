@@ -56,9 +56,9 @@ async fn start(place: &Sandbox, servers: usize, clients: usize, settings: &Value
 
 /// Returns a configuration with a cluster key and mutual TLS between agents.
 fn key_and_certificates(place: &Sandbox) -> Result<Value> {
-    let folder = place.folder("certificates")?;
+    let dir = place.dir("certificates")?;
     for words in [&["ca", "create"][..], &["cert", "create", "-server"]] {
-        let output = Command::new(corediscover()?).arg("tls").args(words).current_dir(&folder).output()?;
+        let output = Command::new(corediscover()?).arg("tls").args(words).current_dir(&dir).output()?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "`tls {}` failed: {said}", words.join(" "));
     }
@@ -66,9 +66,9 @@ fn key_and_certificates(place: &Sandbox) -> Result<Value> {
         "encrypt": KEY,
         "tls": {
             "defaults": {
-                "ca_file": folder.join("consul-agent-ca.pem"),
-                "cert_file": folder.join("dc1-server-consul-0.pem"),
-                "key_file": folder.join("dc1-server-consul-0-key.pem"),
+                "ca_file": dir.join("consul-agent-ca.pem"),
+                "cert_file": dir.join("dc1-server-consul-0.pem"),
+                "key_file": dir.join("dc1-server-consul-0-key.pem"),
                 "verify_incoming": true,
                 "verify_outgoing": true,
             },

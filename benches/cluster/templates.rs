@@ -62,7 +62,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
 
 /// Median time from a registration at the leader until it appears in the output of a single template.
 async fn one(place: &Sandbox, cluster: &Cluster) -> Result<Duration> {
-    let file = place.folder("written")?.join("file");
+    let file = place.dir("written")?.join("file");
     change(cluster, "changing", FIRST_PORT).await?;
     let process = start(place, cluster, &[template(&["changing".to_owned()], &file)])?;
     let begun = eventually("a template is written", async || has(&file, FIRST_PORT).then_some(())).await;
@@ -85,8 +85,8 @@ async fn many(place: &Sandbox, cluster: &Cluster) -> Result<f64> {
     register(cluster, TEMPLATES * SERVICES_EACH).await?;
     let last = name(TEMPLATES * SERVICES_EACH - 1);
     cluster.sees(3, &format!("/v1/health/service/{last}?stale"), "8080").await?;
-    let folder = place.folder("written")?;
-    let file = |number: usize| folder.join(number.to_string());
+    let dir = place.dir("written")?;
+    let file = |number: usize| dir.join(number.to_string());
     let templates: Vec<Value> = (0..TEMPLATES)
         .map(|number| {
             let services = number * SERVICES_EACH..(number + 1) * SERVICES_EACH;
@@ -124,7 +124,7 @@ fn start(place: &Sandbox, cluster: &Cluster, templates: &[Value]) -> Result<Runn
     let file = place.file("templates.json", configuration.to_string().as_bytes())?;
     let mut command = Command::new(corediscover()?);
     command.args(["template", "-config"]).arg(file);
-    Running::start(&mut command, &place.folder("template")?.join("log"))
+    Running::start(&mut command, &place.dir("template")?.join("log"))
 }
 
 /// Whether the file has an instance with this port.

@@ -272,8 +272,8 @@ impl Args {
     /// `decided`, which holds the values that `bootstrap` sets.
     pub(super) fn settings(self, decided: Fragment) -> anyhow::Result<Settings> {
         // A container cannot unset a variable that its image sets, so an empty value means "unset".
-        let folders = self.config_dir.iter().filter(|folder| !folder.as_os_str().is_empty());
-        let paths: Vec<PathBuf> = self.config_file.iter().chain(folders).cloned().collect();
+        let dirs = self.config_dir.iter().filter(|dir| !dir.as_os_str().is_empty());
+        let paths: Vec<PathBuf> = self.config_file.iter().chain(dirs).cloned().collect();
         let read = || {
             let dialect = self.config_format.map(Dialect::from);
             let mut hcl = Fragment::default();

@@ -67,7 +67,7 @@ struct CapturePlan {
     duration: Duration,
     interval: Duration,
     capture: Vec<String>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -80,14 +80,13 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
     };
     let is_packed = args.archive != Some(false);
-    let folder = &collection.folder;
-    let result =
-        if is_packed { format!("{}.tar.gz", folder.display()) } else { folder.display().to_string() };
+    let dir = &collection.dir;
+    let result = if is_packed { format!("{}.tar.gz", dir.display()) } else { dir.display().to_string() };
     block_on(async {
         let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         let own = explain(client.agent_self().await, "Error querying target agent")?;
         let version = own["Config"]["Version"].as_str().unwrap_or_default();
-        create_private_folder(folder).hint("choose another path with -output")?;
+        create_private_folder(dir).hint("choose another path with -output")?;
         output.data(&collection.announced(version, &result))?;
         collection.ask_once(&client, output).await?;
         if collection.takes(METRICS) || collection.takes(LOGS) {
@@ -96,7 +95,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         collection.write_index(version)
     })?;
     if is_packed {
-        pack(folder, Path::new(&result))?;
+        pack(dir, Path::new(&result))?;
     }
     output.data(&format!("    Saved debug archive: {result}\n"))?;
     Ok(EXIT_FINE)
@@ -127,14 +126,14 @@ impl CapturePlan {
         } else {
             args.capture.clone()
         };
-        let folder = args.output.clone().unwrap_or_else(|| {
+        let dir = args.output.clone().unwrap_or_else(|| {
             let now = jiff::Timestamp::now().strftime("consul-debug-%Y-%m-%dT%H-%M-%SZ").to_string();
             PathBuf::from(now)
         });
-        if folder.exists() {
-            bail!("output directory already exists: {}", folder.display());
+        if dir.exists() {
+            bail!("output directory already exists: {}", dir.display());
         }
-        Ok(Self { duration, interval, capture, folder })
+        Ok(Self { duration, interval, capture, dir })
     }
 
     fn takes(&self, what: &str) -> bool {
@@ -159,7 +158,7 @@ impl CapturePlan {
         for (name, path) in ONCE.into_iter().filter(|(name, _)| self.takes(name)) {
             match explain(client.get(path, &[]).await.and_then(Reply::accepted), name) {
                 Ok(reply) => {
-                    let file = self.folder.join(format!("{name}.json"));
+                    let file = self.dir.join(format!("{name}.json"));
                     write_atomic(&file, &go::indent(&reply.body), MODE_PRIVATE)?;
                 }
                 Err(error) => output.note(&format!("==> Static capture failed: {}", causes(&error))),
@@ -208,7 +207,7 @@ impl CapturePlan {
 
     /// Creates the output file for target `what`, if that target is selected.
     fn file(&self, name: &str, what: &str) -> anyhow::Result<Option<File>> {
-        let path = self.folder.join(name);
+        let path = self.dir.join(name);
         let make = || File::create(&path).with_context(|| format!("cannot write {}", path.display()));
         self.takes(what).then(make).transpose()
     }
@@ -218,7 +217,7 @@ impl CapturePlan {
             "Version": VERSION, "AgentVersion": version, "Interval": duration::format(self.interval),
             "Duration": duration::format(self.duration), "Targets": self.capture,
         });
-        write_atomic(&self.folder.join("index.json"), index.to_string().as_bytes(), MODE_PRIVATE)
+        write_atomic(&self.dir.join("index.json"), index.to_string().as_bytes(), MODE_PRIVATE)
     }
 }
 
@@ -231,13 +230,13 @@ async fn next(log: &mut Option<Parts>) -> Option<bytes::Bytes> {
 }
 
 /// Packs a directory into an archive, then removes the directory.
-fn pack(folder: &Path, archive: &Path) -> anyhow::Result<()> {
+fn pack(dir: &Path, archive: &Path) -> anyhow::Result<()> {
     let packed = || -> std::io::Result<Vec<u8>> {
         let mut files = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
-        files.append_dir_all(folder.file_name().unwrap_or(folder.as_os_str()), folder)?;
+        files.append_dir_all(dir.file_name().unwrap_or(dir.as_os_str()), dir)?;
         files.into_inner()?.finish()
     };
-    let packed = packed().with_context(|| format!("cannot pack {}", folder.display()))?;
+    let packed = packed().with_context(|| format!("cannot pack {}", dir.display()))?;
     write_atomic(archive, &packed, MODE_PRIVATE)?;
-    std::fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))
+    std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
 }

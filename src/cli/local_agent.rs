@@ -81,8 +81,8 @@ impl LocalAgent {
 #[async_trait]
 impl AgentRunner for LocalAgent {
     fn has_raft_state(&self) -> anyhow::Result<bool> {
-        let folder = self.raft_folder()?;
-        let there = folder.try_exists().with_context(|| format!("cannot access {}", folder.display()))?;
+        let dir = self.raft_folder()?;
+        let there = dir.try_exists().with_context(|| format!("cannot access {}", dir.display()))?;
         // A server that was replaced has deliberately moved its Raft log aside. It still counts as having
         // Raft state, because it has not lost any data.
         Ok(there || self.settings.data_dir.as_deref().map_or(Ok(false), crate::agent::was_server)?)

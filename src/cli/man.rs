@@ -23,18 +23,18 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let mut program = CommandLine::command().disable_help_subcommand(true);
     // Building gives each command its full name, such as `corediscover-kv-get`.
     program.build();
-    let Some(folder) = args.directory else {
+    let Some(dir) = args.directory else {
         output.bytes(&render(&page(program))?)?;
         return Ok(EXIT_FINE);
     };
-    std::fs::create_dir_all(&folder)
-        .with_context(|| format!("cannot create the directory {}", folder.display()))
+    std::fs::create_dir_all(&dir)
+        .with_context(|| format!("cannot create the directory {}", dir.display()))
         .hint("choose another directory")?;
     let mut commands = vec![program];
     while let Some(command) = commands.pop() {
         commands.extend(command.get_subcommands().filter(|part| !part.is_hide_set()).cloned());
         let page = page(command);
-        let path = folder.join(page.get_filename());
+        let path = dir.join(page.get_filename());
         write_atomic(&path, &render(&page)?, MODE_PUBLIC).hint("choose a writable directory")?;
         output.data(&format!("{}\n", path.display()))?;
     }

@@ -93,12 +93,12 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         stats: args.stats,
     };
     logging::start("info")?;
-    let (folder, is_temporary) = match args.run_dir {
-        Some(folder) => (folder, false),
+    let (dir, is_temporary) = match args.run_dir {
+        Some(dir) => (dir, false),
         None => (temporary_folder()?, true),
     };
     let launcher = lock::ending_with_us();
-    let settings = Settings { site, image: args.image, folder: folder.clone(), launcher, options };
+    let settings = Settings { site, image: args.image, folder: dir.clone(), launcher, options };
     let ended = block_on(async {
         let tasks = Tasks::default();
         let reread = Arc::new(Notify::new());
@@ -107,8 +107,8 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         tasks.start("proxy", proxy::run(settings, client, reread, tasks.spawner()));
         tasks.run_until(stop_request).await
     });
-    if is_temporary && let Err(error) = std::fs::remove_dir_all(&folder) {
-        tracing::warn!("cannot remove {}: {error}", folder.display());
+    if is_temporary && let Err(error) = std::fs::remove_dir_all(&dir) {
+        tracing::warn!("cannot remove {}: {error}", dir.display());
     }
     ended?;
     Ok(EXIT_FINE)

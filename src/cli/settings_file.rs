@@ -83,8 +83,8 @@ mod tests {
 
     #[test]
     fn file_overrides_only_the_settings_it_contains() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("corediscover.yaml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("corediscover.yaml");
         let read = |text: &[u8]| {
             write_atomic(&path, text, MODE_PUBLIC).unwrap();
             for_agent(&path)

@@ -232,14 +232,14 @@ pub(super) fn print(
 
 /// Writes files to a directory, creating it if necessary, and prints their paths.
 pub(super) fn write_files(
-    folder: &Path,
+    dir: &Path,
     made: &RenderJob,
     files: Vec<OutputFile>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
     for file in files {
-        let path = folder.join(&file.path);
-        let parent = path.parent().unwrap_or(folder);
+        let path = dir.join(&file.path);
+        let parent = path.parent().unwrap_or(dir);
         std::fs::create_dir_all(parent)
             .with_context(|| format!("cannot create the directory {}", parent.display()))
             .hint("choose another directory with --out")?;

@@ -47,8 +47,8 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods, reason = "a test file does not need an atomic write")]
     fn token_file_takes_precedence_and_must_be_one_line() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
         std::fs::write(&file, "a\n").unwrap();
         assert_eq!(read(Some(&file), Some("b")).unwrap(), "a".into());
         assert_eq!(read(Some(Path::new("")), Some("b")).unwrap(), "b".into());

@@ -125,9 +125,9 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.purge {
         remove(Path::new(CONFIGURATION), output)?;
     }
-    for folder in [fleet::UNITS, fleet::LOADED, FLEET_DATA] {
+    for dir in [fleet::UNITS, fleet::LOADED, FLEET_DATA] {
         // This fails if the directory still contains the user's units, which are kept.
-        drop(std::fs::remove_dir(folder));
+        drop(std::fs::remove_dir(dir));
     }
     remove_program(output)?;
     Ok(EXIT_FINE)
@@ -281,18 +281,18 @@ fn remove_units(units: &[&str], purge: bool, output: &mut Output) -> anyhow::Res
 /// Removes the settings that `fleet` wrote, which would otherwise override the flags of units that are
 /// installed later.
 fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
-    let folders = READERS.map(|unit| Path::new(UNITS).join(format!("{unit}.d")));
+    let dirs = READERS.map(|unit| Path::new(UNITS).join(format!("{unit}.d")));
     remove(Path::new(NEW_FILE), output)?;
     // If no drop-in refers to the file, it belongs to the user.
-    if folders.iter().any(|folder| folder.join(DROP_IN).exists()) {
+    if dirs.iter().any(|dir| dir.join(DROP_IN).exists()) {
         remove(Path::new(FILE), output)?;
         remove(Path::new(KEY_FILE), output)?;
         drop(std::fs::remove_dir(CONFIGURATION));
     }
-    for folder in folders {
-        remove(&folder.join(DROP_IN), output)?;
+    for dir in dirs {
+        remove(&dir.join(DROP_IN), output)?;
         // This fails if the directory still contains the user's files, which are kept.
-        drop(std::fs::remove_dir(folder));
+        drop(std::fs::remove_dir(dir));
     }
     Ok(())
 }
@@ -382,8 +382,8 @@ mod tests {
 
     #[test]
     fn remove_does_not_follow_symlinks() {
-        let folder = tempfile::tempdir().unwrap();
-        let (place, link) = (folder.path().join("place"), folder.path().join("link"));
+        let dir = tempfile::tempdir().unwrap();
+        let (place, link) = (dir.path().join("place"), dir.path().join("link"));
         std::fs::create_dir_all(place.join("inside")).unwrap();
         std::os::unix::fs::symlink("place", &link).unwrap();
         let mut output = Output::standard();

@@ -16,12 +16,12 @@ const INPUTS: usize = 1000;
 /// Number of mutated inputs per target and RNG seed in a soak run, which adds a fresh seed to the fixed one.
 const SOAK_INPUTS: usize = 5000;
 
-fn folder(kind: &str, target: &str) -> PathBuf {
+fn dir(kind: &str, target: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz").join(kind).join(target)
 }
 
-fn files(folder: &PathBuf) -> Vec<(String, Vec<u8>)> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+fn files(dir: &PathBuf) -> Vec<(String, Vec<u8>)> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut files: Vec<(String, Vec<u8>)> = entries
         .map(|entry| entry.unwrap())
         .map(|entry| (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap()))
@@ -56,7 +56,7 @@ fn no_target_panics_on_seeds_earlier_findings_or_mutated_inputs() {
             let run = move || {
                 let mut seeds = Vec::new();
                 for kind in ["seeds", "found"] {
-                    for (file, bytes) in files(&folder(kind, name)) {
+                    for (file, bytes) in files(&dir(kind, name)) {
                         survive(name, *target, &bytes, &file);
                         seeds.push(bytes);
                     }
@@ -77,19 +77,19 @@ fn no_target_panics_on_seeds_earlier_findings_or_mutated_inputs() {
 #[test]
 fn the_stored_seeds_are_up_to_date() {
     for (name, _) in TARGETS {
-        let folder = folder("seeds", name);
+        let dir = dir("seeds", name);
         let wanted = seeds::of(name);
         assert!(!wanted.is_empty(), "{name} has no seeds");
         if std::env::var_os("UPDATE_EXPECT").is_some() {
-            drop(fs::remove_dir_all(&folder));
-            fs::create_dir_all(&folder).unwrap();
+            drop(fs::remove_dir_all(&dir));
+            fs::create_dir_all(&dir).unwrap();
             for (file, bytes) in &wanted {
-                crate::host::files::write_atomic(&folder.join(file), bytes, 0o644).unwrap();
+                crate::host::files::write_atomic(&dir.join(file), bytes, 0o644).unwrap();
             }
         }
         let mut wanted = wanted;
         wanted.sort();
-        assert!(files(&folder) == wanted, "the seeds of {name} are out of date: run `make regenerate`");
+        assert!(files(&dir) == wanted, "the seeds of {name} are out of date: run `make regenerate`");
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::ignition::apply;
-use crate::machines::{Machine, Network, PATIENCE};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;
 use crate::story::{create_http_image, import_busybox, until_agreed, until_resolved, until_resolver_is};
@@ -164,7 +164,7 @@ fn boot_plain_machines(site: &Site) {
     }
     for machine in &site.machines {
         machine.until_running();
-        eventually(PATIENCE, &format!("{}'s sshd listens", machine.name), || {
+        eventually(TIMEOUT, &format!("{}'s sshd listens", machine.name), || {
             machine.try_output(&["systemctl", "is-active", "ssh.service"])
         });
     }

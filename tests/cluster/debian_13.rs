@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use corediscover::host::files::write_atomic;
 
 use crate::fleet::INSTALLED;
-use crate::machines::{DEBIAN_13, Machine, Network, PATIENCE};
+use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;
 use crate::story::{create_http_image, until_resolved};
@@ -55,7 +55,7 @@ fn fleet_up_and_health_checks_resolve_host_names() {
     let check = r#"{"Name": "by-name", "TCP": "web.service.consul:8080", "Interval": "1s"}"#;
     three.run(&["curl", "-fsS", "-X", "PUT", "-d", check, "http://127.0.0.1:8500/v1/agent/check/register"]);
     let restarts = ["systemctl", "show", "--property=NRestarts", "--value", "corediscover-agent"];
-    eventually(PATIENCE, "the check passes", || {
+    eventually(TIMEOUT, "the check passes", || {
         assert_eq!(three.run(&restarts), "0", "the agent has crashed");
         let passing = one.try_output(&["curl", "-fsS", "http://127.0.0.1:8500/v1/health/state/passing"])?;
         passing.contains("by-name").then_some(())

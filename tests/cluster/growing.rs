@@ -2,7 +2,7 @@
 //! servers. `fleet up` rejects conflicting machines without changing anything.
 
 use crate::fleet::{INSTALLED, Site};
-use crate::machines::{Machine, PATIENCE};
+use crate::machines::{Machine, TIMEOUT};
 use crate::story::{create_http_image, until_resolved};
 use crate::wait::eventually;
 
@@ -36,7 +36,7 @@ pub(crate) fn recovers_from_losing_the_only_server(site: &Site<'_>, server: &Mac
     client.run(&[INSTALLED, "kv", "put", "app/port", "6379"]);
     client.run(&["sh", "-ec", &backup.replace("FILE", BACKUP)]);
     server.power_off();
-    eventually(PATIENCE, &format!("{} mentions recovery in its status", client.name), || {
+    eventually(TIMEOUT, &format!("{} mentions recovery in its status", client.name), || {
         let status = client.try_run(&[INSTALLED, "status"]).stdout;
         String::from_utf8_lossy(&status).contains("how to recover if a server is lost for good").then_some(())
     });

@@ -49,7 +49,7 @@ const PRIVILEGES: &[&str] = &[
     "--tmpfs=/tmp:exec",
 ];
 /// Timeout of a step on a busy host.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(4);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(4);
 /// Number of journal lines printed for each machine when a test fails.
 const JOURNAL_LINES_SHOWN: &str = "40";
 
@@ -145,10 +145,10 @@ impl Machine {
     /// Supplies user-data to the stopped machine through cloud-init's `NoCloud` data source.
     pub(crate) fn user_data(&self, text: &str) {
         let root = tempfile::tempdir().unwrap();
-        let folder = "var/lib/cloud/seed/nocloud";
-        put(root.path(), &format!("{folder}/user-data"), text);
+        let dir = "var/lib/cloud/seed/nocloud";
+        put(root.path(), &format!("{dir}/user-data"), text);
         let meta_data = format!("instance-id: {0}\nlocal-hostname: {0}\n", self.name);
-        put(root.path(), &format!("{folder}/meta-data"), &meta_data);
+        put(root.path(), &format!("{dir}/meta-data"), &meta_data);
         self.copy_in(root.path());
     }
 
@@ -189,7 +189,7 @@ impl Machine {
     }
 
     /// Returns a directory on the machine as a tar archive.
-    pub(crate) fn folder(&self, path: &str) -> Vec<u8> {
+    pub(crate) fn dir(&self, path: &str) -> Vec<u8> {
         let source = format!("{}:{path}", self.container);
         let output = Command::new("docker").args(["cp", "-a", &source, "-"]).output().unwrap();
         assert!(output.status.success(), "{source}: {}", String::from_utf8_lossy(&output.stderr));
@@ -216,7 +216,7 @@ impl Machine {
     pub(crate) fn shut_down(&self) {
         // The connection ends with the machine, so the result does not matter.
         drop(self.try_run(&["systemctl", "--no-block", "reboot"]));
-        eventually(PATIENCE, &format!("{} is off", self.name), || self.is_off().then_some(()));
+        eventually(TIMEOUT, &format!("{} is off", self.name), || self.is_off().then_some(()));
     }
 
     /// Whether the machine is powered off.
@@ -227,7 +227,7 @@ impl Machine {
     /// Waits until systemd has started all units without a failure.
     #[track_caller]
     pub(crate) fn until_running(&self) {
-        eventually(PATIENCE, &format!("{} finishes booting", self.name), || {
+        eventually(TIMEOUT, &format!("{} finishes booting", self.name), || {
             let state = self.try_run(&["systemctl", "is-system-running"]);
             let state = String::from_utf8_lossy(&state.stdout).trim().to_owned();
             assert_ne!(state, "degraded", "{}: {}", self.name, self.run(&["systemctl", "--failed"]));
@@ -265,7 +265,7 @@ impl Machine {
     #[track_caller]
     pub(crate) fn until(&self, words: &[&str], wanted: impl Fn(&str) -> bool) -> String {
         let what = format!("{}: {}", self.name, words.join(" "));
-        eventually(PATIENCE, &what, || self.try_output(words).filter(|text| wanted(text)))
+        eventually(TIMEOUT, &what, || self.try_output(words).filter(|text| wanted(text)))
     }
 
     /// Starts a program in the background.
@@ -285,7 +285,7 @@ impl Machine {
             command.args(["--change", change]);
         }
         command.args(["-", name]);
-        eventually(PATIENCE, &format!("{}: {command:?}", self.name), || feed(&mut command, tar));
+        eventually(TIMEOUT, &format!("{}: {command:?}", self.name), || feed(&mut command, tar));
     }
 
     pub(crate) fn machine_id(&self) -> String {

@@ -11,7 +11,7 @@ use crate::fleet::{
 use crate::growing::{
     grows_to_three_servers, recovers_from_losing_the_only_server, rejects_conflicting_machines,
 };
-use crate::machines::{Machine, Network, PATIENCE};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::released::binary;
 use crate::wait::{eventually, tell_failures_at_once};
 
@@ -21,8 +21,8 @@ const GEMS: &str = "/usr/share/rubygems-integration/all/gems";
 
 pub(crate) fn vagrant_key() -> Vec<u8> {
     let gems = fs::read_dir(GEMS).expect("Debian's package vagrant is installed");
-    let mut folders = gems.map(|entry| entry.unwrap().path());
-    let vagrant = folders.find(|path| path.join("keys/vagrant").exists()).expect("Vagrant's key");
+    let mut dirs = gems.map(|entry| entry.unwrap().path());
+    let vagrant = dirs.find(|path| path.join("keys/vagrant").exists()).expect("Vagrant's key");
     fs::read(vagrant.join("keys/vagrant")).unwrap()
 }
 
@@ -50,7 +50,7 @@ fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
         addresses: machines.iter().map(|machine| machine.address.clone()).collect(),
         names: machines.iter().map(|machine| machine.name.clone()).collect(),
         exec: &|number, words| String::from_utf8(machines[number].try_run(words).stdout).unwrap(),
-        until: &|what, probe| eventually(PATIENCE, what, || probe().then_some(())),
+        until: &|what, probe| eventually(TIMEOUT, what, || probe().then_some(())),
     };
     let reboot = |number: usize| {
         machines[number].shut_down();

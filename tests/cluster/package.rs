@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::machines::{Machine, Network, PATIENCE};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::story::cluster_ids;
 use crate::wait::{eventually, tell_failures_at_once};
 
@@ -87,8 +87,8 @@ fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     let machine = Machine::blank(&network, 1);
     let root = tempfile::tempdir().unwrap();
     fs::create_dir(root.path().join("root")).unwrap();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
-    let package = fs::read_dir(folder).expect("`make deb` builds the package").next().unwrap().unwrap();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
+    let package = fs::read_dir(dir).expect("`make deb` builds the package").next().unwrap().unwrap();
     fs::copy(package.path(), root.path().join("root/corediscover.deb")).unwrap();
     machine.copy_in(root.path());
     machine.power_on();
@@ -106,7 +106,7 @@ fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     let settings = "printf 'server = true\\nbootstrap_expect = 1\\n' >>/etc/corediscover/agent.hcl";
     machine.run(&["sh", "-ec", settings]);
     machine.run(&["systemctl", "enable", "--now", AGENT, "corediscover-resolved.service"]);
-    eventually(PATIENCE, "a KV write succeeds", || {
+    eventually(TIMEOUT, "a KV write succeeds", || {
         machine.try_output(&["corediscover", "kv", "put", "kept", "yes"])
     });
     let cluster = cluster_ids(&machine);

@@ -6,7 +6,7 @@ use std::process::Command;
 use corediscover::host::files::write_atomic;
 use serde_json::Value;
 
-use crate::machines::{Machine, Network, PATIENCE};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary};
 use crate::story::{RequestLoop, create_http_image, until_agreed, until_resolved};
@@ -23,7 +23,7 @@ fn all_reboot(machines: &[&Machine]) {
     }
     let mut left = machines.to_vec();
     while !left.is_empty() {
-        let first = eventually(PATIENCE, "the next machine reboots", || {
+        let first = eventually(TIMEOUT, "the next machine reboots", || {
             left.iter().position(|machine| machine.is_off())
         });
         let rebooted = left.remove(first);

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::machines::{BRIDGE, Machine, Network, PATIENCE, daemon_json};
+use crate::machines::{BRIDGE, Machine, Network, TIMEOUT, daemon_json};
 use crate::released::{ProvisionServer, corediscover};
 use crate::soak;
 use crate::wait::{eventually, tell_failures_at_once};
@@ -60,7 +60,7 @@ pub(crate) fn until_resolved(machine: &Machine, name: &str, addresses: &[&str]) 
     let wanted: BTreeSet<String> = addresses.iter().map(|address| (*address).to_owned()).collect();
     let mut last = BTreeSet::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually(PATIENCE, &format!("{} resolves {name} to {wanted:?}", machine.name), || {
+        eventually(TIMEOUT, &format!("{} resolves {name} to {wanted:?}", machine.name), || {
             last = resolved(machine, name);
             (last == wanted).then_some(())
         });
@@ -96,7 +96,7 @@ pub(crate) fn until_agreed(machines: &[&Machine], voters: &[&Machine]) {
         value.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
     };
     for machine in machines {
-        eventually(PATIENCE, &format!("{} reports the voters {wanted:?}", machine.name), || {
+        eventually(TIMEOUT, &format!("{} reports the voters {wanted:?}", machine.name), || {
             let status = status(machine)?;
             let members = status["members"].as_array()?.iter();
             let up = members.filter(|member| member["status"] == "alive");
@@ -135,7 +135,7 @@ impl<'a> RequestLoop<'a> {
 
     /// Starts repeating a KV write.
     pub(crate) fn start_writes(machine: &'a Machine) -> Self {
-        let seconds = if soak::is_on() { Self::WRITE_SECONDS_MAX } else { PATIENCE.as_secs() };
+        let seconds = if soak::is_on() { Self::WRITE_SECONDS_MAX } else { TIMEOUT.as_secs() };
         Self::repeat(machine, "/run/writing", &["timeout", &seconds.to_string(), "sh", "-c", Self::WRITE])
     }
 
@@ -157,7 +157,7 @@ impl<'a> RequestLoop<'a> {
     pub(crate) fn assert_no_failures(self) {
         // Wait for the request in flight, because it may be stuck.
         let (before, _) = self.counts();
-        let (asked, failed) = eventually(PATIENCE, "the current request finishes", || {
+        let (asked, failed) = eventually(TIMEOUT, "the current request finishes", || {
             let (asked, failed) = self.counts();
             (asked > before).then_some((asked, failed))
         });
@@ -283,7 +283,7 @@ fn containers_resolve_the_service(machine: &Machine, address: &str) {
         machine.try_run(&line)
     };
     for options in [&[][..], &["--dns", BRIDGE, "--dns-search", "service.consul"]] {
-        eventually(PATIENCE, &format!("a container with {options:?} resolves {name}"), || {
+        eventually(TIMEOUT, &format!("a container with {options:?} resolves {name}"), || {
             let printed = asks(options, name);
             String::from_utf8_lossy(&printed.stdout).contains(address).then_some(())
         });

@@ -8,20 +8,20 @@ use tempfile::TempDir;
 use crate::by_manual::way;
 use crate::machines::block_removals;
 use crate::released::binary;
-use crate::wait::{PATIENCE, eventually, tell_failures_at_once};
+use crate::wait::{TIMEOUT, eventually, tell_failures_at_once};
 
 /// The directory of the Vagrantfile in docs/provision.md.
 const FOLDER: &str = "desk";
 
 /// A working directory for Vagrant. Its machines are destroyed on drop.
 struct Workspace {
-    folder: TempDir,
+    dir: TempDir,
     home: TempDir,
 }
 
 impl Workspace {
     fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap(), home: tempfile::tempdir().unwrap() }
+        Self { dir: tempfile::tempdir().unwrap(), home: tempfile::tempdir().unwrap() }
     }
 
     /// Builds a command with Vagrant's environment. This selects the provider, which the documentation leaves
@@ -44,7 +44,7 @@ impl Workspace {
         let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
         let mut bash = self.command("bash");
         let _guard = block_removals();
-        let output = bash.args(["-ec", lines]).current_dir(self.folder.path()).env("PATH", path).output();
+        let output = bash.args(["-ec", lines]).current_dir(self.dir.path()).env("PATH", path).output();
         let output = output.unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{lines}{stderr}{}", String::from_utf8_lossy(&output.stdout));
@@ -53,7 +53,7 @@ impl Workspace {
     fn vagrant(&self, arguments: &[&str]) -> Output {
         self.command("vagrant")
             .args(arguments)
-            .current_dir(self.folder.path().join(FOLDER))
+            .current_dir(self.dir.path().join(FOLDER))
             .output()
             .expect("vagrant is installed (Debian's package vagrant)")
     }
@@ -71,7 +71,7 @@ impl Workspace {
     /// Runs a command on a machine until it succeeds and `wanted` accepts its output.
     #[track_caller]
     fn until(&self, machine: &str, command: &str, wanted: impl Fn(&str) -> bool) -> String {
-        eventually(PATIENCE, &format!("{machine}: {command}"), || {
+        eventually(TIMEOUT, &format!("{machine}: {command}"), || {
             let output = self.vagrant(&["ssh", machine, "-c", command]);
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             (output.status.success() && wanted(&text)).then_some(text)
@@ -81,7 +81,7 @@ impl Workspace {
 
 impl Drop for Workspace {
     fn drop(&mut self) {
-        if self.folder.path().join(FOLDER).exists() {
+        if self.dir.path().join(FOLDER).exists() {
             // An error was already printed, and nothing more can be done.
             drop(self.vagrant(&["destroy", "--force"]));
         }

@@ -6,7 +6,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::support::machine::{Machine, PATIENCE, exchange};
+use crate::support::machine::{Machine, TIMEOUT, exchange};
 use crate::support::{Running, corediscover, eventually, said};
 
 /// The secret of the first management token.
@@ -41,13 +41,13 @@ pub(crate) fn ask(
 ) -> Option<(u16, String)> {
     let (token, body) = (format!("X-Consul-Token: {token}\r\n"), body.to_string());
     let body = if method == "GET" { "" } else { &body };
-    let answer = exchange(machine.socket(8500), method, path, &token, body.as_bytes(), PATIENCE)?;
+    let answer = exchange(machine.socket(8500), method, path, &token, body.as_bytes(), TIMEOUT)?;
     Some((answer.0, String::from_utf8(answer.2).unwrap()))
 }
 
 /// Retries a request with the management token until it succeeds, and returns the body.
 pub(crate) fn manage(machine: &Machine, method: &str, path: &str, body: &Value) -> String {
-    eventually(PATIENCE, &format!("{method} {path}"), || {
+    eventually(TIMEOUT, &format!("{method} {path}"), || {
         let (status, text) = ask(machine, MANAGEMENT, method, path, body)?;
         (status == 200).then_some(text)
     })
@@ -83,7 +83,7 @@ fn tokens_apply_on_every_agent_even_without_servers_until_revoked() {
         let service = json!({"Name": name, "Port": 80, "Token": token});
         manage(&client, "PUT", "/v1/agent/service/register", &service);
     }
-    eventually(PATIENCE, "both services are in the catalog", || {
+    eventually(TIMEOUT, "both services are in the catalog", || {
         let all = ["web", "db"].iter().all(|name| instances(&client, MANAGEMENT, name) == Some(1));
         all.then_some(())
     });
@@ -99,10 +99,10 @@ fn tokens_apply_on_every_agent_even_without_servers_until_revoked() {
 
     assert!(!resolves(&client, "web"), "DNS has the permissions of the anonymous token");
     manage(&client, "PUT", "/v1/agent/token/dns", &json!({"Token": WEB.0}));
-    eventually(PATIENCE, "DNS has the permissions of its token", || resolves(&client, "web").then_some(()));
+    eventually(TIMEOUT, "DNS has the permissions of its token", || resolves(&client, "web").then_some(()));
     assert!(!resolves(&client, "db"));
     manage(&client, "POST", "/v1/query", &json!({"Name": "shop", "Service": {"Service": "web"}}));
-    eventually(PATIENCE, "DNS runs a query that its token cannot read, and `explain` agrees", || {
+    eventually(TIMEOUT, "DNS runs a query that its token cannot read, and `explain` agrees", || {
         let path = "/v1/agent/explain/shop.query.consul";
         let (_, text) = ask(&client, MANAGEMENT, "GET", path, &Value::Null)?;
         let explained: Value = serde_json::from_str(&text).ok()?;
@@ -118,9 +118,9 @@ fn tokens_apply_on_every_agent_even_without_servers_until_revoked() {
             client.stop();
             client.start();
         }
-        eventually(PATIENCE, "DNS answers without servers", || resolves(&client, "web").then_some(()));
+        eventually(TIMEOUT, "DNS answers without servers", || resolves(&client, "web").then_some(()));
         assert!(!resolves(&client, "db"), "restarted: {restarted}");
-        let found = eventually(PATIENCE, "the API responds", || instances(&client, WEB.0, "web"));
+        let found = eventually(TIMEOUT, "the API responds", || instances(&client, WEB.0, "web"));
         assert_eq!((found, instances(&client, WEB.0, "db")), (1, Some(0)), "restarted: {restarted}");
         assert_eq!(instances(&client, "unknown", "web"), None);
     }
@@ -129,18 +129,18 @@ fn tokens_apply_on_every_agent_even_without_servers_until_revoked() {
         server.start();
     }
     manage(&client, "DELETE", &format!("/v1/acl/token/{}", WEB.1), &Value::Null);
-    eventually(PATIENCE, "the API rejects the revoked token", || {
+    eventually(TIMEOUT, "the API rejects the revoked token", || {
         let (status, body) = ask(&client, WEB.0, "GET", "/v1/catalog/services?stale", &Value::Null)?;
         (status == 403 && body == "ACL not found").then_some(())
     });
-    eventually(PATIENCE, "DNS stops using the revoked token", || (!resolves(&client, "web")).then_some(()));
+    eventually(TIMEOUT, "DNS stops using the revoked token", || (!resolves(&client, "web")).then_some(()));
 }
 
 #[test]
 fn commands_read_their_token_from_a_file() {
     let machine = machine("s1", &["-server", "-bootstrap"]).started();
     manage(&machine, "PUT", "/v1/kv/a", &json!(1));
-    eventually(PATIENCE, "the machine is in the catalog", || {
+    eventually(TIMEOUT, "the machine is in the catalog", || {
         manage(&machine, "GET", "/v1/catalog/nodes", &Value::Null).contains("s1").then_some(())
     });
     let file = machine.home().join("token");
@@ -234,7 +234,7 @@ fn reboot_watch_uses_the_agent_token() {
     command.args(["reboot", "watch", "--http-addr", &machine.socket(8500).to_string(), "--file"]);
     command.arg(&asked).args(["--", "touch"]).arg(&rebooted);
     let _watch = Running::start("watch", &mut command);
-    eventually(PATIENCE, "the machine reboots", || rebooted.exists().then_some(()));
+    eventually(TIMEOUT, "the machine reboots", || rebooted.exists().then_some(()));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::acl::{MANAGEMENT, ask, instances, manage};
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{corediscover, eventually, said};
 
 const ENCRYPT: [&str; 2] = ["-hcl", r#"encrypt = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=""#];
@@ -36,17 +36,17 @@ fn restart_with(machine: &mut Machine, configuration: &str) {
 
 /// The status of the first response to a request without a token.
 fn anonymous(machine: &Machine, method: &str, path: &str) -> u16 {
-    eventually(PATIENCE, &format!("{} responds", machine.name), || machine.request(method, path, b"")).0
+    eventually(TIMEOUT, &format!("{} responds", machine.name), || machine.request(method, path, b"")).0
 }
 
 fn await_writes(machine: &Machine, status: u16) {
-    eventually(PATIENCE, &format!("a write without a token gets {status} at {}", machine.name), || {
+    eventually(TIMEOUT, &format!("a write without a token gets {status} at {}", machine.name), || {
         (anonymous(machine, "PUT", "/v1/kv/a") == status).then_some(())
     });
 }
 
 fn await_status(machine: &Machine, text: &str) {
-    eventually(PATIENCE, &format!("`status` prints: {text}"), || {
+    eventually(TIMEOUT, &format!("`status` prints: {text}"), || {
         let mut command = corediscover();
         command.arg("status").env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
         let (_, report, _) = said(&command.env("CONSUL_HTTP_TOKEN", MANAGEMENT).output().unwrap());
@@ -72,7 +72,7 @@ fn client_without_an_acl_block_never_allows_anonymous_writes() {
     });
 
     server.start();
-    eventually(PATIENCE, "the client enforces the policy", || {
+    eventually(TIMEOUT, "the client enforces the policy", || {
         let status = anonymous(&client, "PUT", "/v1/kv/a");
         assert!(matches!(status, 403 | 503), "a write without a token got {status}");
         (status == 403).then_some(())
@@ -80,13 +80,13 @@ fn client_without_an_acl_block_never_allows_anonymous_writes() {
     for path in ["/v1/snapshot", "/v1/operator/keyring", "/v1/kv/a", "/v1/agent/self"] {
         assert_eq!(anonymous(&client, "GET", path), 403, "{path}");
     }
-    eventually(PATIENCE, "the service is synced", || {
+    eventually(TIMEOUT, "the service is synced", || {
         (instances(&client, MANAGEMENT, "web")? == 1).then_some(())
     });
     assert_eq!((instances(&client, MANAGEMENT, "early"), instances(&client, "", "web")), (Some(0), Some(0)));
     assert!(client.dig(&["web.service.consul"]).is_empty());
     manage(&client, "PUT", "/v1/agent/token/dns", &json!({"Token": MANAGEMENT}));
-    eventually(PATIENCE, "DNS uses its token", || {
+    eventually(TIMEOUT, "DNS uses its token", || {
         (!client.dig(&["web.service.consul"]).is_empty()).then_some(())
     });
 
@@ -108,7 +108,7 @@ fn cluster_policy_changes_only_when_all_servers_agree() {
 
     restart_with(&mut second, &acls("deny"));
     await_writes(&client, 403);
-    eventually(PATIENCE, "the leader writes the policy", || {
+    eventually(TIMEOUT, "the leader writes the policy", || {
         (first.log() + &second.log()).contains("agree on the ACL policy `deny`").then_some(())
     });
 

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use crate::support::docker::Container;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{eventually, loopback, target};
 
 /// A stub for `systemctl is-active -- UNIT` that reports only `web` as active.
@@ -93,7 +93,7 @@ fn expect(machine: &Machine, checks: &[Expected]) {
     }
     for (number, (fields, status, words)) in checks.iter().enumerate() {
         let what = format!("{fields} is {status}: {words}");
-        eventually(PATIENCE, &what, || {
+        eventually(TIMEOUT, &what, || {
             let found = machine.get("/v1/agent/checks")?[number.to_string()].take();
             let says = found["Output"].as_str()?.contains(words);
             (found["Status"] == *status && says).then_some(())

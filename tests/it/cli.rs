@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::manual::lines;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{binary, corediscover, eventually, loopback};
 
 /// The commands listed by `--help`, including subcommands.
@@ -315,7 +315,7 @@ fn members_and_catalog_output_matches_consul() {
     let mut second = Machine::agent("m2", &["-node-meta", "rack:r1"]).started();
     let address = second.address.to_string();
     for machine in [&first, &second] {
-        eventually(PATIENCE, "both agents respond", || machine.get("/v1/agent/self"));
+        eventually(TIMEOUT, "both agents respond", || machine.get("/v1/agent/self"));
     }
     assert_prints(&first, &["join", &address], "Successfully joined cluster by contacting 1 nodes.\n");
     formed(&[&first, &second], 2);
@@ -351,7 +351,7 @@ fn members_and_catalog_output_matches_consul() {
     assert_eq!(members.as_array().unwrap().len(), 2);
 
     assert!(second.put("/v1/agent/service/register", r#"{"Name": "web", "Tags": ["b", "a"], "Port": 80}"#));
-    eventually(PATIENCE, "web is in the catalog", || {
+    eventually(TIMEOUT, "web is in the catalog", || {
         (first.command(&["catalog", "services"]).1 == "consul\nweb\n").then_some(())
     });
     assert_prints(&first, &["catalog", "datacenters"], "dc1\n");
@@ -397,14 +397,12 @@ fn members_and_catalog_output_matches_consul() {
 
     // A machine that dies is shown as failed until `force-leave`.
     second.kill();
-    eventually(PATIENCE, "m2 is failed", || {
+    eventually(TIMEOUT, "m2 is failed", || {
         (first.command(&["members", "-status=failed"]).0 == 0).then_some(())
     });
     let [_, _, leave, force] = lines("Servers");
     assert_eq!(first.types(&force.replace("web-3", "m2")), (0, String::new(), String::new()));
-    eventually(PATIENCE, "m2 has left", || {
-        (first.command(&["members", "-status=left"]).0 == 0).then_some(())
-    });
+    eventually(TIMEOUT, "m2 has left", || (first.command(&["members", "-status=left"]).0 == 0).then_some(()));
     assert_eq!(first.types(&leave).1, "Graceful leave complete\n");
     assert_eq!(first.ended(), Some(0), "{}", first.log());
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::support::etcd::Etcd;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{eventually, soak};
 
 /// How many times the test bootstraps a cluster of seven machines.
@@ -31,7 +31,7 @@ fn seven_machines_started_together_always_become_three_servers_and_four_clients(
     std::thread::scope(|scope| {
         for first in 0..CONCURRENCY {
             scope.spawn(move || {
-                (first..BOOTSTRAP_ROUNDS).step_by(CONCURRENCY).for_each(bootstrap_seven_machines)
+                (first..BOOTSTRAP_ROUNDS).step_by(CONCURRENCY).for_each(bootstrap_seven_machines);
             });
         }
     });
@@ -42,7 +42,7 @@ fn bootstrap_seven_machines(round: usize) {
     let machines = machines(&etcd, 7);
     let leader = formed(&all(&machines), 7);
     // Gossip reaches each machine separately, so the catalog may list a member slightly earlier.
-    let members = eventually(PATIENCE, "gossip shows seven members", || {
+    let members = eventually(TIMEOUT, "gossip shows seven members", || {
         let members = machines[0].get("/v1/agent/members")?;
         (members.as_array()?.len() == 7).then_some(members)
     });
@@ -74,19 +74,19 @@ fn killed_server_disappears_from_dns_and_catches_up_when_it_returns() {
     dead.kill();
     let gone = dead.address.to_string();
     let killed = Instant::now();
-    eventually(PATIENCE, "the dead machine has left DNS everywhere", || {
+    eventually(TIMEOUT, "the dead machine has left DNS everywhere", || {
         let answers: Vec<Vec<String>> =
             machines.iter().map(|machine| machine.dig(&["consul.service.consul"])).collect();
         assert!(answers.iter().all(|answer| !answer.is_empty()), "a DNS answer was empty: {answers:?}");
         answers.iter().all(|answer| !answer.contains(&gone)).then_some(())
     });
     soak::at_most("removing the dead machine from DNS", killed.elapsed(), DNS_REMOVAL_LIMIT);
-    eventually(PATIENCE, "writes succeed again", || machines[0].put_once("/v1/kv/after", "2").then_some(()));
+    eventually(TIMEOUT, "writes succeed again", || machines[0].put_once("/v1/kv/after", "2").then_some(()));
     dead.start();
     machines.push(dead);
     formed(&all(&machines), 3);
     let back = machines.last().unwrap();
-    eventually(PATIENCE, "the restarted server has caught up", || {
+    eventually(TIMEOUT, "the restarted server has caught up", || {
         let value = back.request("GET", "/v1/kv/after?raw&stale", b"")?;
         (value.0 == 200 && value.2 == b"2").then_some(())
     });
@@ -103,7 +103,7 @@ fn etcd_is_not_needed_after_bootstrap_even_for_restarts() {
     let address = machines[3].address.to_string();
     let found = |machine: &Machine| (machine.dig(&["web.service.consul"]) == [address.clone()]).then_some(());
     for machine in &machines {
-        eventually(PATIENCE, "web is found without etcd", || found(machine));
+        eventually(TIMEOUT, "web is found without etcd", || found(machine));
     }
     for machine in &mut machines {
         machine.stop();
@@ -113,7 +113,7 @@ fn etcd_is_not_needed_after_bootstrap_even_for_restarts() {
     }
     formed(&all(&machines), 4);
     for machine in &machines {
-        eventually(PATIENCE, "web is found after the restart", || found(machine));
+        eventually(TIMEOUT, "web is found after the restart", || found(machine));
     }
     assert!(machines[0].put("/v1/kv/a", "b"));
 }
@@ -155,7 +155,7 @@ fn acknowledged_writes_survive_killing_all_machines_at_once() {
                     })
                 })
                 .collect();
-            eventually(PATIENCE, "writes are under way", || {
+            eventually(TIMEOUT, "writes are under way", || {
                 (count.load(Ordering::Relaxed) > 300).then_some(())
             });
             for machine in machines.iter_mut() {
@@ -191,7 +191,7 @@ fn bootstrap_expect_on_one_server_forms_a_cluster_without_etcd() {
     assert_eq!(client.get("/v1/status/peers").unwrap().as_array().unwrap().len(), 3);
     assert!(client.put("/v1/kv/a", "b"));
     // The catalog may list a member before gossip about it reaches the client.
-    eventually(PATIENCE, "gossip shows four members", || {
+    eventually(TIMEOUT, "gossip shows four members", || {
         (client.get("/v1/agent/members")?.as_array()?.len() == 4).then_some(())
     });
     let (code, text, _) = client.command(&["members"]);
@@ -210,12 +210,12 @@ fn joining_server_becomes_a_voter_and_leaving_server_is_removed() {
     let mut third = Machine::agent("m3", &["-server", "-join", &join]).started();
     formed(&[&first, &second, &third], 3);
     let voters = |machine: &Machine| Some(machine.get("/v1/status/peers")?.as_array()?.len());
-    eventually(PATIENCE, "there are three voters", || (voters(&first) == Some(3)).then_some(()));
+    eventually(TIMEOUT, "there are three voters", || (voters(&first) == Some(3)).then_some(()));
     let (code, text, _) = third.command(&["leave"]);
     assert_eq!((code, text.as_str()), (0, "Graceful leave complete\n"));
-    eventually(PATIENCE, "there are two voters", || (voters(&first) == Some(2)).then_some(()));
-    eventually(PATIENCE, "the server that left has exited", || (!third.is_alive()).then_some(()));
-    let nodes = eventually(PATIENCE, "m3 is removed from the catalog", || {
+    eventually(TIMEOUT, "there are two voters", || (voters(&first) == Some(2)).then_some(()));
+    eventually(TIMEOUT, "the server that left has exited", || (!third.is_alive()).then_some(()));
+    let nodes = eventually(TIMEOUT, "m3 is removed from the catalog", || {
         let nodes = first.get("/v1/catalog/nodes")?;
         (nodes.as_array()?.len() == 2).then_some(nodes)
     });
@@ -237,7 +237,7 @@ fn initial_server_rejoins_the_cluster_after_losing_its_disk() {
         assert_eq!(first.ended(), Some(0));
         std::fs::remove_dir_all(first.data()).unwrap();
         first.start();
-        eventually(PATIENCE, "m1 serves the existing KV entry", || {
+        eventually(TIMEOUT, "m1 serves the existing KV entry", || {
             (first.read("/v1/kv/a?raw&consistent") == (200, b"b".to_vec())).then_some(())
         });
         let leader = Some(format!("{}:8300", second.address));

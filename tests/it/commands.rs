@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use corediscover::host::files::write_atomic;
 use nix::sys::signal::Signal;
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, bare_command, binary, eventually, said};
 
 /// A script that logs the signals it receives. After a stop signal it keeps running until the file `may-exit`
@@ -27,7 +27,7 @@ while [ -e app ]; do sleep 0.02; done
 
 /// Waits until the main thread of a process blocks.
 fn until_asleep(pid: &str) {
-    eventually(PATIENCE, "the process sleeps", || {
+    eventually(TIMEOUT, "the process sleeps", || {
         fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.contains(") S ").then_some(())
     });
 }
@@ -85,9 +85,7 @@ impl Fixture {
 
     #[track_caller]
     fn logs(&self, wanted: &str) {
-        eventually(PATIENCE, &format!("the log is {wanted:?}"), || {
-            (self.read("log") == wanted).then_some(())
-        });
+        eventually(TIMEOUT, &format!("the log is {wanted:?}"), || (self.read("log") == wanted).then_some(()));
     }
 
     fn app_runs(&self) -> bool {
@@ -100,7 +98,7 @@ impl Fixture {
     fn shuts_down(&self, running: &mut Running, before: &str) -> Option<i32> {
         self.logs(before);
         self.write("may-exit", "");
-        let code = running.exit_code(PATIENCE);
+        let code = running.exit_code(TIMEOUT);
         assert!(!self.app_runs(), "the app has outlived its parent");
         assert_eq!(self.read("log"), format!("{before}done\n"));
         code
@@ -130,9 +128,9 @@ fn lock_forwards_signals_and_waits_for_the_child_to_shut_down() {
     let mut lock = fixture.start(&["lock", "job", "echo $$ > shell; ./app & wait"]);
     until_asleep(fixture.read("shell").trim());
     lock.signal(Signal::SIGHUP);
-    eventually(PATIENCE, "the app is stopped", || fixture.read("log").contains("term\n").then_some(()));
+    eventually(TIMEOUT, "the app is stopped", || fixture.read("log").contains("term\n").then_some(()));
     fixture.write("may-exit", "");
-    lock.exit_code(PATIENCE);
+    lock.exit_code(TIMEOUT);
     assert!(!fixture.app_runs());
 }
 
@@ -148,7 +146,7 @@ fn all_child_processes_exit_when_lock_is_killed() {
         if exits {
             fixture.write("may-exit", "");
         }
-        eventually(PATIENCE, &format!("`{script}` exits"), || (!fixture.app_runs()).then_some(()));
+        eventually(TIMEOUT, &format!("`{script}` exits"), || (!fixture.app_runs()).then_some(()));
         assert_eq!(fixture.read("log"), if exits { "started\nterm\ndone\n" } else { "started\nterm\n" });
     }
 }
@@ -167,7 +165,7 @@ fn child_gets_sigterm_when_lock_and_its_guard_are_both_killed() {
     lock.kill();
     fixture.logs("started\nterm\n");
     fixture.write("may-exit", "");
-    eventually(PATIENCE, "the app exits", || (!fixture.app_runs()).then_some(()));
+    eventually(TIMEOUT, "the app exits", || (!fixture.app_runs()).then_some(()));
 }
 
 #[test]
@@ -196,10 +194,10 @@ fn child_on_a_terminal_reads_input_and_exits_on_ctrl_c_or_with_lock() {
             keyboard.write_all(b"\x03").unwrap();
             "started\nint\n"
         };
-        eventually(PATIENCE, signal, || fixture.read("log").starts_with(signal).then_some(()));
+        eventually(TIMEOUT, signal, || fixture.read("log").starts_with(signal).then_some(()));
         fixture.write("may-exit", "");
         let code = if is_killed { "137\n" } else { "0\n" };
-        eventually(PATIENCE, "`lock` and the app exit", || {
+        eventually(TIMEOUT, "`lock` and the app exit", || {
             (fixture.read("code") == code && !fixture.app_runs()).then_some(())
         });
         assert!(fixture.read("log").ends_with("done\n"), "{}", fixture.read("log"));

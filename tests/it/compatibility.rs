@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::cli::{commands, help};
 use crate::docs::flags_of_help;
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{corediscover, eventually, said};
 
 const PAGE: &str = include_str!("../../docs/compatibility.md");
@@ -63,7 +63,7 @@ fn endpoint_table_matches_the_routes() {
     );
     // A running agent rejects the endpoints that are documented as unsupported.
     let machine = Machine::agent("m1", &["-dev"]).started();
-    eventually(PATIENCE, "the agent responds", || machine.get("/v1/agent/self"));
+    eventually(TIMEOUT, "the agent responds", || machine.get("/v1/agent/self"));
     for (entry, _) in table.iter().filter(|(_, state)| *state == UNSUPPORTED) {
         for request in requests(entry) {
             let (method, path) = request.split_once(' ').unwrap();

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use regex::Regex;
 
 use crate::support::machine::{Machine, exchange, formed};
-use crate::support::{PATIENCE, binary, eventually, loopback, said};
+use crate::support::{TIMEOUT, binary, eventually, loopback, said};
 use Difference::{Effect, Stderr, Stdout};
 
 /// How a command's behaviour differs from the recording.
@@ -254,10 +254,10 @@ fn play_with_agent(recorded: &str) {
 fn play_with_acls(recorded: &str, tokens: &str) {
     let acl = format!("acl {{ enabled = true default_policy = \"deny\" {tokens} }}");
     let machine = Machine::agent("rec1", &["-dev", "-node-id", NODE_ID, "-hcl", &acl]).started();
-    eventually(PATIENCE, "the anonymous token exists", || {
+    eventually(TIMEOUT, "the anonymous token exists", || {
         let anonymous = "X-Consul-Token: anonymous\r\n";
         let path = "/v1/acl/token/self";
-        let answer = exchange(machine.socket(8500), "GET", path, anonymous, b"", PATIENCE)?;
+        let answer = exchange(machine.socket(8500), "GET", path, anonymous, b"", TIMEOUT)?;
         (answer.0 == 200).then_some(())
     });
     play(recorded, machine.address);

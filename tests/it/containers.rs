@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::image::{dig, image, members, start};
 use crate::support::docker::{Container, IMAGE, docker, unique_name};
 use crate::support::etcd::Etcd;
-use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::machine::{Machine, TIMEOUT, formed, request};
 use crate::support::{Running, corediscover, eventually};
 
 /// The Docker engine's socket.
@@ -91,7 +91,7 @@ impl Cluster {
         let addresses = if wanted.is_empty() { Vec::new() } else { vec![address] };
         for machine in &self.machines {
             let what = format!("{} has {wanted:?} on {}", image.0, machine.name);
-            eventually(PATIENCE, &what, || {
+            eventually(TIMEOUT, &what, || {
                 let a = machine.dig(&[&image.question()]);
                 let srv = machine.dig(&[&image.question(), "SRV"]);
                 let ports: BTreeSet<u16> =
@@ -124,8 +124,7 @@ fn plain_container_is_discoverable_on_every_machine_until_removed() {
     let web = image.run(&[]);
     cluster.wait_for(&image, &[&web]);
     let place = (cluster.machines[0].address, web.published_port("80/tcp")).into();
-    let answer =
-        eventually(PATIENCE, "the address from DNS is reachable", || request(place, "GET", "/", b""));
+    let answer = eventually(TIMEOUT, "the address from DNS is reachable", || request(place, "GET", "/", b""));
     assert_eq!(answer.0, 404, "the httpd has no files to serve");
 
     web.tell(&["stop", "-t", "0"]);
@@ -316,7 +315,7 @@ fn wait_for_one_cluster(machines: &[DockerMachine]) {
     let mut addresses: Vec<String> = machines.iter().map(|machine| machine.address.clone()).collect();
     addresses.sort();
     let peers: BTreeSet<String> = addresses.iter().map(|address| format!("{address}:8300")).collect();
-    eventually(PATIENCE, "the containers are one cluster of three servers", || {
+    eventually(TIMEOUT, "the containers are one cluster of three servers", || {
         let leaders: BTreeSet<String> = machines
             .iter()
             .map(|machine| Some(machine.request("GET", "/v1/status/leader", "")?.as_str()?.to_owned()))
@@ -342,7 +341,7 @@ fn commands_printed_by_cmd_run_form_a_cluster_of_three_containers() {
     let body = r#"{"Name": "web", "Port": 8080}"#;
     machines[1].request("PUT", "/v1/agent/service/register", body).unwrap();
     for machine in &machines {
-        eventually(PATIENCE, "every machine finds the service", || {
+        eventually(TIMEOUT, "every machine finds the service", || {
             let asked = [&["web.service.consul"][..], &["+tcp", "web.service.consul"]];
             let found =
                 asked.iter().all(|question| dig(&machine.bridge, question) == [machines[1].address.as_str()]);
@@ -355,15 +354,15 @@ fn commands_printed_by_cmd_run_form_a_cluster_of_three_containers() {
     // name and addresses.
     let lost = &machines[0];
     lost.container.tell(&["kill"]);
-    eventually(PATIENCE, "the lost machine leaves DNS", || {
+    eventually(TIMEOUT, "the lost machine leaves DNS", || {
         let answers: Vec<Vec<String>> =
             machines[1..].iter().map(|machine| dig(&machine.bridge, &["consul.service.consul"])).collect();
         answers.iter().all(|answer| answer.len() == 2 && !answer.contains(&lost.address)).then_some(())
     });
-    eventually(PATIENCE, "writes succeed again", || machines[2].request("PUT", "/v1/kv/key", "value"));
+    eventually(TIMEOUT, "writes succeed again", || machines[2].request("PUT", "/v1/kv/key", "value"));
     lost.container.tell(&["start"]);
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "the restarted server has caught up", || {
+    eventually(TIMEOUT, "the restarted server has caught up", || {
         let pairs = lost.request("GET", "/v1/kv/key?stale", "")?;
         (pairs[0]["Value"] == "dmFsdWU=").then_some(())
     });
@@ -377,7 +376,7 @@ fn commands_printed_by_cmd_run_form_a_cluster_of_three_containers() {
     }
     docker(&["start"].into_iter().chain(names).collect::<Vec<_>>());
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "the service survives the restart", || {
+    eventually(TIMEOUT, "the service survives the restart", || {
         let found = dig(&machines[2].bridge, &["web.service.consul"]);
         (found == [machines[1].address.as_str()]).then_some(())
     });
@@ -388,14 +387,14 @@ fn machine_that_lost_its_disk_rejoins_with_the_same_command() {
     let addresses = HostAddresses::take(6);
     let mut machines = start_with_cmd_run(&addresses);
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "a KV write succeeds", || machines[1].request("PUT", "/v1/kv/key", "value"));
+    eventually(TIMEOUT, "a KV write succeeds", || machines[1].request("PUT", "/v1/kv/key", "value"));
     // Replace the first machine, whose command has no join address.
     let lost = machines.remove(0);
     let (address, bridge) = (lost.address.clone(), lost.bridge.clone());
     drop(lost);
     machines.insert(0, DockerMachine::start(1, &address, &bridge, ""));
     wait_for_one_cluster(&machines);
-    eventually(PATIENCE, "the replaced machine serves the KV entry", || {
+    eventually(TIMEOUT, "the replaced machine serves the KV entry", || {
         let pairs = machines[0].request("GET", "/v1/kv/key?stale", "")?;
         (pairs[0]["Value"] == "dmFsdWU=").then_some(())
     });
@@ -413,7 +412,7 @@ fn container_resolves_another_container_by_service_name() {
     let web = name.run(&[]);
     let port = web.published_port("80/tcp");
     for machine in &machines {
-        eventually(PATIENCE, "every machine resolves the service", || {
+        eventually(TIMEOUT, "every machine resolves the service", || {
             let found = dig(&machine.bridge, &[&name.question()]) == [machines[0].address.as_str()];
             let srv = dig(&machine.bridge, &["SRV", &name.question()]);
             (found && srv.len() == 1 && srv[0].split(' ').nth(2) == Some(&port.to_string())).then_some(())
@@ -431,7 +430,7 @@ fn container_resolves_another_container_by_service_name() {
     assert!(text.contains(&format!("({}:{port})", machines[0].address)), "the search domain is used: {text}");
     assert!(text.contains("404"), "the other container responds: {text}");
     web.tell(&["stop", "-t", "0"]);
-    eventually(PATIENCE, "the service disappears from DNS", || {
+    eventually(TIMEOUT, "the service disappears from DNS", || {
         inside(&["/bin/nslookup", &name.question()]).contains("NXDOMAIN").then_some(())
     });
 }

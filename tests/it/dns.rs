@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// The number of instances of a large service: more than fit in a UDP answer of 512 or 1,232 bytes.
 const LARGE_SERVICE_SIZE: usize = 300;
@@ -90,7 +90,7 @@ fn dns_answers_match_consul() {
         &machine,
         r#"{"Name": "web", "ID": "web2", "Port": 81, "Address": "10.1.2.3", "Tags": ["v2", "eu.north"]}"#,
     );
-    eventually(PATIENCE, "both web instances resolve", || {
+    eventually(TIMEOUT, "both web instances resolve", || {
         (machine.dig(&["web.service.consul"]).len() == 2).then_some(())
     });
     let both = [own.as_str(), "10.1.2.3"].map(str::to_owned);
@@ -213,7 +213,7 @@ fn large_service_is_complete_over_tcp_and_truncated_over_udp() {
 
     // Without EDNS the answer has three records, chosen at random; with EDNS, as many as fit.
     let mut seen = BTreeSet::new();
-    eventually(PATIENCE, "answers are shuffled", || {
+    eventually(TIMEOUT, "answers are shuffled", || {
         let reply = ask(&machine, &["+noedns", "crowd.service.consul"]);
         assert_eq!((reply.answer.len(), reply.edns), (3, false));
         assert!(of(&reply).is_subset(&all) && !reply.flags.contains("tc"));
@@ -240,7 +240,7 @@ fn only_names_outside_our_zones_go_to_the_recursor() {
     let upstream = Machine::agent("up", &["-server", "-bootstrap", "-domain", "elsewhere"]).started();
     formed(&[&upstream], 1);
     register(&upstream, r#"{"Name": "api", "Port": 1, "Address": "10.7.7.7"}"#);
-    eventually(PATIENCE, "the upstream resolves api", || {
+    eventually(TIMEOUT, "the upstream resolves api", || {
         (upstream.dig(&["api.service.elsewhere"]) == ["10.7.7.7"]).then_some(())
     });
     let recursor = upstream.socket(8600).to_string();
@@ -257,7 +257,7 @@ fn only_names_outside_our_zones_go_to_the_recursor() {
     }
     // If a service's address is a host name, the answer has a CNAME and the records that the recursor returns
     // for it.
-    let reply = eventually(PATIENCE, "alias resolves", || {
+    let reply = eventually(TIMEOUT, "alias resolves", || {
         let reply = ask(&machine, &["alias.service.consul"]);
         (reply.status == "NOERROR").then_some(reply)
     });
@@ -291,7 +291,7 @@ fn dns_threads_do_not_wake_up_while_idle() {
     assert_eq!(ask(&machine, &["m1.node.consul"]).data(), [machine.address.to_string()]);
     // Idleness produces no event to wait for, so watch the threads for a while, and retry if something woke
     // them.
-    eventually(PATIENCE, "the DNS threads sleep for two seconds", || {
+    eventually(TIMEOUT, "the DNS threads sleep for two seconds", || {
         let before = context_switches(&machine);
         std::thread::sleep(Duration::from_secs(2));
         (before > 0 && context_switches(&machine) == before).then_some(())

@@ -37,9 +37,9 @@ fn check<'a>(report: &'a Value, name: &str) -> &'a Value {
 
 #[test]
 fn doctor_lists_skipped_checks_without_agent_etcd_and_docker() {
-    let folder = tempfile::tempdir().unwrap();
-    let socket = format!("unix://{}", folder.path().join("none.sock").display());
-    let machine_id = folder.path().join("machine-id");
+    let dir = tempfile::tempdir().unwrap();
+    let socket = format!("unix://{}", dir.path().join("none.sock").display());
+    let machine_id = dir.path().join("machine-id");
     let output = doctor(&[
         "--json",
         "--etcd",
@@ -69,8 +69,8 @@ fn doctor_lists_skipped_checks_without_agent_etcd_and_docker() {
 fn doctor_finishes_when_services_accept_connections_but_never_respond() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("docker.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("docker.sock");
     let _socket = UnixListener::bind(&path).unwrap();
     let begin = Instant::now();
     let output = doctor(&[
@@ -110,8 +110,8 @@ fn doctor_rejects_invalid_settings() {
 
 #[test]
 fn fleet_up_can_parse_a_unit_after_doctors_address_fix() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join(AGENT);
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(AGENT);
     let place = Place { head: formation::HEAD, advertise: [10, 9, 0, 1].into(), is_server: true };
     let etcd = Etcd::Absent { join: vec!["10.9.0.1".parse().unwrap()] };
     let unit = unit_files_at(&Spec { etcd, ..Spec::default() }, place).unwrap().remove(0).text;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually};
 
 /// Names of the events that a machine lists.
@@ -32,7 +32,7 @@ fn event_reaches_only_the_agents_that_match_its_filters() {
         let name = arguments[0].trim_start_matches("-name=").to_owned();
         for (machine, wanted) in [(&server, at_server), (&client, at_client)] {
             if wanted {
-                eventually(PATIENCE, &format!("{} lists {name}", machine.name), || {
+                eventually(TIMEOUT, &format!("{} lists {name}", machine.name), || {
                     listed(machine)?.contains(&name).then_some(())
                 });
             }
@@ -58,14 +58,14 @@ fn event_watch_passes_each_event_to_its_handler() {
     let _running = Running::start("watch", watch.env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string()));
     let received =
         |text: &str| std::fs::read_to_string(&log).unwrap_or_default().contains(text).then_some(());
-    eventually(PATIENCE, "the handler receives an empty list", || received("[]\n"));
+    eventually(TIMEOUT, "the handler receives an empty list", || received("[]\n"));
     for (arguments, payload) in [
         (["event", "-name=deploy", "v1"], "\"Payload\":\"djE=\""),
         (["event", "-name=other", "v3"], ""),
         (["event", "-name=deploy", "v2"], "\"Payload\":\"djI=\""),
     ] {
         assert_eq!(machine.command(&arguments).0, 0);
-        eventually(PATIENCE, "the handler receives the event", || received(payload));
+        eventually(TIMEOUT, "the handler receives the event", || received(payload));
     }
     assert!(received("\"other\"").is_none());
 }

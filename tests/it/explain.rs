@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use crate::registrator::engine::Engine;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually};
 
 /// An agent and a mock Docker engine.
@@ -30,7 +30,7 @@ impl Fixture {
     /// Waits until all instances behind `name` are in DNS, and returns the output of `explain`.
     #[track_caller]
     fn wait_until_in_dns(&self, name: &str) -> String {
-        eventually(PATIENCE, &format!("{name} is in DNS"), || {
+        eventually(TIMEOUT, &format!("{name} is in DNS"), || {
             let (code, text, _) = self.explain(&[name]);
             (code == 0).then_some(text)
         })
@@ -83,7 +83,7 @@ fn suggested_fixes_bring_an_instance_back_into_dns() {
     let shop = r#"{"Name": "shop", "Port": 80, "Check": {"Name": "beat", "TTL": "10m"}}"#;
     assert!(site.machine.put("/v1/agent/service/register", shop));
     // The agent syncs to the catalog only after it has responded.
-    eventually(PATIENCE, "the check is in the catalog", || {
+    eventually(TIMEOUT, "the check is in the catalog", || {
         site.machine.get("/v1/health/checks/shop")?.get(0).map(drop)
     });
     let (code, text, _) = site.explain(&["shop"]);
@@ -95,7 +95,7 @@ fn suggested_fixes_bring_an_instance_back_into_dns() {
     site.wait_until_in_dns("shop");
 
     assert!(site.machine.put("/v1/agent/service/maintenance/shop?enable=true&reason=new%20disk", ""));
-    let text = eventually(PATIENCE, "`explain` reports maintenance mode", || {
+    let text = eventually(TIMEOUT, "`explain` reports maintenance mode", || {
         let (code, text, _) = site.explain(&["shop"]);
         (code == 1).then_some(text)
     });

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::acl::{MANAGEMENT, ask, instances, manage};
 use crate::formats::copy;
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{corediscover, eventually, said};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-2");
@@ -52,7 +52,7 @@ fn release_0_2_server_starts_with_all_its_data() {
     assert_eq!(get(&server, "/v1/agent/services")["web"]["Meta"]["team"], "a");
     assert_eq!(get(&server, "/v1/agent/checks")["service:db"]["Type"], "ttl");
     assert!(get(&server, "/v1/operator/keyring")[0]["Keys"].get(KEY).is_some());
-    eventually(PATIENCE, "DNS uses the persisted token", || {
+    eventually(TIMEOUT, "DNS uses the persisted token", || {
         server.dig(&["web.service.consul"]).contains(&server.address.to_string()).then_some(())
     });
     assert!(server.dig(&["db.service.consul"]).is_empty());
@@ -61,17 +61,17 @@ fn release_0_2_server_starts_with_all_its_data() {
 #[test]
 fn release_0_2_client_serves_its_replica_under_acls_without_servers() {
     let client = with_data("client", &[]);
-    eventually(PATIENCE, "DNS answers", || {
+    eventually(TIMEOUT, "DNS answers", || {
         client.dig(&["web.service.consul"]).contains(&"127.77.20.1".to_owned()).then_some(())
     });
     assert!(client.dig(&["db.service.consul"]).is_empty());
-    assert_eq!(eventually(PATIENCE, "the API responds", || instances(&client, WEB, "db")), 0);
+    assert_eq!(eventually(TIMEOUT, "the API responds", || instances(&client, WEB, "db")), 0);
 }
 
 #[test]
 fn release_0_2_snapshot_file_is_restored_completely() {
     let server = machine("new", &["-server", "-bootstrap"]).started();
-    let first = eventually(PATIENCE, "ACLs are bootstrapped", || {
+    let first = eventually(TIMEOUT, "ACLs are bootstrapped", || {
         let (status, _, body) = server.request("PUT", "/v1/acl/bootstrap", b"")?;
         (status == 200).then(|| serde_json::from_slice::<Value>(&body).unwrap())
     });

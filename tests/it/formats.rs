@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// The fixture directory. The fixtures must never be regenerated.
 ///
@@ -164,13 +164,13 @@ fn machine_upgraded_from_release_0_1_enforces_acls_only_after_acl_bootstrap() {
     assert!(old.log().contains("open to anyone who can reach it"), "{}", old.log());
     let (_, status, _) = old.command(&["status"]);
     assert!(status.contains("enables ACLs, but they are not enforced until the first"), "{status}");
-    eventually(PATIENCE, "a new machine enforces ACLs from the start", || refuses(&new));
+    eventually(TIMEOUT, "a new machine enforces ACLs from the start", || refuses(&new));
     let (code, _, error) = old.command(&["acl", "bootstrap"]);
     assert_eq!((code, &*error), (0, ""));
-    eventually(PATIENCE, "ACLs are enforced", || refuses(&old));
+    eventually(TIMEOUT, "ACLs are enforced", || refuses(&old));
     old.stop();
     old.start();
-    eventually(PATIENCE, "ACLs are enforced after a restart", || refuses(&old));
+    eventually(TIMEOUT, "ACLs are enforced after a restart", || refuses(&old));
 }
 
 #[test]
@@ -183,10 +183,10 @@ fn persisted_token_permissions_apply_after_a_restart_without_servers() {
     fs::remove_file(knows_not.data().join("acl.json")).unwrap();
     knows.start();
     knows_not.start();
-    eventually(PATIENCE, "DNS answers from the replica", || {
+    eventually(TIMEOUT, "DNS answers from the replica", || {
         (knows.dig(&["redis.service.consul"]) == ["127.77.7.2"]).then_some(())
     });
-    eventually(PATIENCE, "the agent without acl.json responds", || {
+    eventually(TIMEOUT, "the agent without acl.json responds", || {
         knows_not.request("GET", "/v1/status/leader", b"")
     });
     assert!(knows_not.dig(&["redis.service.consul"]).is_empty());
@@ -200,7 +200,7 @@ fn persisted_cluster_acl_policy_is_enforced_without_servers() {
     copy(&Path::new(FIXTURES).join("acl-policy"), &machine.data());
     machine.start();
     let (status, ..) =
-        eventually(PATIENCE, "the agent responds", || machine.request("GET", "/v1/agent/self", b""));
+        eventually(TIMEOUT, "the agent responds", || machine.request("GET", "/v1/agent/self", b""));
     assert_eq!(status, 403);
     assert!(machine.dig(&["redis.service.consul"]).is_empty());
 }
@@ -209,7 +209,7 @@ fn persisted_cluster_acl_policy_is_enforced_without_servers() {
 fn release_0_1_client_serves_its_replica_without_servers() {
     let mut machine = machine("client", &[], "client");
     machine.start();
-    eventually(PATIENCE, "DNS answers from the replica", || {
+    eventually(TIMEOUT, "DNS answers from the replica", || {
         (machine.dig(&["redis.service.consul"]) == ["127.77.7.2"]).then_some(())
     });
     assert!(
@@ -228,7 +228,7 @@ fn recover(survivor: &Machine, more: &[&str]) -> (i32, String) {
 
 fn survivor() -> Machine {
     let machine = machine("m2", &["-server", "-bootstrap-expect", "5"], "survivor").started();
-    eventually(PATIENCE, "the agent responds", || machine.get("/v1/agent/self"));
+    eventually(TIMEOUT, "the agent responds", || machine.get("/v1/agent/self"));
     machine
 }
 
@@ -280,7 +280,7 @@ fn replaced_release_0_1_server_starts_as_a_client() {
         let life = "raft-life.json";
         fs::copy(Path::new(FIXTURES).join("former").join(life), machine.data().join(life)).unwrap();
         machine.start();
-        let own = eventually(PATIENCE, "the agent responds", || machine.get("/v1/agent/self"));
+        let own = eventually(TIMEOUT, "the agent responds", || machine.get("/v1/agent/self"));
         assert_eq!(own["Config"]["Server"], false, "{fixture}: {own}");
         assert_eq!(own["Member"]["Tags"]["role"], "node", "{fixture}: {own}");
         machine.stop();
@@ -377,7 +377,7 @@ fn data_file_in_a_newer_format_is_rejected_with_its_path() {
     bytes[8] = 2;
     fs::write(&path, &bytes).unwrap();
     machine.start();
-    eventually(PATIENCE, "the agent discards the replica and starts", || {
+    eventually(TIMEOUT, "the agent discards the replica and starts", || {
         let log = machine.log();
         (log.contains("discarding the saved catalog replica")
             && log.contains("format 2")

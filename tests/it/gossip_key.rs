@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use crate::docs::shell_lines;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{eventually, loopback};
 
 const GOSSIP: u16 = 8301;
@@ -92,7 +92,7 @@ fn capture_gossip(flags: &[&str]) -> Capture {
     client.append_flags(&["-retry-join", &join, "-advertise", &advertise]);
     client.start();
     formed(&[&server, &client], 2);
-    eventually(PATIENCE, "the agents probe each other", || {
+    eventually(TIMEOUT, "the agents probe each other", || {
         (to_client.captured.lock().unwrap().datagrams.len() >= DATAGRAMS_MIN).then_some(())
     });
     let (mut all, more) = (
@@ -131,7 +131,7 @@ fn agent_without_the_right_key_is_rejected_and_forms_no_separate_cluster() {
     let flags = ["-server", "-bootstrap-expect", "1", "-retry-join", &join, "-retry-interval", "1s"];
     for (name, more) in [("keyless", &[][..]), ("stranger", &["-encrypt", OTHER_KEY])] {
         let machine = Machine::agent(name, &[&flags[..], more].concat()).started();
-        eventually(PATIENCE, "the agent logs twice that it lacks the key", || {
+        eventually(TIMEOUT, "the agent logs twice that it lacks the key", || {
             (machine.log().matches(KEY_NEEDED).count() >= 2).then_some(())
         });
         assert_eq!(machine.leader(), None, "{name}");
@@ -161,7 +161,7 @@ fn run_line(machine: &Machine, line: &str) -> String {
 /// Waits until `keyring -list` shows these member counts, one per key.
 #[track_caller]
 fn until_listed(machine: &Machine, counts: &[&str]) {
-    eventually(PATIENCE, &format!("{} lists {counts:?}", machine.name), || {
+    eventually(TIMEOUT, &format!("{} lists {counts:?}", machine.name), || {
         let (_, text, _) = machine.command(&["keyring", "-list"]);
         let (_, all) = text.split_once("(LAN):\n")?;
         let found = all.lines().filter_map(|line| line.rsplit_once(' ')).map(|(_, count)| count);
@@ -207,7 +207,7 @@ fn running_cluster_enables_encryption_per_machine_and_can_allow_plaintext_again(
     until_listed(&server, &["[2/2]"]);
     run_line(&server, "corediscover keyring -plain-text refuse");
     let late = Machine::agent("m3", &join).started();
-    eventually(PATIENCE, "m3 logs that it lacks the key", || late.log().contains(KEY_NEEDED).then_some(()));
+    eventually(TIMEOUT, "m3 logs that it lacks the key", || late.log().contains(KEY_NEEDED).then_some(()));
     run_line(&client, &allow);
     formed(&[&server, &client, &late], 3);
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::support::etc::{Etc, HOST_NAME, assert_no_nss_module};
 use crate::support::etcd::{Etcd, tls_file};
 use crate::support::machine::Machine;
-use crate::support::{PATIENCE, Running, eventually, loopback, said, target};
+use crate::support::{Running, TIMEOUT, eventually, loopback, said, target};
 
 /// Starts the agent that acts as the DNS server. Its own name is `dns.node.consul`.
 fn dns_server() -> Machine {
@@ -22,19 +22,19 @@ fn dns_server() -> Machine {
 fn register(server: &Machine, name: &str, address: &str) {
     let body =
         json!({"Node": "other", "Address": "127.0.0.1", "Service": {"Service": name, "Address": address}});
-    eventually(PATIENCE, "the service is registered", || {
+    eventually(TIMEOUT, "the service is registered", || {
         server.put("/v1/catalog/register", &body.to_string()).then_some(())
     });
 }
 
 fn add_check(agent: &Machine, kind: &str, target: &str) {
     let body = json!({"Name": target, kind: target, "Interval": "1s"}).to_string();
-    eventually(PATIENCE, target, || agent.put("/v1/agent/check/register", &body).then_some(()));
+    eventually(TIMEOUT, target, || agent.put("/v1/agent/check/register", &body).then_some(()));
 }
 
 #[track_caller]
 fn until_check(agent: &Machine, target: &str, status: &str, output: &str) {
-    eventually(PATIENCE, &format!("{target} is {status} with `{output}`"), || {
+    eventually(TIMEOUT, &format!("{target} is {status} with `{output}`"), || {
         let check: Value = agent.get("/v1/agent/checks")?[target].clone();
         (check["Status"] == status && check["Output"].as_str()?.contains(output)).then_some(())
     });
@@ -53,7 +53,7 @@ fn joins_and_checks_resolve_names_without_loading_nss_modules() {
         &format!("odd line\nnameserver {closed}\nnameserver {dns}\nsearch x.test node.consul\n"),
     );
     let agent = Machine::agent("client", &["-retry-join", "dns"]).launched_by(etc.launcher()).started();
-    eventually(PATIENCE, "the client has joined", || agent.leader());
+    eventually(TIMEOUT, "the client has joined", || agent.leader());
 
     let everywhere = TcpListener::bind("0.0.0.0:0").unwrap();
     let port = everywhere.local_addr().unwrap().port();
@@ -73,7 +73,7 @@ fn joins_and_checks_resolve_names_without_loading_nss_modules() {
     for (_, target) in &checks {
         until_check(&agent, target, "passing", "");
     }
-    udp.set_read_timeout(Some(PATIENCE)).unwrap();
+    udp.set_read_timeout(Some(TIMEOUT)).unwrap();
     udp.recv(&mut [0]).expect("the UDP check sends a datagram");
 
     // Changes to files and DNS records take effect on the next run of a check.
@@ -103,7 +103,7 @@ fn commands_use_the_configured_dns_servers_and_explain_lookup_failures() {
         said(&etc.command().args(["members", "-http-addr", &address]).output().unwrap())
     };
     let succeeds = |host: &str| {
-        eventually(PATIENCE, host, || members(host).1.contains("alive").then_some(()));
+        eventually(TIMEOUT, host, || members(host).1.contains("alive").then_some(()));
     };
     let fails = |host: &str, cause: String| {
         let (code, _, errors) = members(host);
@@ -131,7 +131,7 @@ fn commands_use_the_configured_dns_servers_and_explain_lookup_failures() {
     let named = Machine::agent("named", &flags).launched_by(etc.launcher());
     register(&server, "named", &named.socket(0).ip().to_string());
     let named = named.started();
-    eventually(PATIENCE, "the named machine is a server", || named.leader());
+    eventually(TIMEOUT, "the named machine is a server", || named.leader());
     assert_no_nss_module(named.id());
 }
 
@@ -150,9 +150,9 @@ fn etcd_host_name_is_resolved_and_verified_against_its_certificate() {
     };
     for api in ["v2", "v3"] {
         let (right, wrong) = (start(api, "localhost"), start(api, "not-in-the-certificate"));
-        eventually(PATIENCE, "the machine becomes the leader", || right.leader());
+        eventually(TIMEOUT, "the machine becomes the leader", || right.leader());
         assert_no_nss_module(right.id());
-        eventually(PATIENCE, "the certificate is rejected", || {
+        eventually(TIMEOUT, "the certificate is rejected", || {
             wrong.log().contains("--etcd-ca").then_some(())
         });
     }
@@ -171,7 +171,7 @@ fn docker_tcp_host_name_is_resolved() {
         "registrator",
         command.args(["registrator", &format!("consul://{}:8500", loopback())]),
     );
-    let (stream, _) = eventually(PATIENCE, "the registrator connects", || listener.accept().ok());
+    let (stream, _) = eventually(TIMEOUT, "the registrator connects", || listener.accept().ok());
     let lines = BufReader::new(&stream).lines().map(Result::unwrap);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     assert!(

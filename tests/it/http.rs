@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::machine::{Machine, TIMEOUT, formed, request};
 use crate::support::{eventually, loopback};
 
 /// The timeout of blocking queries. It exceeds the test's own timeout, so a response proves that a change
@@ -37,7 +37,7 @@ impl BlockingQuery {
         let error = stream.peek(&mut [0]).unwrap_err();
         assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
         stream.set_nonblocking(false).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Self(stream)
     }
 
@@ -59,7 +59,7 @@ fn index(machine: &Machine, path: &str) -> u64 {
 
 #[track_caller]
 fn status(machine: &Machine, service: &str, wanted: &str) -> Value {
-    eventually(PATIENCE, &format!("{service} is {wanted}"), || {
+    eventually(TIMEOUT, &format!("{service} is {wanted}"), || {
         let checks = machine.get(&format!("/v1/health/checks/{service}?stale"))?;
         let all = checks.as_array()?;
         (!all.is_empty() && all.iter().all(|check| check["Status"] == wanted)).then(|| checks.clone())
@@ -85,7 +85,7 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
     let answer = blocked.answer();
     assert!(answer.starts_with("HTTP/1.1 200 ") && answer.contains(r#""Service":"web""#), "{answer}");
     for machine in &machines {
-        eventually(PATIENCE, "web resolves in DNS", || {
+        eventually(TIMEOUT, "web resolves in DNS", || {
             (machine.dig(&["web.service.consul"]) == [second.address.to_string()]).then_some(())
         });
     }
@@ -95,7 +95,7 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
     for machine in &machines {
         for mode in ["", "&consistent", "&stale"] {
             // A stale read may come from a server that is slightly behind.
-            let (_, head, body) = eventually(PATIENCE, "the KV entry is readable", || {
+            let (_, head, body) = eventually(TIMEOUT, "the KV entry is readable", || {
                 machine.request("GET", &format!("/v1/kv/a/b?raw{mode}"), b"").filter(|answer| answer.0 == 200)
             });
             assert_eq!(body, b"one", "{mode}");
@@ -144,18 +144,18 @@ fn reads_and_writes_work_on_every_machine_in_every_mode() {
     };
     assert!(first.put("/v1/catalog/register", &foreign("m3", &client.address)));
     assert!(first.put("/v1/catalog/register", &foreign("outside", &Ipv4Addr::new(10, 0, 0, 9))));
-    eventually(PATIENCE, "only the node without an agent keeps the service", || {
+    eventually(TIMEOUT, "only the node without an agent keeps the service", || {
         (client.dig(&["foreign.service.consul"]) == ["10.0.0.9"]).then_some(())
     });
     assert!(first.put("/v1/catalog/deregister", r#"{"Node": "outside"}"#));
-    eventually(PATIENCE, "the external service leaves DNS", || {
+    eventually(TIMEOUT, "the external service leaves DNS", || {
         client.dig(&["foreign.service.consul"]).is_empty().then_some(())
     });
 
     // Deregistration.
     assert!(second.put("/v1/agent/service/deregister/web", ""));
     for machine in &machines {
-        eventually(PATIENCE, "web leaves DNS", || {
+        eventually(TIMEOUT, "web leaves DNS", || {
             machine.dig(&["web.service.consul"]).is_empty().then_some(())
         });
         let rows = machine.get("/v1/catalog/service/web").unwrap();
@@ -177,7 +177,7 @@ fn restarted_agent_keeps_services_and_checks_even_when_renamed() {
     assert!(client.put("/v1/agent/check/register", r#"{"Name": "disk", "TTL": "10m", "Status": "passing"}"#));
     assert!(client.put("/v1/agent/check/pass/beat?note=fine", ""));
     assert!(client.put("/v1/agent/service/maintenance/web?enable=true&reason=update", ""));
-    eventually(PATIENCE, "web is in maintenance", || {
+    eventually(TIMEOUT, "web is in maintenance", || {
         (first.get("/v1/health/service/web?passing")? == json!([])).then_some(())
     });
     assert!(client.put("/v1/agent/service/maintenance/web?enable=false", ""));
@@ -186,7 +186,7 @@ fn restarted_agent_keeps_services_and_checks_even_when_renamed() {
     assert_eq!(services["web"]["Meta"], json!({ "k": "v" }));
     // Check states are saved after a short delay. Wait for that, or the crash could lose them.
     let states = client.data().join("checks/state/all.json");
-    eventually(PATIENCE, "the check states are on disk", || {
+    eventually(TIMEOUT, "the check states are on disk", || {
         std::fs::read_to_string(&states).ok()?.contains("fine").then_some(())
     });
     client.kill();
@@ -196,7 +196,7 @@ fn restarted_agent_keeps_services_and_checks_even_when_renamed() {
     let checks = client.get("/v1/agent/checks").unwrap();
     assert_eq!((&checks["beat"]["Status"], &checks["beat"]["Output"]), (&json!("passing"), &json!("fine")));
     assert_eq!(checks.as_object().unwrap().len(), 2, "{checks}");
-    let rows = eventually(PATIENCE, "web is passing again", || {
+    let rows = eventually(TIMEOUT, "web is passing again", || {
         let rows = second.get("/v1/health/service/web?passing")?;
         (rows.as_array()?.len() == 1).then_some(rows)
     });
@@ -206,7 +206,7 @@ fn restarted_agent_keeps_services_and_checks_even_when_renamed() {
     client.stop();
     client.replace_argument("m3", "renamed");
     client.start();
-    eventually(PATIENCE, "the service moves to the new node name and the old node is removed", || {
+    eventually(TIMEOUT, "the service moves to the new node name and the old node is removed", || {
         let rows = first.get("/v1/catalog/service/web")?;
         let nodes = first.get("/v1/catalog/nodes")?;
         let names: Vec<&str> = nodes.as_array()?.iter().filter_map(|node| node["Node"].as_str()).collect();
@@ -265,7 +265,7 @@ fn services_leave_and_reenter_dns_as_their_checks_change() {
     register(&machine, &json!({ "Name": "beat", "Check": { "CheckID": "beat", "TTL": "1s" } }));
     let is_found = |name: &str| !machine.dig(&[&format!("{name}.service.consul")]).is_empty();
     let until = |name: &str, found: bool| {
-        eventually(PATIENCE, &format!("{name} in DNS: {found}"), || (is_found(name) == found).then_some(()));
+        eventually(TIMEOUT, &format!("{name} in DNS: {found}"), || (is_found(name) == found).then_some(()));
     };
     let checks = status(&machine, "site", "passing");
     assert_eq!(checks[0]["CheckID"], "service:site");
@@ -296,7 +296,7 @@ fn services_leave_and_reenter_dns_as_their_checks_change() {
 
     // A TTL check that gets no further updates expires.
     assert!(machine.put("/v1/agent/check/update/beat", r#"{"Status": "passing", "Output": "beating"}"#));
-    eventually(PATIENCE, "the TTL check expires", || {
+    eventually(TIMEOUT, "the TTL check expires", || {
         let checks = machine.get("/v1/health/checks/beat?stale")?;
         let expired = "TTL expired (last output before timeout follows): beating";
         (checks[0]["Status"] == "critical" && checks[0]["Output"] == expired).then_some(())
@@ -327,16 +327,16 @@ fn without_a_leader_only_stale_reads_work() {
     assert!(second.put("/v1/kv/kept", "1"));
     register(&second, &json!({ "Name": "web", "Port": 80 }));
     for machine in [&second, &client] {
-        eventually(PATIENCE, "web resolves in DNS", || {
+        eventually(TIMEOUT, "web resolves in DNS", || {
             (!machine.dig(&["web.service.consul"]).is_empty()).then_some(())
         });
     }
     // Once both servers vote, losing either of them loses the quorum.
-    eventually(PATIENCE, "there are two voters", || {
+    eventually(TIMEOUT, "there are two voters", || {
         (first.get("/v1/status/peers")?.as_array()?.len() == 2).then_some(())
     });
     first.kill();
-    eventually(PATIENCE, "there is no leader", || (second.get("/v1/status/leader")? == "").then_some(()));
+    eventually(TIMEOUT, "there is no leader", || (second.get("/v1/status/leader")? == "").then_some(()));
     for machine in [&second, &client] {
         let (status, _, body) = machine.request("GET", "/v1/catalog/services", b"").unwrap();
         assert_eq!((status, String::from_utf8_lossy(&body).as_ref()), (500, "No cluster leader"));
@@ -354,5 +354,5 @@ fn without_a_leader_only_stale_reads_work() {
     assert!(std::fs::read_to_string(&file).unwrap().contains("\"kept\""));
     first.start();
     formed(&[&first, &second, &client], 3);
-    eventually(PATIENCE, "writes succeed again", || client.put_once("/v1/kv/a", "b").then_some(()));
+    eventually(TIMEOUT, "writes succeed again", || client.put_once("/v1/kv/a", "b").then_some(()));
 }

@@ -22,8 +22,8 @@ fn unix_request(socket: &Path, method: &str, path: &str) -> String {
 
 #[test]
 fn serves_unix_socket_and_tcp_address_and_enforces_http_config() {
-    let folder = tempfile::tempdir().unwrap();
-    let (settings, socket) = (folder.path().join("agent.json"), folder.path().join("http.sock"));
+    let dir = tempfile::tempdir().unwrap();
+    let (settings, socket) = (dir.path().join("agent.json"), dir.path().join("http.sock"));
     let machine =
         Machine::agent("ruled", &["-server", "-bootstrap", "-config-file", &settings.display().to_string()]);
     let text = serde_json::json!({

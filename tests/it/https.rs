@@ -42,8 +42,8 @@ fn self_signed_https_works_only_for_clients_that_skip_verification() {
 
 #[test]
 fn verify_incoming_requires_client_certificate_and_reload_loads_renewed_certificate() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name);
+    let dir = tempfile::tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
     let certificate = copy("server.pem", &at("cert.pem"), MODE_PUBLIC);
     let key = copy("server-key.pem", &at("key.pem"), MODE_PUBLIC);
     let text = serde_json::json!({

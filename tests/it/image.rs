@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::support::docker::{Container, docker, unique_name};
-use crate::support::machine::{PATIENCE, request};
+use crate::support::machine::{TIMEOUT, request};
 use crate::support::{eventually, said};
 
 /// The image under test.
@@ -219,10 +219,10 @@ fn containerised_agent_stops_cleanly_and_keeps_its_data() {
     let own = address(&agent, "bridge");
     let row =
         |status: &str| [agent.name.clone(), format!("{own}:8301"), status.to_owned(), "server".to_owned()];
-    eventually(PATIENCE, "the agent is an alive member", || {
+    eventually(TIMEOUT, "the agent is an alive member", || {
         (members(&agent.name) == [row("alive")]).then_some(())
     });
-    eventually(PATIENCE, "DNS answers on port 53, UDP and TCP", || {
+    eventually(TIMEOUT, "DNS answers on port 53, UDP and TCP", || {
         let asked = [&["consul.service.consul"][..], &["+tcp", "consul.service.consul"]];
         asked.iter().all(|arguments| dig(&own, arguments) == [own.as_str()]).then_some(())
     });
@@ -231,13 +231,13 @@ fn containerised_agent_stops_cleanly_and_keeps_its_data() {
         request(format!("{own}:8500").parse().unwrap(), "PUT", &path, b"kept")
             .filter(|answer| answer.0 == 200)
     };
-    eventually(PATIENCE, "a KV write succeeds", || put("kept"));
+    eventually(TIMEOUT, "a KV write succeeds", || put("kept"));
     docker(&["stop", "-t", "60", &agent.name]);
     let ended = docker(&["inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", &agent.name]);
     assert_eq!(ended, "exited 0", "{}", docker(&["logs", &agent.name]));
     docker(&["start", &agent.name]);
     let again = address(&agent, "bridge");
-    eventually(PATIENCE, "the KV entry survives the restart", || {
+    eventually(TIMEOUT, "the KV entry survives the restart", || {
         let pairs = get(&again, "/v1/kv/kept?consistent")?;
         (pairs[0]["Value"] == "a2VwdA==").then_some(())
     });
@@ -263,7 +263,7 @@ fn logs(container: &Container) -> String {
 fn assert_denies_by_default(agent: &Container) {
     let api = format!("{}:8500", address(agent, "bridge")).parse().unwrap();
     let put = |path: &str| request(api, "PUT", path, b"kept").map(|response| response.0);
-    eventually(PATIENCE, "a KV write succeeds", || {
+    eventually(TIMEOUT, "a KV write succeeds", || {
         put("/v1/kv/a?token=s3cret").filter(|status| *status == 200)
     });
     assert_eq!(put("/v1/kv/a"), Some(403));
@@ -314,7 +314,7 @@ fn volume_with_existing_state_is_preferred_to_an_empty_consul_volume() {
     docker(&["stop", "-t", "60", &first.name]);
     let second = start("second", &[&old_mount, &new_mount, &acls], &arguments);
     let own = address(&second, "bridge");
-    eventually(PATIENCE, "the KV entry still exists", || get(&own, "/v1/kv/a?consistent&token=s3cret"));
+    eventually(TIMEOUT, "the KV entry still exists", || get(&own, "/v1/kv/a?consistent&token=s3cret"));
     assert!(
         logs(&second).contains("/consul/data is not used, because /data already holds"),
         "{}",
@@ -344,7 +344,7 @@ fn invalid_consul_image_variable_stops_the_agent_without_leaking_secrets() {
     ] {
         let agent = start("bad", &["--env", &variable], &["agent", "-server", "-bootstrap"]);
         let state = || docker(&["inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", &agent.name]);
-        eventually(PATIENCE, &variable, || (state() == "exited 2").then_some(()));
+        eventually(TIMEOUT, &variable, || (state() == "exited 2").then_some(()));
         let logs = logs(&agent);
         assert!(logs.contains(cause) && !logs.contains("s3cret"), "{variable}: {logs}");
     }
@@ -369,10 +369,10 @@ fn common_docker_exec_commands_for_a_consul_container_work() {
     let own = address(&agent, "bridge");
     let api = format!("{own}:8500").parse().unwrap();
     let redis = br#"{"ID": "t2:silly_wright:6379", "Name": "redis", "Port": 32782}"#;
-    eventually(PATIENCE, "a service is registered", || {
+    eventually(TIMEOUT, "a service is registered", || {
         request(api, "PUT", "/v1/agent/service/register", redis).filter(|answer| answer.0 == 200)
     });
-    let found = eventually(PATIENCE, "the service is shown", || {
+    let found = eventually(TIMEOUT, "the service is shown", || {
         let line = "docker exec -it consul consul watch -service=redis -type=service";
         let (code, text) = run_on_terminal(&agent, line);
         let found: Value = serde_json::from_str(text.get(text.find('[')?..=text.rfind(']')?)?).ok()?;
@@ -438,7 +438,7 @@ fn agent_on_several_networks_advertises_the_default_route_address() {
     docker(&["start", &agent.name]);
     let process = docker(&["inspect", "-f", "{{.State.Pid}}", &agent.name]);
     let own = networks.each_ref().map(|network| address(&agent, &network.0));
-    let advertised = eventually(PATIENCE, "the agent has a leader", || {
+    let advertised = eventually(TIMEOUT, "the agent has a leader", || {
         let state = docker(&["inspect", "-f", "{{.State.Running}}", &agent.name]);
         assert_eq!(state, "true", "{:?}", Command::new("docker").args(["logs", &agent.name]).output());
         let leader = own.iter().find_map(|address| get(address, "/v1/status/leader"))?;

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::replacement::follower;
 use crate::support::etcd::Etcd;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually, loopback};
 
 /// Logged by a leaving server that times out waiting for a replacement.
@@ -20,7 +20,7 @@ fn machine_waiting_for_peers_notifies_systemd_that_it_is_ready() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();
-    systemd.set_read_timeout(Some(PATIENCE)).unwrap();
+    systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut command = corediscover();
     command.env("NOTIFY_SOCKET", &path).args(["bootstrap", "--machine-id", "m1", "--expect", "3"]);
     command.args(["--advertise", &loopback().to_string(), "--embedded"]).arg(dir.path().join("store"));
@@ -48,7 +48,7 @@ fn last_server_leaves_without_waiting_for_a_replacement() {
 
     // A server whose cluster has not formed yet has nothing to hand over.
     let mut early = Machine::agent("early", &["-server", "-bootstrap-expect", "3"]).started();
-    eventually(PATIENCE, "the agent responds", || early.get("/v1/agent/self"));
+    eventually(TIMEOUT, "the agent responds", || early.get("/v1/agent/self"));
     assert_eq!(early.command(&["leave"]).0, 0);
     assert_eq!(early.ended(), Some(0), "{}", early.log());
     for machine in [&developed, &lone, &early] {
@@ -67,7 +67,7 @@ fn is_interrupt_pending(machine: &Machine) -> bool {
 /// returned.
 fn until_each_thread_has_blocked(machine: &Machine) {
     for thread in std::fs::read_dir(format!("/proc/{}/task", machine.id())).unwrap().flatten() {
-        eventually(PATIENCE, "the thread blocks or exits", || {
+        eventually(TIMEOUT, "the thread blocks or exits", || {
             let stat = std::fs::read_to_string(thread.path().join("stat")).ok();
             stat.is_none_or(|stat| stat.contains(") S ")).then_some(())
         });
@@ -89,7 +89,7 @@ fn leave_on_terminate_waits_for_a_replacement_under_bootstrap_too() {
     dead.kill();
     formed(&machines.iter().collect::<Vec<_>>(), 2);
     // Regardless of gossip, the leader considers a server alive for 2 s after its last response.
-    eventually(PATIENCE, "the leader considers the killed server dead", || {
+    eventually(TIMEOUT, "the leader considers the killed server dead", || {
         let (_, _, body) = machines[0].request("GET", "/v1/operator/autopilot/health", b"")?;
         let health: serde_json::Value = serde_json::from_slice(&body).ok()?;
         let server = health["Servers"].as_array()?.iter().find(|server| server["Name"] == dead.name)?;
@@ -113,12 +113,12 @@ fn second_interrupt_stops_a_leaving_server_immediately() {
     let address = server.socket(8500);
     let leaving =
         std::thread::spawn(move || crate::support::machine::request(address, "PUT", "/v1/agent/leave", b""));
-    eventually(PATIENCE, "the server starts to leave", || {
+    eventually(TIMEOUT, "the server starts to leave", || {
         server.log().contains("leaving the cluster").then_some(())
     });
     server.signal(Signal::SIGINT);
     // The kernel merges identical pending signals, so wait until the first one is handled.
-    eventually(PATIENCE, "the first interrupt is delivered", || {
+    eventually(TIMEOUT, "the first interrupt is delivered", || {
         (!is_interrupt_pending(&server)).then_some(())
     });
     until_each_thread_has_blocked(&server);

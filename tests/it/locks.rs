@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::etcd::Etcd;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{eventually, soak};
 
 /// The shortest TTL that Consul allows.
@@ -19,7 +19,7 @@ fn put(machine: &Machine, path: &str, body: &str) -> Option<String> {
 
 fn session(machine: &Machine) -> String {
     let body = r#"{"TTL": "10s", "LockDelay": "0s", "Checks": []}"#;
-    let answer = eventually(PATIENCE, "a session is created", || put(machine, "/v1/session/create", body));
+    let answer = eventually(TIMEOUT, "a session is created", || put(machine, "/v1/session/create", body));
     let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
     answer["ID"].as_str().unwrap().to_owned()
 }
@@ -41,12 +41,12 @@ fn lock_survives_a_leader_failure_and_is_released_when_its_session_expires() {
     assert_eq!(acquire(&machines[1], &two).as_deref(), Some("false"));
     leader.kill();
     let [renewed, _] = [&one, &two].map(|id| {
-        eventually(PATIENCE, "the new leader renews the sessions", || {
+        eventually(TIMEOUT, "the new leader renews the sessions", || {
             let sent = Instant::now();
             put(&machines[2], &format!("/v1/session/renew/{id}"), "").map(|_| sent)
         })
     });
-    eventually(PATIENCE, "the lock is free", || {
+    eventually(TIMEOUT, "the lock is free", || {
         put(&machines[1], &format!("/v1/session/renew/{two}"), "")?;
         (acquire(&machines[1], &two)? == "true").then_some(())
     });

@@ -7,12 +7,12 @@ use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// Streams a machine's log. The result contains log lines and the framing lines of HTTP chunked encoding.
 fn follow(machine: &Machine, parameters: &str) -> impl Iterator<Item = String> + use<> {
     let mut stream = TcpStream::connect(machine.socket(8500)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(stream, "GET /v1/agent/monitor?{parameters} HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     assert_eq!(lines.next().as_deref(), Some("HTTP/1.1 200 OK"));
@@ -58,7 +58,7 @@ fn log_file_is_json_and_reload_changes_the_level() {
     let line = read().lines().find(|line| line.contains("configuration reloaded")).map(str::to_owned);
     let line: Value = serde_json::from_str(&line.unwrap()).unwrap();
     assert_eq!(line["@level"], "info");
-    eventually(PATIENCE, "the log is rotated and one old file is kept", || {
+    eventually(TIMEOUT, "the log is rotated and one old file is kept", || {
         reload();
         (std::fs::read_dir(file.parent().unwrap()).unwrap().count() == 2).then_some(())
     });

@@ -7,7 +7,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use crate::support::etc::Etc;
 use crate::support::machine::Machine;
-use crate::support::{PATIENCE, eventually, loopback, said};
+use crate::support::{TIMEOUT, eventually, loopback, said};
 
 /// Starts a DNS server that runs until the tests exit. The correct address for every name is `agent`. A lame
 /// server returns no addresses.
@@ -52,7 +52,7 @@ fn names_resolve_despite_timeouts_lame_servers_and_irregular_answers() {
     let options = "search search.test\noptions timeout:1 attempts:1";
     etc.write("resolv.conf", &format!("nameserver {lame}\nnameserver {server}\n{options}\n"));
     for host in ["plain.test", "large.test", "mixed.test", "no-edns.test", "bare", "searched.first"] {
-        eventually(PATIENCE, host, || {
+        eventually(TIMEOUT, host, || {
             let output =
                 etc.command().args(["members", "-http-addr", &format!("{host}:8500")]).output().unwrap();
             said(&output).1.contains("alive").then_some(())

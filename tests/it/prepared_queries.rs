@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 #[test]
 fn client_executes_prepared_queries_while_all_servers_are_down() {
@@ -27,13 +27,13 @@ fn client_executes_prepared_queries_while_all_servers_are_down() {
         let found = names.map(|name| machine.dig(&[name]));
         (found == [vec!["10.1.2.3".to_owned()], vec!["10.1.2.3".to_owned()], Vec::new()]).then_some(())
     };
-    eventually(PATIENCE, "both agents answer the queries", || answers(&server).and(answers(&client)));
+    eventually(TIMEOUT, "both agents answer the queries", || answers(&server).and(answers(&client)));
 
     server.kill();
-    eventually(PATIENCE, "the client answers without the server", || answers(&client));
+    eventually(TIMEOUT, "the client answers without the server", || answers(&client));
     client.stop();
     client.start();
-    eventually(PATIENCE, "the client answers from its saved replica", || answers(&client));
+    eventually(TIMEOUT, "the client answers from its saved replica", || answers(&client));
     let found = client.get("/v1/query/shop/execute?stale").unwrap();
     assert_eq!((&found["Nodes"][0]["Node"]["Node"], &found["DNS"]["TTL"]), (&json!("m2"), &json!("5s")));
 }

@@ -5,7 +5,7 @@ use std::fs::File;
 
 use serde_json::Value;
 
-use crate::support::machine::{Machine, PATIENCE, exchange, formed};
+use crate::support::machine::{Machine, TIMEOUT, exchange, formed};
 use crate::support::{Running, corediscover, eventually, faketime_library, loopback};
 
 const LOCK: &str = "/v1/operator/reboot-lock";
@@ -14,8 +14,8 @@ const LOCK: &str = "/v1/operator/reboot-lock";
 fn reboots_when_an_update_requires_it_and_then_releases_the_lock() {
     let machine = Machine::agent("updated", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
-    let folder = tempfile::tempdir().unwrap();
-    let (asked, rebooted) = (folder.path().join("reboot-required"), folder.path().join("rebooted"));
+    let dir = tempfile::tempdir().unwrap();
+    let (asked, rebooted) = (dir.path().join("reboot-required"), dir.path().join("rebooted"));
     let watch = || {
         let mut command = corediscover();
         command.args(["reboot", "watch", "--http-addr", &format!("{}:8500", machine.address), "--file"]);
@@ -25,13 +25,13 @@ fn reboots_when_an_update_requires_it_and_then_releases_the_lock() {
 
     let mut first = watch();
     File::create(&asked).unwrap();
-    eventually(PATIENCE, "the machine reboots", || rebooted.exists().then_some(()));
+    eventually(TIMEOUT, "the machine reboots", || rebooted.exists().then_some(()));
     assert_eq!(machine.get(LOCK).unwrap()["Node"], "updated");
 
     first.kill();
     std::fs::remove_file(&asked).unwrap();
     let _after_the_reboot = watch();
-    eventually(PATIENCE, "the lock is free again", || machine.get(LOCK)?.is_null().then_some(()));
+    eventually(TIMEOUT, "the lock is free again", || machine.get(LOCK)?.is_null().then_some(()));
 
     let (code, printed, errors) = machine.command(&["reboot", "release"]);
     assert_eq!((code, printed.as_str()), (0, ""), "{errors}");
@@ -53,9 +53,9 @@ fn status_warns_about_a_machine_that_never_returns_from_reboot() {
     let mut lost = Machine::agent_at("lost", loopback(), clock, &["-retry-join", &join]).started();
     formed(&[&server, &lost], 2);
     let asks = br#"{"client_params": {"group": "default", "id": "lost"}}"#;
-    eventually(PATIENCE, "the machine may reboot", || {
+    eventually(TIMEOUT, "the machine may reboot", || {
         let header = "fleet-lock-protocol: true\r\n";
-        let answer = exchange(lost.socket(8500), "POST", "/v1/pre-reboot", header, asks, PATIENCE)?;
+        let answer = exchange(lost.socket(8500), "POST", "/v1/pre-reboot", header, asks, TIMEOUT)?;
         (answer.0 == 200).then_some(())
     });
     lost.kill();

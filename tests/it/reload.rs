@@ -7,20 +7,20 @@ use nix::sys::signal::Signal;
 
 use crate::support::etcd::Etcd;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// Writes a configuration file with these services to the directory.
-fn write(folder: &Path, services: &[&str]) {
+fn write(dir: &Path, services: &[&str]) {
     let definitions: Vec<String> =
         services.iter().map(|name| format!(r#"{{"name": "{name}", "port": 80}}"#)).collect();
     let text = format!(r#"{{"services": [{}]}}"#, definitions.join(","));
-    write_atomic(&folder.join("services.json"), text.as_bytes(), MODE_PRIVATE).unwrap();
+    write_atomic(&dir.join("services.json"), text.as_bytes(), MODE_PRIVATE).unwrap();
 }
 
 #[track_caller]
 fn until_found(machine: &Machine, found: &[&str], gone: &[&str]) {
     let address = machine.address.to_string();
-    eventually(PATIENCE, &format!("DNS and the catalog have {found:?} and not {gone:?}"), || {
+    eventually(TIMEOUT, &format!("DNS and the catalog have {found:?} and not {gone:?}"), || {
         let catalog = machine.get("/v1/catalog/services")?;
         let dns = |name: &str| machine.dig(&[&format!("{name}.service.consul")]);
         let has = |name: &&str| catalog.get(name).is_some() && dns(name) == [address.as_str()];
@@ -31,41 +31,41 @@ fn until_found(machine: &Machine, found: &[&str], gone: &[&str]) {
 
 #[test]
 fn reload_by_http_command_or_sighup_applies_changed_services() {
-    let folder = tempfile::tempdir().unwrap();
-    write(folder.path(), &["one"]);
-    let flags = ["-server", "-bootstrap", "-config-dir", &folder.path().display().to_string()];
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), &["one"]);
+    let flags = ["-server", "-bootstrap", "-config-dir", &dir.path().display().to_string()];
     let machine = Machine::agent("reloaded", &flags).started();
     formed(&[&machine], 1);
     until_found(&machine, &["one"], &["two"]);
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "other", "Port": 81}"#));
 
-    write(folder.path(), &["one", "two"]);
+    write(dir.path(), &["one", "two"]);
     let (status, _, body) = machine.request("PUT", "/v1/agent/reload", b"").unwrap();
     assert_eq!((status, body.as_slice()), (200, &b""[..]));
     until_found(&machine, &["one", "two", "other"], &[]);
 
-    write(folder.path(), &["two"]);
+    write(dir.path(), &["two"]);
     let told = machine.command(&["reload"]);
     assert_eq!(told, (0, "Configuration reload triggered\n".to_owned(), String::new()));
     until_found(&machine, &["two", "other"], &["one"]);
 
-    write(folder.path(), &["three"]);
+    write(dir.path(), &["three"]);
     machine.signal(Signal::SIGHUP);
     until_found(&machine, &["three", "other"], &["two"]);
 }
 
 #[test]
 fn reload_with_invalid_file_changes_nothing_and_names_the_file() {
-    let folder = tempfile::tempdir().unwrap();
-    write(folder.path(), &["one"]);
-    let flags = ["-server", "-bootstrap", "-config-dir", &folder.path().display().to_string()];
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), &["one"]);
+    let flags = ["-server", "-bootstrap", "-config-dir", &dir.path().display().to_string()];
     let mut machine = Machine::agent("kept", &flags).started();
     formed(&[&machine], 1);
     until_found(&machine, &["one"], &[]);
-    let bad = folder.path().join("zz.json");
+    let bad = dir.path().join("zz.json");
     let text = r#"{"service": {"name": "two"}, "no_such_key": 1}"#;
     write_atomic(&bad, text.as_bytes(), MODE_PRIVATE).unwrap();
-    write(folder.path(), &["three"]);
+    write(dir.path(), &["three"]);
     let name = bad.display().to_string();
 
     let (status, _, body) = machine.request("PUT", "/v1/agent/reload", b"").unwrap();
@@ -83,7 +83,7 @@ fn reload_with_invalid_file_changes_nothing_and_names_the_file() {
     };
     assert_eq!(lines(&machine), 2);
     machine.signal(Signal::SIGHUP);
-    eventually(PATIENCE, "the log names the file", || (lines(&machine) == 3).then_some(()));
+    eventually(TIMEOUT, "the log names the file", || (lines(&machine) == 3).then_some(()));
     until_found(&machine, &["one"], &["two", "three"]);
 
     std::fs::remove_file(&bad).unwrap();
@@ -95,14 +95,14 @@ fn reload_with_invalid_file_changes_nothing_and_names_the_file() {
 #[test]
 fn sighup_also_reloads_an_agent_started_by_bootstrap() {
     let etcd = Etcd::start();
-    let folder = tempfile::tempdir().unwrap();
-    write(folder.path(), &["one"]);
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), &["one"]);
     let mut machine = Machine::bootstrap("bootstrapped", &etcd.url(), 1);
-    machine.append_flags(&["-config-dir", &folder.path().display().to_string()]);
+    machine.append_flags(&["-config-dir", &dir.path().display().to_string()]);
     machine.start();
     formed(&[&machine], 1);
     until_found(&machine, &["one"], &[]);
-    write(folder.path(), &["two"]);
+    write(dir.path(), &["two"]);
     machine.signal(Signal::SIGHUP);
     until_found(&machine, &["two"], &["one"]);
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::manual::lines;
 use crate::support::etcd::Etcd;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// Flags that make autopilot replace dead servers quickly.
 pub(crate) const SOON: [&str; 2] = ["-replace-after", "2s"];
@@ -28,7 +28,7 @@ pub(crate) fn cluster(servers: usize, clients: usize, flags: &[&str]) -> Vec<Mac
     let all: Vec<&Machine> = machines.iter().collect();
     formed(&all, servers + clients);
     for machine in &machines {
-        eventually(PATIENCE, "every member has a cluster tag", || {
+        eventually(TIMEOUT, "every member has a cluster tag", || {
             let members = machine.get("/v1/agent/members")?;
             let told = members.as_array()?.iter().all(|member| member["Tags"]["cluster"].is_string());
             told.then_some(())
@@ -51,7 +51,7 @@ fn addresses<'a>(machines: impl IntoIterator<Item = &'a Machine>) -> BTreeSet<St
 #[track_caller]
 fn until_voters(machine: &Machine, wanted: &BTreeSet<String>) {
     let mut last = None;
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = std::time::Instant::now() + TIMEOUT;
     while std::time::Instant::now() < end {
         last = voters(machine);
         if last.as_ref() == Some(wanted) {
@@ -65,7 +65,7 @@ fn until_voters(machine: &Machine, wanted: &BTreeSet<String>) {
 
 #[track_caller]
 fn wait_for_write(machine: &Machine, key: &str) {
-    eventually(PATIENCE, &format!("a write through {} succeeds", machine.name), || {
+    eventually(TIMEOUT, &format!("a write through {} succeeds", machine.name), || {
         machine.put_once(&format!("/v1/kv/{key}"), key).then_some(())
     });
 }
@@ -75,7 +75,7 @@ fn reads(machine: &Machine, key: &str) -> bool {
 }
 
 fn leader_of(machine: &Machine) -> String {
-    eventually(PATIENCE, &format!("{} reports a leader", machine.name), || machine.leader())
+    eventually(TIMEOUT, &format!("{} reports a leader", machine.name), || machine.leader())
 }
 
 /// The index of a follower among the first `servers` machines.
@@ -96,7 +96,7 @@ fn role(machine: &Machine, of: &Machine) -> Option<String> {
 fn until_replacement_is_logged<'a>(machines: impl IntoIterator<Item = &'a Machine>, old: &Machine) -> String {
     let machines: Vec<&Machine> = machines.into_iter().collect();
     let field = format!("old=\"{}\"", old.name);
-    eventually(PATIENCE, &format!("the replacement of {} is logged", old.name), || {
+    eventually(TIMEOUT, &format!("the replacement of {} is logged", old.name), || {
         let logs = machines.iter().copied().map(Machine::log).collect::<String>();
         let line =
             logs.lines().find(|line| line.contains("audit: a server was replaced") && line.contains(&field));
@@ -117,15 +117,15 @@ fn a_dead_server_is_replaced_and_returns_as_a_client() {
     }
     until_replacement_is_logged(&machines, &dead);
     dead.start();
-    eventually(PATIENCE, "the old server is a client", || {
+    eventually(TIMEOUT, "the old server is a client", || {
         (role(&machines[0], &dead).as_deref() == Some("node")).then_some(())
     });
-    eventually(PATIENCE, "the old Raft log is archived", || {
+    eventually(TIMEOUT, "the old Raft log is archived", || {
         dead.data().join("raft.retired-0/owner.json").is_file().then_some(())
     });
     assert!(!dead.data().join("raft").exists());
     wait_for_write(&dead, "by-the-returned");
-    eventually(PATIENCE, "the old server resolves the servers in DNS", || {
+    eventually(TIMEOUT, "the old server resolves the servers in DNS", || {
         dead.dig(&["consul.service.consul"]).pop()
     });
     assert!(dead.is_alive());
@@ -151,10 +151,10 @@ fn a_promoted_client_is_still_a_server_after_a_restart() {
         machine.start();
     }
     let promoted = machines.last().unwrap();
-    eventually(PATIENCE, "the cluster has a leader again", || promoted.leader());
+    eventually(TIMEOUT, "the cluster has a leader again", || promoted.leader());
     until_voters(promoted, &addresses(&machines));
     wait_for_write(promoted, "after");
-    eventually(PATIENCE, "the promoted client is a server", || {
+    eventually(TIMEOUT, "the promoted client is a server", || {
         (role(&machines[0], promoted).as_deref() == Some("consul")).then_some(())
     });
 }
@@ -229,17 +229,17 @@ fn operator_can_raise_and_lower_the_server_count() {
         wait_for_write(machine, &format!("five-{}", machine.name));
     }
     assert_eq!(machines[0].command(&["operator", "servers", "set", "3"]).0, 0);
-    eventually(PATIENCE, "three servers are left", || (voters(&machines[0])?.len() == 3).then_some(()));
+    eventually(TIMEOUT, "three servers are left", || (voters(&machines[0])?.len() == 3).then_some(()));
     let left = voters(&machines[0]).unwrap();
     let clients: Vec<&Machine> =
         machines.iter().filter(|machine| !left.contains(&machine.address.to_string())).collect();
     for client in &clients {
-        eventually(PATIENCE, "the demoted server is a client", || {
+        eventually(TIMEOUT, "the demoted server is a client", || {
             (role(&machines[0], client).as_deref() == Some("node")).then_some(())
         });
         wait_for_write(client, &format!("three-{}", client.name));
         assert!(reads(client, "before"));
-        eventually(PATIENCE, "the old Raft log is archived", || {
+        eventually(TIMEOUT, "the old Raft log is archived", || {
             client.data().join("raft.retired-0").is_dir().then_some(())
         });
     }
@@ -260,7 +260,7 @@ fn operator_can_apply_a_proposed_replacement() {
     let before = addresses(&machines[..3]);
     let mut dead = machines.remove(follower(&machines, 3));
     dead.kill();
-    let text = eventually(PATIENCE, "the proposal is shown", || {
+    let text = eventually(TIMEOUT, "the proposal is shown", || {
         let (_, text, _) = machines[0].command(&["operator", "raft"]);
         text.contains("Proposal: m4 to replace").then_some(text)
     });
@@ -271,7 +271,7 @@ fn operator_can_apply_a_proposed_replacement() {
     let (code, _, error) = machines[0].command(&["operator", "servers", "replace"]);
     assert_eq!(code, 0, "{error}");
     until_voters(&machines[0], &addresses(&machines));
-    let text = eventually(PATIENCE, "the change is shown", || {
+    let text = eventually(TIMEOUT, "the change is shown", || {
         let (_, text, _) = machines[1].command(&["status"]);
         text.contains("Last change: m4").then_some(text)
     });
@@ -284,7 +284,7 @@ fn a_dead_server_without_a_possible_replacement_stays_a_voter() {
     let before = addresses(&machines);
     let mut dead = machines.remove(follower(&machines, 3));
     dead.kill();
-    let text = eventually(PATIENCE, "the reason is shown", || {
+    let text = eventually(TIMEOUT, "the reason is shown", || {
         let (_, text, _) = machines[0].command(&["status"]);
         text.contains("there is no client that could become a server").then_some(text)
     });
@@ -292,7 +292,7 @@ fn a_dead_server_without_a_possible_replacement_stays_a_voter() {
     assert_eq!(voters(&machines[0]), Some(before.clone()));
     wait_for_write(&machines[0], "after");
     dead.start();
-    eventually(PATIENCE, "the restarted server reports a leader", || dead.leader());
+    eventually(TIMEOUT, "the restarted server reports a leader", || dead.leader());
     wait_for_write(&dead, "by-the-returned");
     assert_eq!(voters(&dead), Some(before));
 }
@@ -320,14 +320,14 @@ fn raft_and_autopilot_commands_work_as_in_consul() {
     let [_, transfer, _, _] = lines("Servers");
     let (code, text, error) = machines[3].types(&transfer);
     assert_eq!((code, text.as_str()), (0, "Success\n"), "{error}");
-    eventually(PATIENCE, "another server leads", || machines[0].leader().filter(|now| *now != before));
+    eventually(TIMEOUT, "another server leads", || machines[0].leader().filter(|now| *now != before));
     let (status, _, body) = machines[1].request("POST", "/v1/operator/raft/transfer-leader", b"").unwrap();
     assert_eq!((status, body.as_slice()), (200, br#"{"Success":true}"#.as_slice()));
-    let health = eventually(PATIENCE, "autopilot reports a healthy cluster", || {
+    let health = eventually(TIMEOUT, "autopilot reports a healthy cluster", || {
         machines[3].get("/v1/operator/autopilot/health")
     });
     assert_eq!((health["Healthy"].as_bool(), health["FailureTolerance"].as_u64()), (Some(true), Some(1)));
-    let state = eventually(PATIENCE, "autopilot reports its state", || {
+    let state = eventually(TIMEOUT, "autopilot reports its state", || {
         machines[3].get("/v1/operator/autopilot/state")
     });
     assert_eq!(state["Voters"].as_array().unwrap().len(), 3);
@@ -346,8 +346,8 @@ fn raft_and_autopilot_commands_work_as_in_consul() {
     let address = format!("{}:8300", victim.address);
     let (code, text, error) = machines[3].command(&["operator", "raft", "remove-peer", "-address", &address]);
     assert_eq!((code, text), (0, format!("Removed peer with address \"{address}\"\n")), "{error}");
-    eventually(PATIENCE, "two servers are left", || (voters(&machines[3])?.len() == 2).then_some(()));
-    eventually(PATIENCE, "the removed server is a client", || {
+    eventually(TIMEOUT, "two servers are left", || (voters(&machines[3])?.len() == 2).then_some(()));
+    eventually(TIMEOUT, "the removed server is a client", || {
         (role(&machines[3], victim).as_deref() == Some("node")).then_some(())
     });
     wait_for_write(victim, "as-a-client");
@@ -357,7 +357,7 @@ fn raft_and_autopilot_commands_work_as_in_consul() {
 fn after_quorum_loss_one_server_forms_a_successor_that_others_join() {
     let mut machines = cluster(3, 1, &[]);
     wait_for_write(&machines[3], "before");
-    let old = eventually(PATIENCE, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
+    let old = eventually(TIMEOUT, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
     let mut lost: Vec<Machine> = machines.drain(1..3).collect();
     for machine in &mut lost {
         machine.kill();
@@ -369,7 +369,7 @@ fn after_quorum_loss_one_server_forms_a_successor_that_others_join() {
     let (code, _, error) = client.command(&["operator", "recover", "-cluster", &old]);
     assert_eq!(code, 1);
     assert!(error.contains("recover the cluster on a server"), "{error}");
-    eventually(PATIENCE, "the cluster is recovered", || {
+    eventually(TIMEOUT, "the cluster is recovered", || {
         let (code, ..) = survivor.command(&["operator", "recover", "-cluster", &old]);
         (code == 0).then_some(())
     });
@@ -377,7 +377,7 @@ fn after_quorum_loss_one_server_forms_a_successor_that_others_join() {
     assert!(reads(survivor, "before"));
     wait_for_write(client, "by-the-client");
     assert!(reads(client, "before"));
-    let new = eventually(PATIENCE, "the client is in the successor cluster", || {
+    let new = eventually(TIMEOUT, "the client is in the successor cluster", || {
         cluster_of(survivor, client).filter(|cluster| *cluster != old)
     });
     assert!(survivor.data().join("raft.retired-0").is_dir(), "the old Raft log must be archived");
@@ -389,14 +389,14 @@ fn after_quorum_loss_one_server_forms_a_successor_that_others_join() {
         machine.start();
     }
     for machine in &lost {
-        eventually(PATIENCE, "a lost server has joined the successor", || {
+        eventually(TIMEOUT, "a lost server has joined the successor", || {
             let archived = machine.data().join("raft.retired-0").is_dir();
             (archived && cluster_of(survivor, machine).as_ref() == Some(&new)).then_some(())
         });
         wait_for_write(machine, &format!("by-the-lost-{}", machine.name));
         assert!(reads(machine, "by-the-survivor"));
     }
-    eventually(PATIENCE, "there are three servers again", || (voters(survivor)?.len() == 3).then_some(()));
+    eventually(TIMEOUT, "there are three servers again", || (voters(survivor)?.len() == 3).then_some(()));
     wait_for_write(survivor, "in-the-end");
     assert!(reads(&lost[0], "in-the-end"));
     // After a restart, the machines are still in the successor cluster.
@@ -411,17 +411,17 @@ fn after_quorum_loss_one_server_forms_a_successor_that_others_join() {
 fn recovery_on_two_servers_forms_only_one_successor() {
     let mut machines = cluster(5, 0, &[]);
     wait_for_write(&machines[0], "before");
-    let old = eventually(PATIENCE, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
+    let old = eventually(TIMEOUT, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
     let mut lost = machines.split_off(2);
     for machine in &mut lost {
         machine.kill();
     }
     let order = ["operator", "recover", "-cluster", &old];
-    eventually(PATIENCE, "one of the servers recovers the cluster", || {
+    eventually(TIMEOUT, "one of the servers recovers the cluster", || {
         let told = machines.iter().map(|machine| machine.command(&order)).collect::<Vec<_>>();
         told.iter().any(|(code, ..)| *code == 0).then_some(())
     });
-    let new = eventually(PATIENCE, "both servers are in the same successor cluster", || {
+    let new = eventually(TIMEOUT, "both servers are in the same successor cluster", || {
         let [one, other] = [0, 1].map(|number| cluster_of(&machines[number], &machines[number]));
         one.filter(|cluster| *cluster != old && other.as_ref() == Some(cluster))
     });
@@ -434,13 +434,13 @@ fn recovery_on_two_servers_forms_only_one_successor() {
         machines.push(machine);
     }
     for machine in &machines {
-        eventually(PATIENCE, "every machine is in the successor cluster", || {
+        eventually(TIMEOUT, "every machine is in the successor cluster", || {
             (cluster_of(machine, machine).as_ref() == Some(&new)).then_some(())
         });
         wait_for_write(machine, &format!("by-{}", machine.name));
         assert!(reads(machine, "before"));
     }
-    eventually(PATIENCE, "all machines report the same leader", || {
+    eventually(TIMEOUT, "all machines report the same leader", || {
         let leaders: BTreeSet<String> = machines.iter().map(leader_of).collect();
         (leaders.len() == 1).then_some(())
     });
@@ -453,23 +453,23 @@ fn after_a_recovery_new_machines_find_the_successor_through_etcd() {
         (1..=3).map(|number| Machine::bootstrap(&format!("m{number}"), &etcd.url(), 3).started()).collect();
     formed(&machines.iter().collect::<Vec<_>>(), 3);
     wait_for_write(&machines[0], "before");
-    let old = eventually(PATIENCE, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
+    let old = eventually(TIMEOUT, "the server has a cluster tag", || cluster_of(&machines[0], &machines[0]));
     let mut lost = machines.split_off(1);
     for machine in &mut lost {
         machine.kill();
     }
     let mut survivor = machines.remove(0);
-    eventually(PATIENCE, "the cluster is recovered", || {
+    eventually(TIMEOUT, "the cluster is recovered", || {
         let (code, ..) = survivor.command(&["operator", "recover", "-cluster", &old]);
         (code == 0).then_some(())
     });
     wait_for_write(&survivor, "after");
-    let certificate = eventually(PATIENCE, "etcd has the successor's bootstrap certificate", || {
+    let certificate = eventually(TIMEOUT, "etcd has the successor's bootstrap certificate", || {
         let text = etcd.pairs("/consul.io/bootstrap/cluster").pop()?.1;
         let certificate: serde_json::Value = serde_json::from_str(&text).unwrap();
         (certificate["cluster_id"] != old.as_str()).then_some(certificate)
     });
-    let successor = eventually(PATIENCE, "the survivor's cluster tag names the successor", || {
+    let successor = eventually(TIMEOUT, "the survivor's cluster tag names the successor", || {
         cluster_of(&survivor, &survivor).filter(|cluster| *cluster != old)
     });
     assert_eq!(
@@ -484,7 +484,7 @@ fn after_a_recovery_new_machines_find_the_successor_through_etcd() {
         machine.start();
     }
     for machine in &lost {
-        eventually(PATIENCE, "a lost server has joined the successor", || {
+        eventually(TIMEOUT, "a lost server has joined the successor", || {
             (cluster_of(&survivor, machine).as_deref() == Some(successor.as_str())).then_some(())
         });
         wait_for_write(machine, &format!("by-the-lost-{}", machine.name));
@@ -493,7 +493,7 @@ fn after_a_recovery_new_machines_find_the_successor_through_etcd() {
     survivor.stop();
     survivor.start();
     wait_for_write(&survivor, "after-a-restart");
-    let again = eventually(PATIENCE, "the survivor has a cluster tag", || cluster_of(&survivor, &survivor));
+    let again = eventually(TIMEOUT, "the survivor has a cluster tag", || cluster_of(&survivor, &survivor));
     assert_eq!(again, successor);
 }
 

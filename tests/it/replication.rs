@@ -22,7 +22,7 @@ use corediscover::tasks::Tasks;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::support::{PATIENCE, loopback};
+use crate::support::{TIMEOUT, loopback};
 
 struct Member {
     tasks: Tasks,
@@ -89,18 +89,18 @@ fn names(replica: &Replica) -> Vec<String> {
 }
 
 async fn until(what: &str, mut look: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !look() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// Registers a node. Retries on failure, which can happen when the leader changes.
 async fn register(consensus: &impl Consensus, name: String) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while let Err(error) = consensus.propose(node(&name)).await {
-        assert!(Instant::now() < deadline, "{name} was not registered within {PATIENCE:?}: {error:?}");
+        assert!(Instant::now() < deadline, "{name} was not registered within {TIMEOUT:?}: {error:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

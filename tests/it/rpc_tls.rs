@@ -10,7 +10,7 @@ use std::process::Command;
 use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::{Value, json};
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{bare_command, built, corediscover, eventually, said};
 
 /// The first message that an agent of release 0.1 sends.
@@ -71,7 +71,7 @@ fn configuration(path: &Path, text: &Value) -> String {
 }
 
 fn wait_for_log(machine: &Machine, words: &str) {
-    eventually(PATIENCE, &format!("{} logs `{words}`", machine.name), || {
+    eventually(TIMEOUT, &format!("{} logs `{words}`", machine.name), || {
         machine.log().contains(words).then_some(())
     });
 }
@@ -169,10 +169,10 @@ fn logs_expired_certificate_and_loads_its_replacement_on_reload() {
 
 #[test]
 fn peer_without_the_encryption_key_gets_a_key_needed_error() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (code, key, errors) = said(&corediscover().arg("keygen").output().unwrap());
     assert_eq!(code, 0, "{errors}");
-    let file = configuration(&folder.path().join("key.json"), &json!({ "encrypt": key.trim() }));
+    let file = configuration(&dir.path().join("key.json"), &json!({ "encrypt": key.trim() }));
     let server = Machine::agent("server", &["-server", "-bootstrap", "-config-file", &file]).started();
     let join = server.address.to_string();
     let client = Machine::agent("client", &["-join", &join, "-config-file", &file]).started();
@@ -180,7 +180,7 @@ fn peer_without_the_encryption_key_gets_a_key_needed_error() {
     assert!(client.put("/v1/kv/a", "1"));
 
     let mut stream = TcpStream::connect(server.socket(8300)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let length = u32::try_from(OLD_HELLO.len()).unwrap().to_be_bytes();
     stream.write_all(&[&length, OLD_HELLO].concat()).unwrap();
     let mut answer = Vec::new();

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually};
 
 #[test]
@@ -67,17 +67,17 @@ fn logs_service_names_invalid_in_dns_and_duplicate_check_ids() {
         assert!(machine.put("/v1/agent/service/register", &body));
     }
     for words in ["Service name will not be discoverable via DNS due to", "now belongs to the service"] {
-        eventually(PATIENCE, words, || machine.log().contains(words).then_some(()));
+        eventually(TIMEOUT, words, || machine.log().contains(words).then_some(()));
     }
 }
 
 /// Extracts an archive and returns a function that reads a file from it.
 fn unpacked(machine: &Machine, archive: &str) -> impl Fn(&str) -> Option<String> {
-    let folder = machine.home().join("unpacked");
-    fs::create_dir(&folder).unwrap();
+    let dir = machine.home().join("unpacked");
+    fs::create_dir(&dir).unwrap();
     let archive = machine.home().join(archive);
-    assert!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(&folder).status().unwrap().success());
-    move |name: &str| fs::read_to_string(folder.join(name)).ok()
+    assert!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(&dir).status().unwrap().success());
+    move |name: &str| fs::read_to_string(dir.join(name)).ok()
 }
 
 #[test]
@@ -90,11 +90,11 @@ fn debug_archives_the_requested_targets_when_interrupted() {
     command.stdout(Stdio::null());
     let mut running = Running::start("debug", &mut command);
     let metrics = machine.home().join("found/metrics.json");
-    eventually(PATIENCE, "metrics are captured", || {
+    eventually(TIMEOUT, "metrics are captured", || {
         fs::metadata(&metrics).ok().filter(|file| file.len() > 0).map(drop)
     });
     running.signal(Signal::SIGINT);
-    assert_eq!(running.exit_code(PATIENCE), Some(0));
+    assert_eq!(running.exit_code(TIMEOUT), Some(0));
     assert!(!machine.home().join("found").exists(), "only the archive may remain");
 
     let file = unpacked(&machine, "found.tar.gz");

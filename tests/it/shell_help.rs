@@ -19,13 +19,13 @@ fn printed(arguments: &[&str]) -> String {
 
 /// Types `keys` into an interactive bash with the completions loaded, and returns the terminal output.
 fn type_at_bash(keys: &str) -> String {
-    let folder = tempfile::tempdir().unwrap();
-    symlink(binary(), folder.path().join("corediscover")).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    symlink(binary(), dir.path().join("corediscover")).unwrap();
     let mut terminal = Command::new("script")
         .args(["--quiet", "--command", "bash --noprofile --norc -i", "/dev/null"])
-        .env("PATH", format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap()))
+        .env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap()))
         .env("TERM", "dumb")
-        .env("HISTFILE", folder.path().join("history"))
+        .env("HISTFILE", dir.path().join("history"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -54,8 +54,8 @@ fn generates_zsh_and_fish_completions_and_rejects_unknown_shells() {
 
 #[test]
 fn every_command_has_a_manual_page_that_man_can_show() {
-    let folder = tempfile::tempdir().unwrap();
-    let pages = folder.path().join("new/man1");
+    let dir = tempfile::tempdir().unwrap();
+    let pages = dir.path().join("new/man1");
     let listed = printed(&["man", pages.to_str().unwrap()]);
     let written: BTreeSet<String> = fs::read_dir(&pages)
         .unwrap()

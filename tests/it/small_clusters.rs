@@ -2,7 +2,7 @@
 
 use crate::manual::lines;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// Starts one server and `clients` clients that join it.
 fn one_server(clients: usize) -> Vec<Machine> {
@@ -18,7 +18,7 @@ fn one_server(clients: usize) -> Vec<Machine> {
 /// Waits until the output of `status` contains `wanted`, and returns that output.
 #[track_caller]
 fn wait_for_status(machine: &Machine, wanted: &str) -> String {
-    eventually(PATIENCE, &format!("{}: status prints `{wanted}`", machine.name), || {
+    eventually(TIMEOUT, &format!("{}: status prints `{wanted}`", machine.name), || {
         let (_, text, _) = machine.command(&["status"]);
         text.contains(wanted).then_some(text)
     })
@@ -53,7 +53,7 @@ fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
     assert!(client.put("/v1/catalog/register", external));
     assert_eq!(client.types("corediscover operator export backup.json").0, 0);
     let catalog = || client.get("/v1/catalog/services?stale").map(|services| services.to_string());
-    eventually(PATIENCE, "the client has both services", || {
+    eventually(TIMEOUT, "the client has both services", || {
         catalog().filter(|names| names.contains("web") && names.contains("print"))
     });
 
@@ -69,7 +69,7 @@ fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
 
     machines[0].kill();
     wait_for_status(&client, "Run `corediscover doctor` to see what to start, or how to recover ");
-    let printed = eventually(PATIENCE, "the client forms a successor cluster", || {
+    let printed = eventually(TIMEOUT, "the client forms a successor cluster", || {
         let (code, text, _) = client.types(&recover);
         (code == 0).then_some(text)
     });
@@ -81,10 +81,10 @@ fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
 
     // The lost server returns and joins the successor cluster.
     machines[0].start();
-    eventually(PATIENCE, "the old server joins the successor and archives its Raft log", || {
+    eventually(TIMEOUT, "the old server joins the successor and archives its Raft log", || {
         machines[0].data().join("raft.retired-0").is_dir().then_some(())
     });
-    eventually(PATIENCE, "the old server reads the successor's KV entries", || {
+    eventually(TIMEOUT, "the old server reads the successor's KV entries", || {
         (machines[0].read("/v1/kv/app/port?raw") == (200, b"6379".to_vec())).then_some(())
     });
 }

@@ -6,7 +6,7 @@ use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 
 use crate::manual::lines;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 const EXTERNAL: &str =
     r#"{"Node": "ext", "Address": "10.9.8.7", "Service": {"Service": "mail", "Port": 25}}"#;
@@ -42,7 +42,7 @@ fn cluster_restored_from_a_snapshot_serves_reads_and_writes() {
             assert_eq!(machine.read("/v1/kv/a?raw"), (200, b"1".to_vec()));
             assert_eq!(machine.read("/v1/kv/large?raw").1.len(), large.len());
             assert_eq!(machine.read("/v1/kv/b").0, 404);
-            eventually(PATIENCE, "the restored service resolves in DNS", || {
+            eventually(TIMEOUT, "the restored service resolves in DNS", || {
                 (machine.dig(&["mail.service.consul"]) == ["10.9.8.7"]).then_some(())
             });
         }
@@ -66,8 +66,8 @@ fn cluster_restored_from_a_snapshot_serves_reads_and_writes() {
 
 #[test]
 fn missing_or_invalid_snapshot_files_exit_with_status_1() {
-    let folder = tempfile::tempdir().unwrap();
-    let bad = folder.path().join("bad").display().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let bad = dir.path().join("bad").display().to_string();
     write_atomic(bad.as_ref(), b"garbage\n", MODE_PRIVATE).unwrap();
     let nobody = Machine::agent("m1", &[]);
     for (arguments, want) in [

@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// The value of a metric in the Prometheus text format.
 fn value(page: &str, metric: &str) -> Option<f64> {
@@ -13,7 +13,7 @@ fn value(page: &str, metric: &str) -> Option<f64> {
 #[test]
 fn exports_server_metrics_to_prometheus_and_statsd() {
     let statsd = UdpSocket::bind("127.0.0.1:0").unwrap();
-    statsd.set_read_timeout(Some(PATIENCE)).unwrap();
+    statsd.set_read_timeout(Some(TIMEOUT)).unwrap();
     let text = format!(
         r#"telemetry {{ prometheus_retention_time = "60s" statsd_address = "{}" metrics_prefix = "consul" }}"#,
         statsd.local_addr().unwrap()
@@ -33,7 +33,7 @@ fn exports_server_metrics_to_prometheus_and_statsd() {
         assert_eq!(status, 200);
         Some(String::from_utf8(body).unwrap())
     };
-    let page = eventually(PATIENCE, "autopilot reports the server as healthy", || {
+    let page = eventually(TIMEOUT, "autopilot reports the server as healthy", || {
         page().filter(|page| value(page, "consul_autopilot_healthy") == Some(1.0))
     });
     for (metric, wanted) in [
@@ -53,7 +53,7 @@ fn exports_server_metrics_to_prometheus_and_statsd() {
     assert!(median > 0.0 && median < 60_000.0, "{median} ms");
 
     let mut datagram = [0; 2048];
-    eventually(PATIENCE, "statsd receives this machine's gauges", || {
+    eventually(TIMEOUT, "statsd receives this machine's gauges", || {
         let length = statsd.recv(&mut datagram).unwrap();
         let text = std::str::from_utf8(&datagram[..length]).unwrap();
         text.lines().any(|line| line.ends_with(".server.isLeader:1|g")).then_some(())

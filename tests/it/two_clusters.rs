@@ -7,7 +7,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use crate::manual::lines;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{corediscover, eventually};
 
 /// The encryption keys of two clusters.
@@ -86,7 +86,7 @@ fn clusters_never_merge_but_a_lone_machine_can_move_with_its_data() {
     lone.append_flags(&["-retry-join", &there.address.to_string()]);
     lone.start();
     let found =
-        eventually(PATIENCE, "the agent reports that it is configured to join another cluster", || {
+        eventually(TIMEOUT, "the agent reports that it is configured to join another cluster", || {
             lone.get("/v1/agent/other-clusters").filter(|found| found != &json!([]))
         });
     assert_eq!(found[0]["Address"], format!("{}:8301", there.address));
@@ -121,7 +121,7 @@ fn no_hint_to_move_when_other_members_are_only_down() {
     left.kill();
     // After a restart, the gossip member list contains no other members.
     left.start();
-    eventually(PATIENCE, "the agent responds", || left.get("/v1/agent/self"));
+    eventually(TIMEOUT, "the agent responds", || left.get("/v1/agent/self"));
     let text = refused(&left, &there);
     assert!(text.contains("(2 members") && !text.contains("operator reset"), "{text}");
 }
@@ -163,7 +163,7 @@ fn machine_with_another_key_moves_by_following_the_hints() {
     // The machine's flags still contain the key of its old cluster.
     lone.start();
     formed(&[&there, &fellow, &lone], 3);
-    eventually(PATIENCE, "all machines have the cluster's key and none has the old key", || {
+    eventually(TIMEOUT, "all machines have the cluster's key and none has the old key", || {
         let (_, list, _) = there.command(&["keyring", "-list"]);
         (list.contains(&format!("{KEY} [3/3]")) && !list.contains(OTHER_KEY)).then_some(())
     });
@@ -240,7 +240,7 @@ fn move_to_other_cluster(lone: &mut Machine, there: &Machine) {
     let (aside, _) = aside.split_once("; ").unwrap();
     assert!(Path::new(aside).join("raft/log").is_dir(), "the old Raft log must be kept: {aside}");
     lone.start();
-    eventually(PATIENCE, "the machine is in the larger cluster, with its service", || {
+    eventually(TIMEOUT, "the machine is in the larger cluster, with its service", || {
         let web = there.get("/v1/catalog/service/web")?;
         (web.as_array()?.iter().map(|row| &row["Node"]).collect::<Vec<&Value>>() == ["lone"]).then_some(())
     });

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::support::etcd::Etcd;
-use crate::support::machine::{PATIENCE, request};
+use crate::support::machine::{TIMEOUT, request};
 use crate::support::{Running, bare_command, binary, corediscover, eventually};
 
 /// Runs `up` on its own loopback network, with its own temporary directory.
@@ -89,11 +89,8 @@ impl Up {
     }
 }
 
-fn list(folder: &Path) -> Vec<String> {
-    std::fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-        .collect()
+fn list(dir: &Path) -> Vec<String> {
+    std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
@@ -160,9 +157,9 @@ fn interrupted_check_fails() {
     // No etcd listens there, so the check cannot succeed before the signal arrives.
     let nobody = format!("http://{}:1", up.base);
     let mut process = up.start(&["--check", "--no-docker", "--etcd", &nobody]);
-    eventually(PATIENCE, "the machines start", || (up.processes().len() == 4).then_some(()));
+    eventually(TIMEOUT, "the machines start", || (up.processes().len() == 4).then_some(()));
     process.signal(Signal::SIGINT);
-    assert_eq!(process.exit_code(PATIENCE), Some(1), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(1), "{}", up.said());
     assert!(up.said().contains("interrupted before the check finished"), "{}", up.said());
     up.assert_cleaned_up();
 }
@@ -172,9 +169,9 @@ fn reports_why_the_cluster_does_not_form() {
     let up = Up::new();
     let nobody = format!("http://{}:1", up.base);
     let mut process = up.start(&["--no-docker", "--etcd", &nobody]);
-    eventually(PATIENCE, "the reason is shown", || up.said().contains("cannot be used").then_some(()));
+    eventually(TIMEOUT, "the reason is shown", || up.said().contains("cannot be used").then_some(()));
     process.signal(Signal::SIGINT);
-    assert_eq!(process.exit_code(PATIENCE), Some(0), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
     up.assert_cleaned_up();
 }
 
@@ -196,9 +193,9 @@ fn cluster_stops_when_its_terminal_is_closed() {
     // Keep stdin open, as it would be on a real terminal.
     command.stdin(Stdio::piped()).stdout(File::create(up.log()).unwrap());
     let mut terminal = Running::start("script", &mut command);
-    eventually(PATIENCE, "up is ready", || up.said().contains("Ready after ").then_some(()));
+    eventually(TIMEOUT, "up is ready", || up.said().contains("Ready after ").then_some(()));
     terminal.kill();
-    eventually(PATIENCE, "the machines exit", || up.processes().is_empty().then_some(()));
+    eventually(TIMEOUT, "the machines exit", || up.processes().is_empty().then_some(()));
     up.assert_cleaned_up();
 }
 
@@ -208,7 +205,7 @@ fn up_works_with_a_real_etcd_and_stops_on_interrupt() {
     let up = Up::new();
     // This also runs the registrator if Docker is available.
     let mut process = up.start(&["--etcd", &etcd.url()]);
-    eventually(PATIENCE, "up is ready", || up.said().contains("Ctrl-C stops the cluster.").then_some(()));
+    eventually(TIMEOUT, "up is ready", || up.said().contains("Ctrl-C stops the cluster.").then_some(()));
     assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 3);
     let said = up.said();
     let last = up.last_address();
@@ -229,12 +226,12 @@ fn up_works_with_a_real_etcd_and_stops_on_interrupt() {
     let body = br#"{"Name": "web", "Port": 80}"#;
     let answer = request((up.base, 8500).into(), "PUT", "/v1/agent/service/register", body);
     assert_eq!(answer.unwrap().0, 200);
-    eventually(PATIENCE, "the service is in the table", || {
+    eventually(TIMEOUT, "the service is in the table", || {
         up.said().lines().any(|line| line.starts_with("web ") && line.ends_with(" 1")).then_some(())
     });
 
     process.signal(Signal::SIGINT);
-    assert_eq!(process.exit_code(PATIENCE), Some(0), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
     up.assert_cleaned_up();
     assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 0, "the claims must be released");
 }
@@ -243,23 +240,23 @@ fn up_works_with_a_real_etcd_and_stops_on_interrupt() {
 fn machines_stop_when_up_is_killed_and_their_data_can_be_reused() {
     let up = Up::new();
     let data = tempfile::tempdir().unwrap();
-    let folder = data.path().join("kept").display().to_string();
-    let arguments = ["--no-docker", "--data-dir", &folder];
+    let dir = data.path().join("kept").display().to_string();
+    let arguments = ["--no-docker", "--data-dir", &dir];
     let mut process = up.start(&arguments);
-    eventually(PATIENCE, "up is ready", || up.said().contains("Ready after ").then_some(()));
+    eventually(TIMEOUT, "up is ready", || up.said().contains("Ready after ").then_some(()));
     let running = up.processes();
     assert!(running.len() == 4 && running.contains(&process.id()), "up and three machines: {running:?}");
     let put = request((up.base, 8500).into(), "PUT", "/v1/kv/kept", b"value").unwrap();
     assert_eq!((put.0, put.2.as_slice()), (200, &b"true"[..]));
     process.kill();
-    eventually(PATIENCE, "the machines exit", || up.processes().is_empty().then_some(()));
+    eventually(TIMEOUT, "the machines exit", || up.processes().is_empty().then_some(()));
 
     let mut process = up.start(&arguments);
-    eventually(PATIENCE, "up is ready again", || up.said().contains("Ready after ").then_some(()));
+    eventually(TIMEOUT, "up is ready again", || up.said().contains("Ready after ").then_some(()));
     let got = request((up.last_address(), 8500).into(), "GET", "/v1/kv/kept?raw", b"").unwrap();
     assert_eq!((got.0, got.2.as_slice()), (200, &b"value"[..]));
     process.signal(Signal::SIGTERM);
-    assert_eq!(process.exit_code(PATIENCE), Some(0), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
     up.assert_cleaned_up();
-    assert!(Path::new(&folder).join("machine-1").is_dir(), "an explicit --data-dir must be kept");
+    assert!(Path::new(&dir).join("machine-1").is_dir(), "an explicit --data-dir must be kept");
 }

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::Signal;
 
 use crate::manual;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually, loopback};
 
 fn machine(flags: &[&str]) -> Machine {
@@ -38,8 +38,8 @@ fn session_of(machine: &Machine, key: &str) -> Option<String> {
 #[test]
 fn lock_serializes_commands_and_issues_increasing_fencing_tokens() {
     let machine = machine(&[]);
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
     // A contender waiting for a plain lock cannot be observed, so the sleep gives a broken lock time to admit
     // it. A slow machine can hide such a bug, but cannot make the test fail.
     let script = format!(
@@ -49,7 +49,7 @@ fn lock_serializes_commands_and_issues_increasing_fencing_tokens() {
     let mut all: Vec<Running> =
         (0..4).map(|_| Running::start("lock", &mut lock(&machine, &["job", &script]))).collect();
     for one in &mut all {
-        assert_eq!(one.exit_code(PATIENCE), Some(0));
+        assert_eq!(one.exit_code(TIMEOUT), Some(0));
     }
     let lines = lines(&log);
     assert_eq!(lines.len(), 8, "{lines:?}");
@@ -71,8 +71,8 @@ fn lock_serializes_commands_and_issues_increasing_fencing_tokens() {
 #[test]
 fn lock_stops_its_command_on_session_loss_and_forwards_signals() {
     let machine = machine(&[]);
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
     let script = format!(
         "trap 'echo hup >> \"{0}\"' HUP; trap 'echo term >> \"{0}\"; exit 0' TERM; echo begin >> '{0}'; \
          while true; do sleep 0.1; done",
@@ -82,30 +82,30 @@ fn lock_stops_its_command_on_session_loss_and_forwards_signals() {
 
     // Another client destroys the session.
     let mut first = Running::start("lock", &mut lock(&machine, &["a", &script]));
-    eventually(PATIENCE, "the command runs", || has("begin"));
+    eventually(TIMEOUT, "the command runs", || has("begin"));
     first.signal(Signal::SIGHUP);
-    eventually(PATIENCE, "the command receives the signal", || has("hup"));
+    eventually(TIMEOUT, "the command receives the signal", || has("hup"));
     let session = session_of(&machine, "a/.lock").unwrap();
     let (code, _, errors) = machine.command(&["lock", "-try=300ms", "a", "true"]);
     assert_eq!((code, errors.as_str()), (1, "Shutdown triggered or timeout during lock acquisition\n"));
     assert!(machine.put(&format!("/v1/session/destroy/{session}"), ""));
-    assert_eq!(first.exit_code(PATIENCE), Some(1));
+    assert_eq!(first.exit_code(TIMEOUT), Some(1));
     assert!(has("term").is_some());
 
     // On SIGTERM, `lock` stops the command and then exits.
     fs::remove_file(&log).unwrap();
     let mut second = Running::start("lock", &mut lock(&machine, &["b", &script]));
-    eventually(PATIENCE, "the command runs", || has("begin"));
+    eventually(TIMEOUT, "the command runs", || has("begin"));
     second.signal(Signal::SIGTERM);
-    assert_eq!(second.exit_code(PATIENCE), Some(0));
+    assert_eq!(second.exit_code(TIMEOUT), Some(0));
     assert!(has("term").is_some());
 
     // A killed `lock` cannot renew its session, so its command must stop too.
     fs::remove_file(&log).unwrap();
     let mut third = Running::start("lock", &mut lock(&machine, &["c", &script]));
-    eventually(PATIENCE, "the command runs", || has("begin"));
+    eventually(TIMEOUT, "the command runs", || has("begin"));
     third.kill();
-    eventually(PATIENCE, "the command stops when `lock` is killed", || has("term"));
+    eventually(TIMEOUT, "the command stops when `lock` is killed", || has("term"));
 }
 
 #[test]
@@ -137,28 +137,28 @@ fn lock_messages_and_exit_statuses_match_consul() {
 fn watch_started_without_a_leader_waits_for_one() {
     let flags = ["-server", "-bootstrap-expect", "2"];
     let first = Machine::agent("m1", &flags).started();
-    eventually(PATIENCE, "the agent responds", || first.get("/v1/status/leader"));
-    let folder = tempfile::tempdir().unwrap();
-    let (log, errors) = (folder.path().join("log"), folder.path().join("errors"));
+    eventually(TIMEOUT, "the agent responds", || first.get("/v1/status/leader"));
+    let dir = tempfile::tempdir().unwrap();
+    let (log, errors) = (dir.path().join("log"), dir.path().join("errors"));
     let mut watch = corediscover();
     watch.args(["watch", "-type=key", "-key=a", &format!("cat >> '{}'", log.display())]);
     watch.env("CONSUL_HTTP_ADDR", first.socket(8500).to_string()).stderr(fs::File::create(&errors).unwrap());
     let _running = Running::start("watch", &mut watch);
-    eventually(PATIENCE, "the watch reports that there is no leader", || {
+    eventually(TIMEOUT, "the watch reports that there is no leader", || {
         fs::read_to_string(&errors).unwrap().contains("No cluster leader").then_some(())
     });
     let join = first.address.to_string();
     let _second = Machine::agent("m2", &[&flags[..], &["-retry-join", &join]].concat()).started();
-    eventually(PATIENCE, "the handler runs for the missing key", || (lines(&log) == ["null"]).then_some(()));
+    eventually(TIMEOUT, "the handler runs for the missing key", || (lines(&log) == ["null"]).then_some(()));
 }
 
 #[test]
 fn semaphore_runs_as_many_commands_at_once_as_its_limit() {
     let machine = machine(&[]);
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
     // Each time the test creates this file, exactly one command removes it and exits.
-    let permit = folder.path().join("permit");
+    let permit = dir.path().join("permit");
     let script = format!(
         "echo begin >> '{0}'; until rm '{1}' 2>/dev/null; do sleep 0.05; done; echo end >> '{0}'",
         log.display(),
@@ -166,19 +166,19 @@ fn semaphore_runs_as_many_commands_at_once_as_its_limit() {
     );
     let mut all: Vec<Running> =
         (0..5).map(|_| Running::start("lock", &mut lock(&machine, &["-n=2", "job", &script]))).collect();
-    eventually(PATIENCE, "all five contend for the lock", || {
+    eventually(TIMEOUT, "all five contend for the lock", || {
         let keys = machine.get("/v1/kv/job/?recurse")?;
         (keys.as_array()?.iter().filter(|key| key["Session"].is_string()).count() == 5).then_some(())
     });
     let count = |word: &str| lines(&log).iter().filter(|line| *line == word).count();
     for ended in 0..5_usize {
-        eventually(PATIENCE, "every free slot is taken", || {
+        eventually(TIMEOUT, "every free slot is taken", || {
             (count("end") == ended && count("begin") >= (ended + 2).min(5)).then_some(())
         });
         fs::File::create(&permit).unwrap();
     }
     for one in &mut all {
-        assert_eq!(one.exit_code(PATIENCE), Some(0));
+        assert_eq!(one.exit_code(TIMEOUT), Some(0));
     }
     let (mut now, mut most) = (0_usize, 0);
     for line in lines(&log) {
@@ -191,8 +191,8 @@ fn semaphore_runs_as_many_commands_at_once_as_its_limit() {
 #[test]
 fn semaphore_fencing_tokens_are_unique_and_increasing() {
     let machine = machine(&[]);
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
     let script = format!("echo $COREDISCOVER_FENCING_TOKEN >> '{}'", log.display());
     let write_list = |sessions: &[String]| {
         let holders: BTreeMap<&String, bool> = sessions.iter().map(|session| (session, true)).collect();
@@ -211,7 +211,7 @@ fn semaphore_fencing_tokens_are_unique_and_increasing() {
     write_list(&taken);
     let mut all =
         [(); 2].map(|()| Running::start("lock", &mut lock(&machine, &["-n=2", "job", script.as_str()])));
-    let waiting = eventually(PATIENCE, "two contenders are waiting", || {
+    let waiting = eventually(TIMEOUT, "two contenders are waiting", || {
         let keys = machine.get("/v1/kv/job/?recurse")?;
         let sessions = keys.as_array()?.iter().filter_map(|key| key["Session"].as_str());
         let others: Vec<String> =
@@ -221,7 +221,7 @@ fn semaphore_fencing_tokens_are_unique_and_increasing() {
     // Admit both contenders in one write, before either of them reads the holder list again.
     write_list(&waiting);
     for one in &mut all {
-        assert_eq!(one.exit_code(PATIENCE), Some(0));
+        assert_eq!(one.exit_code(TIMEOUT), Some(0));
     }
     assert_eq!(machine.command(&["lock", "-n=2", "job", script.as_str()]).0, 0);
     let tokens: Vec<u64> = lines(&log).iter().map(|token| token.parse().unwrap()).collect();
@@ -233,7 +233,7 @@ fn semaphore_fencing_tokens_are_unique_and_increasing() {
 fn machine_falsely_marked_failed_keeps_its_lock_until_the_command_exits() {
     let machine = machine(&[]);
     let session = |behavior: &str| {
-        eventually(PATIENCE, &format!("there is a session with behavior {behavior}"), || {
+        eventually(TIMEOUT, &format!("there is a session with behavior {behavior}"), || {
             let sessions = machine.get("/v1/session/list")?;
             sessions.as_array()?.iter().find(|session| session["Behavior"] == behavior).cloned()
         })
@@ -255,8 +255,8 @@ fn machine_falsely_marked_failed_keeps_its_lock_until_the_command_exits() {
 
 #[test]
 fn configured_watches_run_their_handlers_and_are_updated_on_reload() {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, log) = (folder.path().join("watches.json"), folder.path().join("log"));
+    let dir = tempfile::tempdir().unwrap();
+    let (file, log) = (dir.path().join("watches.json"), dir.path().join("log"));
     let configure = |key: &str| {
         let script = format!("echo $CONSUL_INDEX $(cat) >> '{}'", log.display());
         let text = serde_json::json!({ "watches": [{ "type": "key", "key": key, "handler": script }] });
@@ -265,16 +265,16 @@ fn configured_watches_run_their_handlers_and_are_updated_on_reload() {
     configure("a");
     let machine = machine(&["-config-file", file.to_str().unwrap()]);
     let has = |part: &str| lines(&log).iter().any(|line| line.contains(part)).then_some(());
-    eventually(PATIENCE, "the handler receives null for the missing key", || has(" null"));
+    eventually(TIMEOUT, "the handler receives null for the missing key", || has(" null"));
     assert!(machine.put("/v1/kv/a", "one"));
-    eventually(PATIENCE, "the handler receives the KV entry", || has("\"Value\":\"b25l\""));
+    eventually(TIMEOUT, "the handler receives the KV entry", || has("\"Value\":\"b25l\""));
     configure("b");
     assert!(machine.put("/v1/agent/reload", ""));
     assert!(machine.put("/v1/kv/b", "two"));
-    eventually(PATIENCE, "the new watch runs", || has("\"Value\":\"dHdv\""));
+    eventually(TIMEOUT, "the new watch runs", || has("\"Value\":\"dHdv\""));
     assert!(machine.put("/v1/kv/a", "three"));
     assert!(machine.put("/v1/kv/b", "four"));
-    eventually(PATIENCE, "the new watch keeps running", || has("\"Value\":\"Zm91cg==\""));
+    eventually(TIMEOUT, "the new watch keeps running", || has("\"Value\":\"Zm91cg==\""));
     assert!(has("\"Value\":\"dGhyZWU=\"").is_none(), "the old watch must have stopped");
 }
 
@@ -302,7 +302,7 @@ fn documented_watches_send_changes_to_a_command_and_a_url() {
     let machine = machine(&[]);
     let [now, follow, hook] = manual::lines("Watches");
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 8001}"#));
-    eventually(PATIENCE, "the service is shown", || {
+    eventually(TIMEOUT, "the service is shown", || {
         let (code, text, _) = machine.types(&now);
         (code == 0 && text.contains("8001")).then_some(())
     });
@@ -310,7 +310,7 @@ fn documented_watches_send_changes_to_a_command_and_a_url() {
     // Use `exec`, so that killing this process stops the watch.
     let watch = Running::start("watch", &mut machine.shell(&format!("exec {follow}")));
     let wait_for_port = |port: &str| {
-        eventually(PATIENCE, "the handler receives the service", || {
+        eventually(TIMEOUT, "the handler receives the service", || {
             let text = fs::read_to_string(machine.home().join("backends")).ok()?;
             text.contains(port).then_some(())
         });
@@ -337,7 +337,7 @@ fn documented_watches_send_changes_to_a_command_and_a_url() {
     assert!(request.starts_with("POST /mode ") && lower.contains("x-consul-index: "), "{request}");
     assert!(request.contains("\"Value\":\"b25l\""), "{request}");
     watch.signal(Signal::SIGTERM);
-    assert_eq!(watch.exit_code(PATIENCE), Some(0));
+    assert_eq!(watch.exit_code(TIMEOUT), Some(0));
 }
 
 #[test]

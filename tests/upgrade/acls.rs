@@ -6,7 +6,7 @@ use crate::load::Load;
 use crate::new_feature::{OLD_CLIENT, assert_data_is_refused};
 use crate::rolling::exchange;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 
 const ACLS: [&str; 2] = ["-hcl", "acl { enabled = true }"];
 /// The client that is upgraded. Like the old client, it has no `acl` block.
@@ -29,7 +29,7 @@ fn enable_acls(cluster: &mut Cluster, load: &Load) {
 
 /// Waits until `status` prints a warning with `text` that lists exactly these members.
 fn assert_named(machine: &Machine, text: &str, names: &str) {
-    eventually(PATIENCE, &format!("`status` reports that {names} {text}"), || {
+    eventually(TIMEOUT, &format!("`status` reports that {names} {text}"), || {
         let (_, report, _) = machine.command(&["status"]);
         report.lines().any(|line| line.contains(text) && line.ends_with(&format!(": {names}"))).then_some(())
     });
@@ -54,10 +54,10 @@ pub(crate) fn acl_policy_waits_for_the_last_old_server(cluster: &mut Cluster, lo
     );
 
     exchange(cluster, load, 2, Release::New);
-    eventually(PATIENCE, "the client enforces the policy", || {
+    eventually(TIMEOUT, "the client enforces the policy", || {
         enforces(&cluster.machines[NEW_CLIENT]).then_some(())
     });
-    eventually(PATIENCE, "the leader writes the policy", || {
+    eventually(TIMEOUT, "the leader writes the policy", || {
         cluster
             .machines
             .iter()

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::requests::{CHANGING, EVERYWHERE};
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{binary, eventually, loopback};
 
 /// A shell script that runs the binary behind a symlink (`$0`) instead of the default test binary (`$1`).
@@ -101,12 +101,9 @@ impl Cluster {
     /// catalog.
     #[track_caller]
     pub(crate) fn wait_until_healthy(&self, step: &str) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while let Some(trouble) = self.trouble() {
-            assert!(
-                Instant::now() < end,
-                "{step}: the cluster is not healthy within {PATIENCE:?}: {trouble}"
-            );
+            assert!(Instant::now() < end, "{step}: the cluster is not healthy within {TIMEOUT:?}: {trouble}");
             std::thread::park_timeout(POLL_INTERVAL);
         }
     }
@@ -142,7 +139,7 @@ impl Cluster {
         for machine in &self.machines {
             let what =
                 format!("{step}: {} finds {EVERYWHERE} on every machine, and {CHANGING}", machine.name);
-            eventually(PATIENCE, &what, || {
+            eventually(TIMEOUT, &what, || {
                 let instances = |name: &str| {
                     let rows = machine.get(&format!("/v1/health/service/{name}?passing"))?;
                     rows.as_array().map(Vec::len)
@@ -156,7 +153,7 @@ impl Cluster {
 
     /// The index of the leader.
     pub(crate) fn leader(&self) -> usize {
-        eventually(PATIENCE, "one of the machines is reported as leader", || {
+        eventually(TIMEOUT, "one of the machines is reported as leader", || {
             let address = self.machines.iter().find_map(Machine::leader)?;
             self.machines.iter().position(|machine| address == machine.socket(8300).to_string())
         })

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 use crate::requests::{Acknowledged, EVERYWHERE, Kind, Outcome, User, changed};
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 use crate::support::machine::request;
 
 /// Delay between two requests of a user, because five agents share two cores.
@@ -170,7 +170,7 @@ impl Load {
         let count =
             |agent: &Agent| Kind::ALL.map(|kind| agent.served[kind as usize].0.load(Ordering::SeqCst));
         let before: Vec<_> = shared.agents.iter().map(count).collect();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         for (agent, before) in shared.agents.iter().zip(before) {
             for (kind, before) in Kind::ALL.into_iter().zip(before) {
                 let (served, last_failure) = &agent.served[kind as usize];
@@ -181,7 +181,7 @@ impl Load {
                     let why = last_failure.lock().unwrap().clone();
                     assert!(
                         Instant::now() < end,
-                        "{step}: {name} serves no {kind} within {PATIENCE:?}: {why}"
+                        "{step}: {name} serves no {kind} within {TIMEOUT:?}: {why}"
                     );
                     std::thread::park_timeout(PAUSE);
                 }

@@ -10,7 +10,7 @@ use crate::load::Load;
 use crate::requests::OUTSIDE_NODE;
 use crate::rolling::{assert_keys, exchange};
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 
 /// The client that stays on the old release.
 pub(crate) const OLD_CLIENT: usize = 4;
@@ -36,7 +36,7 @@ fn update(asked: &Machine, error: f64) -> Option<(u16, String)> {
 #[track_caller]
 fn assert_stored(cluster: &Cluster, error: f64) {
     for machine in &cluster.machines[..OLD_CLIENT] {
-        eventually(PATIENCE, &format!("{} has the coordinate with error {error}", machine.name), || {
+        eventually(TIMEOUT, &format!("{} has the coordinate with error {error}", machine.name), || {
             let rows = machine.get("/v1/coordinate/nodes")?;
             let row = rows.as_array()?.iter().find(|row| row["Node"] == OUTSIDE_NODE)?;
             (row["Coord"]["Error"] == error).then_some(())
@@ -51,7 +51,7 @@ fn assert_refused(cluster: &Cluster, step: &str, too_old: usize) {
             continue;
         }
         let text = eventually(
-            PATIENCE,
+            TIMEOUT,
             &format!("{step}: {} rejects coordinates because of an old server", machine.name),
             || {
                 let (status, text) = update(machine, 0.5)?;
@@ -74,7 +74,7 @@ fn assert_refused(cluster: &Cluster, step: &str, too_old: usize) {
 
 fn transfer_leadership(cluster: &Cluster, to: usize) {
     let path = format!("/v1/operator/raft/transfer-leader?id={}", cluster.machines[to].name);
-    eventually(PATIENCE, &format!("{} is the leader", cluster.machines[to].name), || {
+    eventually(TIMEOUT, &format!("{} is the leader", cluster.machines[to].name), || {
         let leads = cluster.leader() == to;
         if !leads {
             // If the request is rejected or the response is lost, the next poll retries.
@@ -113,7 +113,7 @@ pub(crate) fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number:
 fn new_feature_waits_for_all_servers_and_does_not_affect_old_clients() {
     let mut cluster = Cluster::formed(2, Release::Old);
     let load = Load::on(&cluster);
-    let own = eventually(PATIENCE, "m1 responds", || cluster.machines[0].get("/v1/agent/self"));
+    let own = eventually(TIMEOUT, "m1 responds", || cluster.machines[0].get("/v1/agent/self"));
     match own["Member"]["Tags"]["protocol"].as_str() {
         None => coordinates_wait_for_the_last_old_server(&mut cluster, &load),
         Some("2") => acls::acl_policy_waits_for_the_last_old_server(&mut cluster, &load),
@@ -143,7 +143,7 @@ fn coordinates_wait_for_the_last_old_server(cluster: &mut Cluster, load: &Load) 
     // Through a server and through a client.
     for (number, error) in [(0, 0.25), (3, 0.75)] {
         let machine = &cluster.machines[number];
-        eventually(PATIENCE, &format!("{} accepts a coordinate", machine.name), || {
+        eventually(TIMEOUT, &format!("{} accepts a coordinate", machine.name), || {
             let (status, text) = update(machine, error)?;
             assert!(
                 status == 200 || text.contains("No cluster leader"),

@@ -219,8 +219,8 @@ mod tests {
     async fn single_agent_leaves_promptly_and_responds_once_it_has_left() {
         let text =
             r#"{"bind_addr": "127.0.0.1", "ports": {"http": 0, "dns": -1, "server": 0, "serf_lan": 0}}"#;
-        let folder = tempfile::tempdir().unwrap();
-        let pid_file = folder.path().join("pid");
+        let dir = tempfile::tempdir().unwrap();
+        let pid_file = dir.path().join("pid");
         let written = pid_file.clone();
         let read = move || {
             let pid_file = Some(written.clone());

@@ -91,8 +91,8 @@ mod tests {
 
     #[test]
     fn blank_disk_gets_a_persistent_incarnation() {
-        let folder = tempfile::tempdir().unwrap();
-        let data_dir = folder.path().join("data");
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().join("data");
         let (first, local) = Disk::open(&data_dir).unwrap().load().unwrap();
         assert_eq!(local, LocalState::default());
         assert_eq!(Disk::open(&data_dir).unwrap().load().unwrap().0, first);
@@ -100,9 +100,9 @@ mod tests {
 
     #[test]
     fn rejects_a_second_process_on_the_same_directory() {
-        let folder = tempfile::tempdir().unwrap();
-        let _first = Disk::open(folder.path()).unwrap();
-        let error = Disk::open(folder.path()).err().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let _first = Disk::open(dir.path()).unwrap();
+        let error = Disk::open(dir.path()).err().unwrap();
         assert!(
             corediscover_host::hint::report(&error).contains("is in use by another process"),
             "{error:?}"
@@ -112,18 +112,18 @@ mod tests {
     #[test]
     fn reads_format_1_bootstrap_record_and_rejects_newer_formats() {
         let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/bootstrap");
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for file in ["birth.json", "incarnation"] {
-            std::fs::copy(format!("{fixture}/{file}"), folder.path().join(file)).unwrap();
+            std::fs::copy(format!("{fixture}/{file}"), dir.path().join(file)).unwrap();
         }
-        let disk = Disk::open(folder.path()).unwrap();
+        let disk = Disk::open(dir.path()).unwrap();
         let (incarnation, local) = disk.load().unwrap();
         assert_eq!(incarnation.to_string(), "a1eace80-ce69-4bd0-9cb1-1f237fef0d2f");
         let record = local.record.unwrap();
         assert_eq!(record.cluster_id.as_str(), "f2be65fc-b3e1-40f4-8193-5596f3954f6a");
         let certificate = record.certificate.unwrap();
         assert!(record.formed && certificate.initial[0].incarnation == incarnation);
-        let path = folder.path().join("birth.json");
+        let path = dir.path().join("birth.json");
         corediscover_host::files::write_atomic(&path, br#"{"format": 2, "record": 7}"#, 0o600).unwrap();
         let report = corediscover_host::hint::report(&disk.load().unwrap_err());
         for word in [&*path.display().to_string(), "format 2", "hint: ", "newer version"] {
@@ -133,10 +133,10 @@ mod tests {
 
     #[test]
     fn rejects_a_bootstrap_record_without_an_incarnation() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = Disk::open(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::open(dir.path()).unwrap();
         let record = r#"{"record": {"cluster_id": "00000000-0000-4000-8000-000000000001", "role": "server", "formed": true}}"#;
-        corediscover_host::files::write_atomic(&folder.path().join("birth.json"), record.as_bytes(), 0o600)
+        corediscover_host::files::write_atomic(&dir.path().join("birth.json"), record.as_bytes(), 0o600)
             .unwrap();
         let error = disk.load().unwrap_err();
         assert!(corediscover_host::hint::report(&error).contains("remove"), "{error:?}");

@@ -307,8 +307,8 @@ mod tests {
     async fn reads_format_1_coordinator_file_and_rejects_newer_formats() {
         let fixture =
             concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/bootstrap/coordinator.json");
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("coordinator.json");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("coordinator.json");
         std::fs::copy(fixture, &path).unwrap();
         let open = || Embedded::in_file(&path, Arc::new(|| Duration::ZERO), Duration::from_mins(1)).store();
         let view = open().snapshot().await.unwrap();
@@ -323,8 +323,8 @@ mod tests {
 
     #[tokio::test]
     async fn error_for_damaged_coordinator_file_does_not_leak_encryption_keys() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("coordinator.json");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("coordinator.json");
         corediscover_host::files::write_atomic(&path, br#"{"certificate": "the cluster's key"}"#, 0o600)
             .unwrap();
         let coordinator = Embedded::in_file(&path, Arc::new(|| Duration::ZERO), Duration::from_mins(1));

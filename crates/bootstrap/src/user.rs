@@ -86,8 +86,8 @@ mod tests {
 
     #[test]
     fn a_user_is_read_from_a_file_and_from_a_url() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("etcd-user");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd-user");
         for (bytes, wanted) in [
             (&b"root:a:b c"[..], Some(user("root", "a:b c"))),
             (b"\xef\xbb\xbfroot:x\r\n\r\n", Some(user("root", "x"))),

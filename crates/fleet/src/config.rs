@@ -34,16 +34,16 @@ impl Config {
     pub fn read(home: Option<&Path>, user: &str) -> anyhow::Result<Self> {
         let mut files = Vec::new();
         if let Some(home) = home {
-            let folder = home.join(".ssh");
-            files.push(load(&folder.join("config"), &folder, Some(home), 0)?);
+            let dir = home.join(".ssh");
+            files.push(load(&dir.join("config"), &dir, Some(home), 0)?);
         }
-        let folder = Path::new(SYSTEM_FOLDER);
-        files.push(load(&folder.join("ssh_config"), folder, home, 0)?);
+        let dir = Path::new(SYSTEM_FOLDER);
+        files.push(load(&dir.join("ssh_config"), dir, home, 0)?);
         Ok(Self { files, home: home.map(Path::to_owned), user: user.to_owned() })
     }
 
     /// The user's `~/.ssh` directory.
-    pub(super) fn folder(&self) -> Option<PathBuf> {
+    pub(super) fn dir(&self) -> Option<PathBuf> {
         self.home.as_ref().map(|home| home.join(".ssh"))
     }
 
@@ -71,7 +71,7 @@ impl Config {
 }
 
 /// Reads a file and the files that it includes. A missing file counts as empty.
-fn load(path: &Path, folder: &Path, home: Option<&Path>, depth: usize) -> anyhow::Result<Vec<Line>> {
+fn load(path: &Path, dir: &Path, home: Option<&Path>, depth: usize) -> anyhow::Result<Vec<Line>> {
     let name = path.display().to_string();
     if depth > DEPTH_MAX {
         return Err(fault(
@@ -93,13 +93,12 @@ fn load(path: &Path, folder: &Path, home: Option<&Path>, depth: usize) -> anyhow
     let mut lines = parse(&name, &text);
     for line in lines.iter_mut().filter(|line| line.sets("Include")) {
         for pattern in &line.words {
-            let below = |folder: &Path, rest: &str| {
-                format!("{}/{rest}", glob::Pattern::escape(&folder.to_string_lossy()))
-            };
+            let below =
+                |dir: &Path, rest: &str| format!("{}/{rest}", glob::Pattern::escape(&dir.to_string_lossy()));
             let pattern = match (pattern.strip_prefix("~/"), home) {
                 (Some(rest), Some(home)) => below(home, rest),
                 _ if pattern.starts_with('/') => pattern.clone(),
-                _ => below(folder, pattern),
+                _ => below(dir, pattern),
             };
             // As in the shell, `*` matches neither hidden files nor path separators.
             let options = MatchOptions {
@@ -111,7 +110,7 @@ fn load(path: &Path, folder: &Path, home: Option<&Path>, depth: usize) -> anyhow
                 .with_context(|| format!("{}: invalid pattern", line.place))
                 .hint("correct that line")?;
             for path in found.flatten() {
-                line.included.push(load(&path, folder, home, depth + 1)?);
+                line.included.push(load(&path, dir, home, depth + 1)?);
             }
         }
     }
@@ -135,12 +134,12 @@ mod tests {
     #[test]
     fn resolves_includes_relative_to_the_ssh_directory() {
         let home = tempfile::tempdir().unwrap();
-        let folder = home.path().join(".ssh");
+        let dir = home.path().join(".ssh");
         // PowerShell saves files with a BOM.
-        put(&folder.join("config"), "\u{feff}Include config.d/* ~/more\nHost web\nUser core\n", 0o600);
-        put(&folder.join("config.d/20"), "Host web\nPort 20\n", 0o600);
-        put(&folder.join("config.d/10"), "Host web\nPort 10\n", 0o600);
-        put(&folder.join("config.d/.hidden"), "Port 1\n", 0o600);
+        put(&dir.join("config"), "\u{feff}Include config.d/* ~/more\nHost web\nUser core\n", 0o600);
+        put(&dir.join("config.d/20"), "Host web\nPort 20\n", 0o600);
+        put(&dir.join("config.d/10"), "Host web\nPort 10\n", 0o600);
+        put(&dir.join("config.d/.hidden"), "Port 1\n", 0o600);
         put(&home.path().join("more"), "Host web\nHostName web.example.com\n", 0o600);
         let route = |name: &str| {
             let config = Config::read(Some(home.path()), "me")?;
@@ -154,10 +153,10 @@ mod tests {
             |spoken: &str| unknown.route(&Target::parse(spoken).unwrap(), None).map(|route| route.user);
         assert_eq!((found("web").unwrap(), found("me@db").unwrap()), ("core".to_owned(), "me".to_owned()));
         assert!(format!("{:#}", found("db").unwrap_err()).contains("USER is not set"));
-        put(&folder.join("config.d/20"), "Include config.d/20\n", 0o600);
+        put(&dir.join("config.d/20"), "Include config.d/20\n", 0o600);
         assert!(format!("{:#}", route("web").unwrap_err()).contains("config.d/20 is included by itself"));
-        put(&folder.join("config.d/20"), "", 0o666);
-        let path = folder.join("config.d/20");
+        put(&dir.join("config.d/20"), "", 0o666);
+        let path = dir.join("config.d/20");
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o666)).unwrap();
         assert!(format!("{:#}", route("web").unwrap_err()).contains("is world-writable"));
     }

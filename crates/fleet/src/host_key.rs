@@ -40,15 +40,15 @@ pub(super) struct KnownFiles<'a> {
 impl<'a> KnownFiles<'a> {
     /// Reads the files. A missing file counts as empty.
     pub(super) fn read(name: &'a str, route: &'a Route, settings: &Settings) -> anyhow::Result<Self> {
-        let usual = |folder: &Path, name: &str| vec![folder.join(name), folder.join(format!("{name}2"))];
+        let usual = |dir: &Path, name: &str| vec![dir.join(name), dir.join(format!("{name}2"))];
         let paths = |listed: &Option<Vec<String>>| {
             listed.as_ref().map(|paths| paths.iter().map(PathBuf::from).collect())
         };
         let own: Vec<PathBuf> =
-            match (&settings.known_hosts, paths(&route.known_hosts), settings.config.folder()) {
+            match (&settings.known_hosts, paths(&route.known_hosts), settings.config.dir()) {
                 (Some(file), _, _) => vec![file.clone()],
                 (None, Some(files), _) => files,
-                (None, None, Some(folder)) => usual(&folder, "known_hosts"),
+                (None, None, Some(dir)) => usual(&dir, "known_hosts"),
                 (None, None, None) => {
                     return Err(fault(
                         "HOME is not set, so there is no ~/.ssh/known_hosts",
@@ -185,10 +185,10 @@ impl<'a> KnownFiles<'a> {
         line.push('\n');
         let Some(path) = &self.added_to else { return Ok(()) };
         let _turn = ADDING.lock();
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty())
-            && !folder.exists()
+        if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty())
+            && !dir.exists()
         {
-            create_private_folder(folder)?;
+            create_private_folder(dir)?;
         }
         let mut write = || -> std::io::Result<()> {
             let mut file = OpenOptions::new().append(true).create(true).mode(MODE_PRIVATE).open(path)?;
@@ -226,8 +226,8 @@ mod tests {
 
     #[test]
     fn concurrent_connections_add_a_host_only_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("known_hosts");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("known_hosts");
         let here = LocalUser { home: None, user: "me", uid: 0, hostname: "desk", variable: &|_| None };
         let route = Route::find(&Target::parse("gate").unwrap(), None, &[], &here).unwrap();
         let key = blob_of(include_str!("../../../tests/fixtures/ssh/host_ed25519.pub")).unwrap();

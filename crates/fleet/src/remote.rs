@@ -392,8 +392,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_copy_is_discarded() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a folder/it's a file");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a folder/it's a file");
         assert!(put(&path, b"old", b"old"));
         assert!(!put(&path, b"ne", b"new"));
         assert_eq!(std::fs::read(&path).unwrap(), b"old");
@@ -402,7 +402,7 @@ mod tests {
         let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&path).unwrap().permissions());
         assert_eq!((mode & 0o7777, std::fs::read_dir(path.parent().unwrap()).unwrap().count()), (0o640, 1));
         // The directory must be readable by others, whatever the user's umask.
-        let folder = std::fs::metadata(path.parent().unwrap()).unwrap().permissions();
-        assert_eq!(std::os::unix::fs::PermissionsExt::mode(&folder) & 0o7777, 0o755);
+        let dir = std::fs::metadata(path.parent().unwrap()).unwrap().permissions();
+        assert_eq!(std::os::unix::fs::PermissionsExt::mode(&dir) & 0o7777, 0o755);
     }
 }

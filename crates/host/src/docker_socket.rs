@@ -144,8 +144,8 @@ mod tests {
 
     #[test]
     fn a_sockets_mode_and_group_are_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("docker.sock");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("docker.sock");
         assert_eq!(file(path.to_str().unwrap()).unwrap(), None);
         assert!(may_talk(&path).is_err());
         let _listener = UnixListener::bind(&path).unwrap();

@@ -31,19 +31,19 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> 
 /// # Errors
 /// The error names the path. The old content remains.
 pub fn write_atomic_on(disk: &dyn Disk, path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let name = path.file_name().with_context(|| format!("{} is not a file name", path.display()))?;
-    let temporary = folder.join(format!(".{}.{}.new", name.to_string_lossy(), std::process::id()));
+    let temporary = dir.join(format!(".{}.{}.new", name.to_string_lossy(), std::process::id()));
     disk::replace(disk, path, &temporary, bytes, mode)
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Makes created, renamed and removed entries of the directory `folder` survive a power failure.
+/// Makes created, renamed and removed entries of the directory `dir` survive a power failure.
 ///
 /// # Errors
 /// The operating system's error.
-pub fn sync_folder(folder: &Path) -> std::io::Result<()> {
-    HostDisk.sync_folder(folder)
+pub fn sync_folder(dir: &Path) -> std::io::Result<()> {
+    HostDisk.sync_folder(dir)
 }
 
 /// Reads a text file written by a person or another program, in any encoding that [`text::decode`] supports.
@@ -84,18 +84,18 @@ pub fn remove_if_there(path: &Path) -> std::io::Result<()> {
     HostDisk.remove(path)
 }
 
-/// Reserves `folder` for this process by locking the file `path` in it, until the result is dropped.
+/// Reserves `dir` for this process by locking the file `path` in it, until the result is dropped.
 ///
 /// # Errors
 /// If another process holds the lock, or the file cannot be created.
-pub fn lock(disk: &dyn Disk, folder: &Path, path: &Path) -> anyhow::Result<Box<dyn FileLock>> {
+pub fn lock(disk: &dyn Disk, dir: &Path, path: &Path) -> anyhow::Result<Box<dyn FileLock>> {
     let held = disk
         .lock(path)
         .with_context(|| format!("cannot lock {}", path.display()))
         .hint("set -data-dir to a directory that this user can write to")?;
     held.ok_or_else(|| {
         fault(
-            format!("the data directory {} is in use by another process", folder.display()),
+            format!("the data directory {} is in use by another process", dir.display()),
             "stop the other agent, or give this one its own directory with -data-dir",
         )
     })
@@ -123,19 +123,19 @@ mod tests {
 
     #[test]
     fn a_write_replaces_the_whole_file_and_leaves_no_temporary_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state.json");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.json");
         write_atomic(&path, b"old old old", MODE_PRIVATE).unwrap();
         write_atomic(&path, b"new", MODE_PRIVATE).unwrap();
         assert_eq!(read_if_there(&path).unwrap().unwrap(), b"new");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
-        assert_eq!(read_if_there(&folder.path().join("none")).unwrap(), None);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert_eq!(read_if_there(&dir.path().join("none")).unwrap(), None);
     }
 
     #[test]
     fn a_failed_write_names_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let error = write_atomic(&folder.path().join("no/such/file"), b"", MODE_PRIVATE).unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        let error = write_atomic(&dir.path().join("no/such/file"), b"", MODE_PRIVATE).unwrap_err();
         assert!(error.to_string().contains("no/such/file"), "{error}");
     }
 }

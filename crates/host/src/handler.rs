@@ -392,8 +392,8 @@ mod tests {
 
     #[tokio::test]
     async fn background_processes_are_killed_with_their_shell() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = ["asked", "dropped"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        let files = ["asked", "dropped"].map(|name| dir.path().join(name));
         let start = |file: &std::path::Path| {
             let script = format!("trap '' TERM; sleep 600 & echo $! > '{}'; wait", file.display());
             Handler::start(Line::script(script).command()).unwrap()

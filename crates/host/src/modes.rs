@@ -39,13 +39,13 @@ impl Modes {
     /// Like [`Modes::file`], but also checks everything in the directory.
     pub fn tree(&mut self, path: &Path, purpose: Purpose) {
         self.file(path, purpose);
-        let mut folders = vec![path.to_owned()];
-        while let Some(folder) = folders.pop() {
-            let entries = match std::fs::read_dir(&folder) {
+        let mut dirs = vec![path.to_owned()];
+        while let Some(dir) = dirs.pop() {
+            let entries = match std::fs::read_dir(&dir) {
                 Ok(entries) => entries,
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => {
-                    self.unread.push(format!("{}: {error}", folder.display()));
+                    self.unread.push(format!("{}: {error}", dir.display()));
                     continue;
                 }
             };
@@ -56,7 +56,7 @@ impl Modes {
                 }
                 let path = entry.path();
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                    folders.push(path.clone());
+                    dirs.push(path.clone());
                 }
                 self.look(&path, purpose);
             }

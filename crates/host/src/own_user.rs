@@ -94,17 +94,17 @@ mod tests {
 
     #[test]
     fn dropping_root_keeps_only_cap_net_bind_service() {
-        let folder = tempfile::tempdir().unwrap();
-        let users = folder.path().join("passwd");
+        let dir = tempfile::tempdir().unwrap();
+        let users = dir.path().join("passwd");
         write_atomic(&users, USERS.as_bytes(), MODE_PUBLIC).unwrap();
         let missing = change_to("nobody-here", &users).unwrap_err();
         assert!(format!("{missing:#}").contains("no such user"), "{missing:#}");
         if !rustix::process::geteuid().is_root() {
             return;
         }
-        let mine = folder.path().join("mine");
+        let mine = dir.path().join("mine");
         std::fs::create_dir(&mine).unwrap();
-        std::os::unix::fs::chown(folder.path(), Some(998), None).unwrap();
+        std::os::unix::fs::chown(dir.path(), Some(998), None).unwrap();
         std::os::unix::fs::chown(&mine, Some(998), None).unwrap();
         // Other tests keep running as root: the change affects only this thread.
         let changed = std::thread::spawn(move || {

@@ -170,7 +170,7 @@ fn unit_of(groups: &str) -> Option<String> {
 }
 
 fn has_file(unit: &str) -> bool {
-    unit_files::FOLDERS.iter().any(|folder| Path::new(folder).join(unit).exists())
+    unit_files::FOLDERS.iter().any(|dir| Path::new(dir).join(unit).exists())
 }
 
 #[cfg(test)]

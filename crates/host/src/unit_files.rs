@@ -56,17 +56,17 @@ pub fn find(name: &str) -> Option<UnitFile> {
     find_in(&FOLDERS.map(Path::new), name)
 }
 
-fn find_in(folders: &[&Path], name: &str) -> Option<UnitFile> {
+fn find_in(dirs: &[&Path], name: &str) -> Option<UnitFile> {
     // An instance uses its template's file unless it has its own, and gets the drop-ins of both.
     let names: Vec<String> = std::iter::once(name.to_owned()).chain(template_of(name)).collect();
-    let in_folders = |file: &str| folders.iter().map(|folder| folder.join(file)).collect::<Vec<PathBuf>>();
+    let in_folders = |file: &str| dirs.iter().map(|dir| dir.join(file)).collect::<Vec<PathBuf>>();
     let mut files = names.iter().flat_map(|name| in_folders(name));
     let (path, text) = files.find_map(|path| Some((path.clone(), std::fs::read_to_string(path).ok()?)))?;
     // Among drop-ins with the same name, the first directory takes precedence. Drop-ins are applied in name
     // order.
     let mut drop_ins: BTreeMap<String, (PathBuf, String)> = BTreeMap::new();
-    for folder in names.iter().flat_map(|name| in_folders(&format!("{name}.d"))) {
-        for (path, text) in texts(&folder, "conf") {
+    for dir in names.iter().flat_map(|name| in_folders(&format!("{name}.d"))) {
+        for (path, text) in texts(&dir, "conf") {
             let file = path.file_name().map(|file| file.to_string_lossy().into_owned()).unwrap_or_default();
             drop_ins.entry(file).or_insert((path, text));
         }
@@ -75,12 +75,12 @@ fn find_in(folders: &[&Path], name: &str) -> Option<UnitFile> {
 }
 
 /// The services in these directories whose unit file or drop-ins contain `word`, by name.
-pub fn services_with(word: &str, folders: &[&Path]) -> BTreeMap<String, UnitFile> {
-    let entries = folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok());
+pub fn services_with(word: &str, dirs: &[&Path]) -> BTreeMap<String, UnitFile> {
+    let entries = dirs.iter().filter_map(|dir| std::fs::read_dir(dir).ok());
     let found = entries.flatten().flatten().filter_map(|entry| service_of(&entry));
     let has_word = found.filter(|(_, texts)| texts.iter().any(|text| text.contains(word)));
     let names: BTreeSet<String> = has_word.map(|(name, _)| name).collect();
-    names.into_iter().filter_map(|name| Some((name.clone(), find_in(folders, &name)?))).collect()
+    names.into_iter().filter_map(|name| Some((name.clone(), find_in(dirs, &name)?))).collect()
 }
 
 /// The name of the service that a directory entry belongs to, with the content of its unit file or its
@@ -96,12 +96,12 @@ fn service_of(entry: &DirEntry) -> Option<(String, Vec<String>)> {
 
 /// The paths and contents of all units with this file extension, such as `socket`.
 pub fn all(ending: &str) -> Vec<(PathBuf, String)> {
-    FOLDERS.iter().flat_map(|folder| texts(Path::new(folder), ending)).collect()
+    FOLDERS.iter().flat_map(|dir| texts(Path::new(dir), ending)).collect()
 }
 
 /// The readable files with this extension in a directory; empty if the directory does not exist.
-fn texts(folder: &Path, ending: &str) -> Vec<(PathBuf, String)> {
-    let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
+fn texts(dir: &Path, ending: &str) -> Vec<(PathBuf, String)> {
+    let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|found| found == ending));
     paths.sort();
@@ -117,14 +117,14 @@ mod tests {
     fn first_directory_takes_precedence_and_drop_ins_are_sorted() {
         let root = tempfile::tempdir().unwrap();
         let (one, two) = (root.path().join("one"), root.path().join("two"));
-        for (folder, file, text) in [
+        for (dir, file, text) in [
             (&one, "a.service", "first"),
             (&two, "a.service", "second"),
             (&two, "a.service.d/10.conf", "ten"),
             (&one, "a.service.d/20.conf", "twenty"),
             (&one, "a.service.d/note.txt", "none"),
         ] {
-            let path = folder.join(file);
+            let path = dir.join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
         }
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn generated_units_have_systemds_priority() {
-        let place = |folder: &str| FOLDERS.iter().position(|known| *known == folder).unwrap();
+        let place = |dir: &str| FOLDERS.iter().position(|known| *known == dir).unwrap();
         let generated = place("/run/systemd/generator");
         assert!(place(RUNTIME_FOLDER) < generated && generated < place("/usr/lib/systemd/system"));
     }
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn an_instance_has_its_templates_file_and_the_drop_ins_of_both() {
         let root = tempfile::tempdir().unwrap();
-        let folder = root.path();
+        let dir = root.path();
         for (file, text) in [
             ("a@.service", "template"),
             ("a@.service.d/10.conf", "ten of all"),
@@ -155,13 +155,13 @@ mod tests {
             // As `systemctl edit a@1` writes it.
             ("a@1.service.d/20.conf", "twenty of one"),
         ] {
-            let path = folder.join(file);
+            let path = dir.join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
         }
-        let texts = |name: &str| find_in(&[folder], name).unwrap().texts().join(", ");
+        let texts = |name: &str| find_in(&[dir], name).unwrap().texts().join(", ");
         assert_eq!(texts("a@1.service"), "template, ten of all, twenty of one");
         assert_eq!(texts("a@2.service"), "template, ten of all, twenty of all");
-        assert_eq!(services_with("of one", &[folder]).into_keys().collect::<Vec<_>>(), ["a@1.service"]);
+        assert_eq!(services_with("of one", &[dir]).into_keys().collect::<Vec<_>>(), ["a@1.service"]);
     }
 }

@@ -50,8 +50,8 @@ mod tests {
 
     #[test]
     fn applies_socket_permissions_and_reports_an_unknown_user() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("socket");
         let _listener = UnixListener::bind(&path).unwrap();
         let own = std::fs::metadata(&path).unwrap();
         let own = (Some(own.uid().to_string()), Some(own.gid().to_string()));

@@ -176,8 +176,8 @@ mod tests {
 
     #[test]
     fn detects_a_replaced_file_and_keeps_the_previous_version() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("program");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("program");
         write_atomic(&path, b"abc", MODE_PUBLIC).unwrap();
         let program = Program::open(path.clone()).unwrap();
         let first = program.look().unwrap();
@@ -201,8 +201,8 @@ mod tests {
 
     #[test]
     fn serves_the_last_complete_binary_during_a_copy() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("program");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("program");
         let whole = std::fs::read("/bin/sh").unwrap();
         write_atomic(&path, b"old", MODE_PUBLIC).unwrap();
         let program = Program::open(path.clone()).unwrap();
@@ -223,12 +223,12 @@ mod tests {
 
     #[test]
     fn rejects_directories_and_empty_or_missing_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let error = Program::open(folder.path().to_owned()).unwrap_err().to_string();
+        let dir = tempfile::tempdir().unwrap();
+        let error = Program::open(dir.path().to_owned()).unwrap_err().to_string();
         assert!(error.ends_with("is not a file"), "{error}");
-        let empty = folder.path().join("empty");
+        let empty = dir.path().join("empty");
         write_atomic(&empty, b"", MODE_PUBLIC).unwrap();
         assert!(Program::open(empty).unwrap_err().to_string().ends_with("is empty"));
-        assert!(Program::open(folder.path().join("none")).is_err());
+        assert!(Program::open(dir.path().join("none")).is_err());
     }
 }

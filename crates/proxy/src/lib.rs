@@ -51,11 +51,11 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     // Each service needs a connection to the agent.
     descriptors::raise_limit();
-    let folder = settings.folder.display().to_string();
+    let dir = settings.folder.display().to_string();
     // The path appears in runtime API commands, where some characters are special.
-    if !folder.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._".contains(&byte)) {
+    if !dir.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._".contains(&byte)) {
         return Err(fault(
-            format!("the directory {folder:?} has characters that HAProxy commands cannot contain"),
+            format!("the directory {dir:?} has characters that HAProxy commands cannot contain"),
             "choose a path that consists of letters, digits and `/-._`",
         ));
     }

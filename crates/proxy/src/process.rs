@@ -43,9 +43,9 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Returns the paths in `folder` for the configuration with this number.
-    pub(super) fn new(folder: &Path, number: u64) -> Self {
-        let file = |end: &str| folder.join(format!("{number}.{end}"));
+    /// Returns the paths in `dir` for the configuration with this number.
+    pub(super) fn new(dir: &Path, number: u64) -> Self {
+        let file = |end: &str| dir.join(format!("{number}.{end}"));
         Self { config: file("cfg"), map: file("map"), socket: file("sock"), log: file("log") }
     }
 
@@ -222,8 +222,8 @@ mod tests {
 
     #[tokio::test]
     async fn ignores_alerts_left_over_from_a_killed_proxy() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = Files::new(folder.path(), 1);
+        let dir = tempfile::tempdir().unwrap();
+        let files = Files::new(dir.path(), 1);
         write_atomic(&files.log, b"[ALERT] old\n", MODE_PUBLIC).unwrap();
         let script = "echo '[ALERT] new'; exit 1";
         let words = ["sh", "-c", script].map(str::to_owned).to_vec();

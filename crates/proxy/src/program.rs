@@ -36,13 +36,13 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Finds the binary, or uses `image` if one is given. HAProxy needs access to `folder` and `certificate`.
+    /// Finds the binary, or uses `image` if one is given. HAProxy needs access to `dir` and `certificate`.
     ///
     /// # Errors
     /// If no usable HAProxy is found. The hint says what to install.
     pub(super) async fn find(
         image: Option<&str>,
-        folder: &Path,
+        dir: &Path,
         certificate: Option<&str>,
     ) -> anyhow::Result<Self> {
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -72,13 +72,13 @@ impl Program {
         };
         let image = image.unwrap_or(IMAGE);
         fetch(&docker, image).await?;
-        Ok(Self { words: container(&docker, image, folder, certificate), is_root: true })
+        Ok(Self { words: container(&docker, image, dir, certificate), is_root: true })
     }
 }
 
 /// Returns the command line that runs HAProxy from an image on the host network. Signals sent to `docker run`
 /// reach HAProxy.
-fn container(docker: &str, image: &str, folder: &Path, certificate: Option<&str>) -> Vec<String> {
+fn container(docker: &str, image: &str, dir: &Path, certificate: Option<&str>) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let mut add = |more: &[&str]| words.extend(more.iter().map(|&word| word.to_owned()));
     add(&[
@@ -99,8 +99,8 @@ fn container(docker: &str, image: &str, folder: &Path, certificate: Option<&str>
     }
     // Keep the registrator from registering this container.
     add(&["--env", "SERVICE_IGNORE=true", "--entrypoint", NAME]);
-    let folder = folder.display();
-    add(&["--volume", &format!("{folder}:{folder}")]);
+    let dir = dir.display();
+    add(&["--volume", &format!("{dir}:{dir}")]);
     if let Some(certificate) = certificate {
         add(&["--volume", &format!("{certificate}:{certificate}:ro")]);
     }
@@ -124,11 +124,11 @@ async fn fetch(docker: &str, image: &str) -> anyhow::Result<()> {
 
 /// Searches `path` and the system directories for an executable.
 fn find(name: &str, path: &OsStr) -> Option<String> {
-    let folders = std::env::split_paths(path).chain(SYSTEM_FOLDERS.iter().map(PathBuf::from));
+    let dirs = std::env::split_paths(path).chain(SYSTEM_FOLDERS.iter().map(PathBuf::from));
     let is_program = |file: &PathBuf| {
         std::fs::metadata(file).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
     };
-    let found = folders.map(|folder| folder.join(name)).find(is_program)?;
+    let found = dirs.map(|dir| dir.join(name)).find(is_program)?;
     OsString::from(found).into_string().ok()
 }
 

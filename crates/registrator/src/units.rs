@@ -48,7 +48,7 @@ pub fn with_units(engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
 
 struct WithUnits {
     engine: Arc<dyn Engine>,
-    folders: Vec<PathBuf>,
+    dirs: Vec<PathBuf>,
     list: String,
     groups: &'static [&'static str],
     known: Mutex<UnitCache>,
@@ -69,21 +69,21 @@ struct UnitCache {
 impl WithUnits {
     fn new(
         engine: Arc<dyn Engine>,
-        folders: Vec<PathBuf>,
+        dirs: Vec<PathBuf>,
         list: String,
         groups: &'static [&'static str],
     ) -> Self {
-        Self { engine, folders, list, groups, known: Mutex::default() }
+        Self { engine, dirs, list, groups, known: Mutex::default() }
     }
 
     /// Reads the unit files if they may have changed. Returns the names of those that declare services.
     fn read(&self, afresh: bool) -> Vec<String> {
-        let changed = |folder: &PathBuf| std::fs::metadata(folder).and_then(|about| about.modified()).ok();
-        let changed: Vec<Option<SystemTime>> = self.folders.iter().map(changed).collect();
+        let changed = |dir: &PathBuf| std::fs::metadata(dir).and_then(|about| about.modified()).ok();
+        let changed: Vec<Option<SystemTime>> = self.dirs.iter().map(changed).collect();
         let mut known = self.known.lock();
         if afresh || known.changed != changed {
-            let folders: Vec<&Path> = self.folders.iter().map(PathBuf::as_path).collect();
-            known.units = services_with(unit::OPTION, &folders);
+            let dirs: Vec<&Path> = self.dirs.iter().map(PathBuf::as_path).collect();
+            known.units = services_with(unit::OPTION, &dirs);
             known.changed = changed;
         }
         known.units.keys().cloned().collect()
@@ -130,8 +130,8 @@ impl WithUnits {
 
 /// Lists the services that have a cgroup. systemd removes a unit's cgroup when the unit stops.
 fn with_processes(groups: &[&str]) -> Option<Vec<String>> {
-    fn add(folder: &Path, names: &mut Vec<String>) {
-        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    fn add(dir: &Path, names: &mut Vec<String>) {
+        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
             let Ok(name) = entry.file_name().into_string() else { continue };
             let path = entry.path();
             match path.extension().and_then(|kind| kind.to_str()) {
@@ -142,7 +142,7 @@ fn with_processes(groups: &[&str]) -> Option<Vec<String>> {
             }
         }
     }
-    let root = groups.iter().map(Path::new).find(|folder| folder.join(USUAL_SLICE).is_dir())?;
+    let root = groups.iter().map(Path::new).find(|dir| dir.join(USUAL_SLICE).is_dir())?;
     let mut names = Vec::new();
     add(root, &mut names);
     Some(names)
@@ -193,8 +193,8 @@ mod tests {
     use super::{Engine, Facts, WithUnits, with_processes};
     use crate::FakeEngine;
 
-    fn write(folder: &Path, name: &str, text: &str) {
-        write_atomic(&folder.join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
+    fn write(dir: &Path, name: &str, text: &str) {
+        write_atomic(&dir.join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
     }
 
     /// Formats the names and ports of the listed containers and units.
@@ -214,16 +214,16 @@ mod tests {
     #[tokio::test]
     async fn running_units_with_services_are_listed() {
         let root = tempfile::tempdir().unwrap();
-        let folder = root.path();
-        write(folder, "plain.service", "[Service]\nExecStart=/bin/true\n");
-        write(folder, "web@.service", "[Service]\nX-Corediscover-Service=web:%i\n");
-        write(folder, "off.service", "[Unit]\nX-Corediscover-Service=off:1\n");
-        write(folder, "wrong.service", "[Unit]\nX-Corediscover-Service=wrong\n");
+        let dir = root.path();
+        write(dir, "plain.service", "[Service]\nExecStart=/bin/true\n");
+        write(dir, "web@.service", "[Service]\nX-Corediscover-Service=web:%i\n");
+        write(dir, "off.service", "[Unit]\nX-Corediscover-Service=off:1\n");
+        write(dir, "wrong.service", "[Unit]\nX-Corediscover-Service=wrong\n");
         let names = ["plain.service", "web@8001.service", "web@8002.service", "wrong.service"];
         let lines = names.map(|name| format!("{name} loaded active running Something\n")).concat();
-        write(folder, "listed", &lines);
-        let list = |file: &str| format!("cat {}", folder.join(file).display());
-        let with = |list| WithUnits::new(Arc::new(FakeEngine::default()), vec![folder.to_owned()], list, &[]);
+        write(dir, "listed", &lines);
+        let list = |file: &str| format!("cat {}", dir.join(file).display());
+        let with = |list| WithUnits::new(Arc::new(FakeEngine::default()), vec![dir.to_owned()], list, &[]);
         assert_eq!(
             listed(&with(list("listed"))).await,
             "web.8001.service 8001/tcp, web.8002.service 8002/tcp"
@@ -252,18 +252,18 @@ mod tests {
     #[tokio::test]
     async fn units_do_not_wait_for_the_engine() {
         let root = tempfile::tempdir().unwrap();
-        let folder = root.path();
-        write(folder, "listed", "web.service loaded active running Web\n");
+        let dir = root.path();
+        write(dir, "listed", "web.service loaded active running Web\n");
         let twin = Arc::new(FakeEngine::default());
         twin.put(Facts { id: "cafe".to_owned(), name: "box".to_owned(), ..Facts::default() });
         twin.set_down(true);
-        let list = format!("cat {}", folder.join("listed").display());
-        let engine = WithUnits::new(Arc::clone(&twin) as Arc<dyn Engine>, vec![folder.to_owned()], list, &[]);
+        let list = format!("cat {}", dir.join("listed").display());
+        let engine = WithUnits::new(Arc::clone(&twin) as Arc<dyn Engine>, vec![dir.to_owned()], list, &[]);
         assert!(
             engine.identity().await.is_err() && engine.list(false, true).await.is_err(),
             "there is neither an engine nor a unit"
         );
-        write(folder, "web.service", "[Service]\nX-Corediscover-Service=web:80\n");
+        write(dir, "web.service", "[Service]\nX-Corediscover-Service=web:80\n");
         assert_eq!(listed(&engine).await, "web.service 80/tcp");
         assert_eq!(engine.identity().await.unwrap().hostname, corediscover_host::name().unwrap());
         assert!(engine.list(false, true).await.unwrap().unanswered.is_some());
@@ -275,13 +275,13 @@ mod tests {
     #[tokio::test]
     async fn service_stays_listed_while_it_reloads() {
         let root = tempfile::tempdir().unwrap();
-        let folder = root.path();
-        write(folder, "web.service", "[Service]\nX-Corediscover-Service=web:80\n");
+        let dir = root.path();
+        write(dir, "web.service", "[Service]\nX-Corediscover-Service=web:80\n");
         // A fake systemctl for a machine where only this service runs and it is being reloaded.
         let script = "case \"$*\" in *reloading*) echo web.service loaded reloading reload Web;; esac\n";
-        write(folder, "systemctl", script);
-        let list = super::LIST.replacen("systemctl", &format!("sh {}/systemctl", folder.display()), 1);
-        let engine = WithUnits::new(Arc::new(FakeEngine::default()), vec![folder.to_owned()], list, &[]);
+        write(dir, "systemctl", script);
+        let list = super::LIST.replacen("systemctl", &format!("sh {}/systemctl", dir.display()), 1);
+        let engine = WithUnits::new(Arc::new(FakeEngine::default()), vec![dir.to_owned()], list, &[]);
         assert_eq!(listed(&engine).await, "web.service 80/tcp");
     }
 }

@@ -83,9 +83,9 @@ fn unsettled() -> anyhow::Result<Option<Reread>> {
 }
 
 /// Creates a directory that the resolver, which does not run as root, can read. Ignores the umask.
-fn make_public(folder: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(folder)?;
-    std::fs::set_permissions(folder, Permissions::from_mode(MODE_PUBLIC_FOLDER))
+fn make_public(dir: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(dir)?;
+    std::fs::set_permissions(dir, Permissions::from_mode(MODE_PUBLIC_FOLDER))
 }
 
 /// Whether the file's content differs from `text`.
@@ -100,11 +100,11 @@ pub(super) fn set(path: &str, text: Option<&str>) -> anyhow::Result<bool> {
     if !differs(path, text)? {
         return Ok(false);
     }
-    let folder = path.parent().unwrap_or(Path::new("/"));
+    let dir = path.parent().unwrap_or(Path::new("/"));
     if let Some(text) = text {
-        if !folder.exists() {
-            make_public(folder)
-                .with_context(|| format!("cannot create the directory {}", folder.display()))
+        if !dir.exists() {
+            make_public(dir)
+                .with_context(|| format!("cannot create the directory {}", dir.display()))
                 .hint("in a systemd unit, add it to ReadWritePaths=")?;
         }
         match std::fs::canonicalize(path) {
@@ -115,7 +115,7 @@ pub(super) fn set(path: &str, text: Option<&str>) -> anyhow::Result<bool> {
     } else {
         remove_if_there(path).with_context(|| format!("cannot remove {}", path.display()))?;
         // Fails if the directory contains other files, which is fine.
-        drop(std::fs::remove_dir(folder));
+        drop(std::fs::remove_dir(dir));
     }
     Ok(true)
 }
@@ -171,9 +171,9 @@ mod tests {
 
     #[test]
     fn a_changed_file_keeps_its_location_owner_and_mode() {
-        let folder = tempfile::tempdir().unwrap();
-        let (real, link) = (folder.path().join("real.json"), folder.path().join("etc/daemon.json"));
-        std::fs::create_dir(folder.path().join("etc")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (real, link) = (dir.path().join("real.json"), dir.path().join("etc/daemon.json"));
+        std::fs::create_dir(dir.path().join("etc")).unwrap();
         write_atomic(&real, b"{}\n", MODE_PUBLIC).unwrap();
         std::fs::set_permissions(&real, std::fs::Permissions::from_mode(0o640)).unwrap();
         // Only root can change a file's owner; mode and link are tested for all users.
@@ -192,6 +192,6 @@ mod tests {
         if is_root {
             assert_eq!((found.uid(), found.gid()), (1234, 2345));
         }
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2, "no temporary file may remain");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2, "no temporary file may remain");
     }
 }

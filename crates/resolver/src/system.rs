@@ -164,8 +164,8 @@ pub(super) fn runs_with_flag(name: &str, flag: &str) -> anyhow::Result<bool> {
 
 /// The value of a flag of a running program with this name: the part after `=`, or the next argument.
 pub(super) fn value_of_flag(name: &str, flag: &str) -> anyhow::Result<Option<String>> {
-    let folder = std::fs::read_dir("/proc").context("cannot read /proc")?;
-    for entry in folder {
+    let dir = std::fs::read_dir("/proc").context("cannot read /proc")?;
+    for entry in dir {
         let path = entry.context("cannot read /proc")?.path();
         // The process may have exited in the meantime.
         let Ok(line) = std::fs::read(path.join("cmdline")) else { continue };

@@ -147,15 +147,15 @@ impl<'a> Draft<'a> {
         text: &[u8],
         settings: &FileSettings,
     ) -> anyhow::Result<Self> {
-        let folder = folder_of(destination);
-        if !folder.is_dir() {
-            create_folder(folder, settings)?;
+        let dir = folder_of(destination);
+        if !dir.is_dir() {
+            create_folder(dir, settings)?;
         }
         let name = destination.file_name();
         let name = name.with_context(|| format!("{} is not a file name", destination.display()))?;
         // Keep the extension for programs that depend on it. The leading dot hides the file from programs
         // that read the whole directory.
-        let temporary = folder.join(format!(".{}.{}", std::process::id(), name.to_string_lossy()));
+        let temporary = dir.join(format!(".{}.{}", std::process::id(), name.to_string_lossy()));
         let draft = Self { destination, temporary };
         draft.fill(present, text, settings).map_err(|error| draft.failed(error))?;
         Ok(draft)
@@ -203,8 +203,8 @@ impl<'a> Draft<'a> {
         let error = error.context(format!("cannot write {}", self.destination.display()));
         match kind {
             Some(ErrorKind::PermissionDenied) => {
-                let folder = folder_of(self.destination).display();
-                advise(error, format!("give this user write access to {folder}"))
+                let dir = folder_of(self.destination).display();
+                advise(error, format!("give this user write access to {dir}"))
             }
             Some(ErrorKind::ResourceBusy) => {
                 advise(error, "a bind-mounted file cannot be replaced: mount its directory instead")
@@ -224,15 +224,15 @@ impl Drop for Draft<'_> {
 }
 
 fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn create_folder(folder: &Path, settings: &FileSettings) -> anyhow::Result<()> {
+fn create_folder(dir: &Path, settings: &FileSettings) -> anyhow::Result<()> {
     if !settings.create_folders {
-        bail!("parent directory is missing: {}", folder.display());
+        bail!("parent directory is missing: {}", dir.display());
     }
-    let created = DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder);
-    created.with_context(|| format!("cannot create the directory {}", folder.display()))
+    let created = DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(dir);
+    created.with_context(|| format!("cannot create the directory {}", dir.display()))
 }
 
 #[cfg(test)]

@@ -300,14 +300,14 @@ mod tests {
 
     #[tokio::test]
     async fn watches_a_file_and_keeps_its_content_after_deletion() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("data");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("data");
         write_atomic(&path, b"one", MODE_PUBLIC).unwrap();
         let inside = |sandbox: &std::path::Path| {
             let path = path.display().to_string();
             follower(Question::File { path, sandbox: sandbox.display().to_string() }, Retry::default())
         };
-        let mut file = inside(folder.path());
+        let mut file = inside(dir.path());
         let first = file.ask().await.unwrap().expect("the first read returns the content");
         assert!(file.heard(first).0.is_some());
         assert!(file.ask().await.unwrap().is_none());

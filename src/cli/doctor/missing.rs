@@ -175,12 +175,12 @@ mod tests {
     /// Returns the suggested flags for a machine that has no agent unit and these files in its data directory.
     #[track_caller]
     fn with_data(files: &[(&str, &[u8])]) -> String {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (name, bytes) in files {
-            write_atomic(&folder.path().join(name), bytes, MODE_PRIVATE).unwrap();
+            write_atomic(&dir.path().join(name), bytes, MODE_PRIVATE).unwrap();
         }
         let mut settings = Settings::usual(Vec::new());
-        folder.path().clone_into(&mut settings.data_dir);
+        dir.path().clone_into(&mut settings.data_dir);
         let command = settings.of_units().command(&[AGENT]);
         let flags = command.split_once(&format!(" --only {AGENT} ")).unwrap().1;
         flags.strip_suffix(" --out /etc/systemd/system").unwrap().to_owned()

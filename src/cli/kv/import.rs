@@ -56,7 +56,7 @@ pub(super) fn read(bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
 pub(super) fn below(prefix: &str, key: &str) -> String {
     match prefix.trim_matches('/') {
         "" => key.to_owned(),
-        folder => format!("{folder}/{}", key.trim_start_matches('/')),
+        dir => format!("{dir}/{}", key.trim_start_matches('/')),
     }
 }
 

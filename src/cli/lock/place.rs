@@ -46,7 +46,7 @@ struct State {
 /// This session's claim on a lock or semaphore.
 pub(super) struct Contender<'a> {
     keys: &'a Keys<'a>,
-    folder: String,
+    dir: String,
     lock: String,
     own: String,
     limit: u32,
@@ -55,9 +55,9 @@ pub(super) struct Contender<'a> {
 
 impl<'a> Contender<'a> {
     pub(super) fn new(keys: &'a Keys<'a>, prefix: &str, limit: u32, session: &'a str) -> Self {
-        let folder = format!("{prefix}/");
-        let (lock, own) = (format!("{folder}.lock"), format!("{folder}{session}"));
-        Self { keys, folder, lock, own, limit, session }
+        let dir = format!("{prefix}/");
+        let (lock, own) = (format!("{dir}.lock"), format!("{dir}{session}"));
+        Self { keys, dir, lock, own, limit, session }
     }
 
     /// Waits for the lock and returns the fencing token. Returns `None` if ACLs forbid reading the number of
@@ -100,7 +100,7 @@ impl<'a> Contender<'a> {
         }
         let mut index = 0;
         loop {
-            let found = self.keys.read(&self.folder, true, index).await.context("failed to read prefix")?;
+            let found = self.keys.read(&self.dir, true, index).await.context("failed to read prefix")?;
             index = 0;
             if !found.entries.iter().any(|entry| entry.session == self.session) {
                 bail!("the session {} has ended", self.session);
@@ -141,7 +141,7 @@ impl<'a> Contender<'a> {
     pub(super) async fn lost(&self) -> anyhow::Error {
         let mut index = 0;
         loop {
-            let (key, recurse) = if self.limit == 1 { (&self.lock, false) } else { (&self.folder, true) };
+            let (key, recurse) = if self.limit == 1 { (&self.lock, false) } else { (&self.dir, true) };
             let found = match self.keys.read(key, recurse, index).await {
                 Ok(found) => found,
                 Err(error) => return error,
@@ -168,7 +168,7 @@ impl<'a> Contender<'a> {
             return Ok(());
         }
         loop {
-            let mut state = self.state(&self.keys.read(&self.folder, true, 0).await?)?;
+            let mut state = self.state(&self.keys.read(&self.dir, true, 0).await?)?;
             if state.list.holders.remove(self.session).is_none() || self.store(&state).await? {
                 // The contender key is deleted with the session.
                 return Ok(());
@@ -186,7 +186,7 @@ impl<'a> Contender<'a> {
             }
             entry.modify_index
         } else {
-            let state = self.state(&self.keys.read(&self.folder, true, 0).await?)?;
+            let state = self.state(&self.keys.read(&self.dir, true, 0).await?)?;
             if !state.list.holders.is_empty() {
                 return Ok(false);
             }

@@ -97,8 +97,8 @@ impl Cluster {
         let mut processes = Vec::new();
         for (number, address) in (1..).zip(addresses) {
             let name = format!("machine-{number}");
-            let folder = data.path().join(&name);
-            create_private_folder(&folder)?;
+            let dir = data.path().join(&name);
+            create_private_folder(&dir)?;
             let mut command = own_binary()?;
             command.arg("bootstrap");
             match coordinator {
@@ -115,10 +115,10 @@ impl Cluster {
                     &address.to_string(),
                 ])
                 .arg("--data-dir")
-                .arg(&folder)
+                .arg(&dir)
                 .args(["--", "--end-with-parent", "--node", &name])
                 .args(["--bind", &address.to_string(), "--client", &address.to_string()]);
-            processes.push(Process::spawn(name, command, folder.join("log"))?);
+            processes.push(Process::spawn(name, command, dir.join("log"))?);
         }
         if docker && let Some(first) = addresses.first() {
             let mut command = own_binary()?;

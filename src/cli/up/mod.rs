@@ -69,7 +69,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let addresses =
         addresses(args.base, args.machines).map_err(|error| error.context(Usage("cannot run a cluster")))?;
     let scratch = match &args.data_dir {
-        Some(folder) => machine::DataDirectory::keep(folder)?,
+        Some(dir) => machine::DataDirectory::keep(dir)?,
         None => machine::DataDirectory::temporary()?,
     };
     let coordinator = match &args.etcd {

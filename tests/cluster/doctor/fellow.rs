@@ -7,7 +7,7 @@ use super::{
     INSTALLED, expect_finding, expect_finding_and_fix, expect_finding_with, provision, provision_with,
     run_fix, sh, until_healthy,
 };
-use crate::machines::{Machine, Network, PATIENCE};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::wait::eventually;
 
 const PREFIX: &str = "/consul.io/bootstrap";
@@ -98,7 +98,7 @@ pub(super) fn certificate_of_another_cluster(machines: &[&Machine]) {
     run_fix(machines[1], &fix);
     // The leader restores the certificate.
     let id = |text: &str| serde_json::from_str::<Value>(text).ok().map(|value| value["cluster_id"].clone());
-    eventually(PATIENCE, "the leader restores the certificate", || {
+    eventually(TIMEOUT, "the leader restores the certificate", || {
         (id(&certificate(machines[0])) == id(&ours)).then_some(())
     });
     for machine in machines {
@@ -207,7 +207,7 @@ pub(super) fn cloned_data_directory(original: &Machine, copy: &Machine, server: 
         sh(machine, &format!("systemctl stop {agent}"));
     }
     sh(copy, "rm -r /var/lib/private/corediscover");
-    copy.lay("/var/lib/private", &original.folder("/var/lib/private/corediscover"));
+    copy.lay("/var/lib/private", &original.dir("/var/lib/private/corediscover"));
     for machine in [copy, original] {
         sh(machine, &format!("systemctl start {agent} corediscover-resolved.service"));
     }

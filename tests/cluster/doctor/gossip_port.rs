@@ -1,7 +1,7 @@
 //! A firewall on one machine blocks the gossip port but not RPC.
 
 use super::{INSTALLED, expect_finding, run_fix, sh, until_healthy};
-use crate::machines::{Machine, PATIENCE};
+use crate::machines::{Machine, TIMEOUT};
 use crate::wait::eventually;
 
 /// Each blocked direction, with the iptables chains that block it.
@@ -29,7 +29,7 @@ pub(super) fn blocked_in_each_direction(machine: &Machine, other: &Machine) {
         let there = expect_finding(other, "cluster", "error", &symptom);
         assert!(there.starts_with(&format!("{INSTALLED} doctor # on {}", machine.name)), "{there}");
         for observer in [machine, other] {
-            eventually(PATIENCE, &format!("{} reports a fault tolerance of 0", observer.name), || {
+            eventually(TIMEOUT, &format!("{} reports a fault tolerance of 0", observer.name), || {
                 let status = String::from_utf8(observer.try_run(&[INSTALLED, "status"]).stdout).unwrap();
                 status.contains(" 3 voters, 0 may fail\n").then_some(())
             });

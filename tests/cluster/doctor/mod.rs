@@ -16,7 +16,7 @@ use std::path::Path;
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 use serde_json::Value;
 
-use crate::machines::{Machine, Network, PATIENCE};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::released::{binary, corediscover};
 use crate::story::{create_http_image, until_agreed};
 use crate::wait::{eventually, tell_failures_at_once};
@@ -85,7 +85,7 @@ const DOCTOR: &[&str] = &[INSTALLED, "doctor", "--json"];
 pub(super) fn until_healthy(machine: &Machine) {
     let mut last = Vec::new();
     let healthy = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually(PATIENCE, &format!("{} is healthy", machine.name), || {
+        eventually(TIMEOUT, &format!("{} is healthy", machine.name), || {
             last = run_doctor(machine, DOCTOR).1;
             last.is_empty().then_some(())
         });
@@ -110,7 +110,7 @@ pub(super) fn expect_finding_with(
 ) -> String {
     let mut last = Vec::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually(PATIENCE, &format!("{}: {check}: {symptom}", machine.name), || {
+        eventually(TIMEOUT, &format!("{}: {check}: {symptom}", machine.name), || {
             last = run_doctor(machine, line).1;
             let wanted = |(name, finding): &&(String, Value)| {
                 name == check

@@ -10,15 +10,15 @@ use std::process::Command;
 use super::{assert_data_intact, server};
 use crate::support::etcd::Etcd;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::machine::{Machine, TIMEOUT, formed, request};
 
 /// Size of the disk that the tests fill: slightly more than the first segments of the Raft log.
 const SMALL_DISK_BYTES: u32 = 40 << 20;
 
 /// The path of the machine's only Raft log segment.
 fn segment(machine: &Machine) -> PathBuf {
-    let folder = machine.data().join("raft/log");
-    let mut files: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let dir = machine.data().join("raft/log");
+    let mut files: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files.remove(0)
 }
@@ -85,16 +85,13 @@ fn rejects_corrupt_log_with_file_and_offset_but_truncates_torn_tail() {
 pub(super) struct Disk(pub(super) PathBuf);
 
 impl Disk {
-    pub(super) fn mount(folder: &Path, bytes: u32, options: &str) -> Self {
-        fs::create_dir_all(folder).unwrap();
+    pub(super) fn mount(dir: &Path, bytes: u32, options: &str) -> Self {
+        fs::create_dir_all(dir).unwrap();
         let options = format!("size={bytes},{options}");
-        let status = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
-            .arg(folder)
-            .status()
-            .unwrap();
+        let status =
+            Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(dir).status().unwrap();
         assert!(status.success(), "cannot mount a tmpfs: the full-disk tests need root");
-        Self(folder.to_owned())
+        Self(dir.to_owned())
     }
 
     /// Writes until the disk is full.
@@ -280,5 +277,5 @@ fn status_of(machine: &Machine) -> String {
 
 #[track_caller]
 fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
-    eventually(PATIENCE, what, probe)
+    eventually(TIMEOUT, what, probe)
 }

@@ -5,7 +5,7 @@ use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
 use super::{assert_data_intact, server};
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{eventually, loopback};
 
 /// Number of random datagrams.
@@ -85,7 +85,7 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     let mut marked = good.clone();
     marked[..2].copy_from_slice(&[0xbe, 0xef]);
     let mut reply = [0; 4096];
-    let answered = eventually(PATIENCE, "a valid query after the random data is answered", || {
+    let answered = eventually(TIMEOUT, "a valid query after the random data is answered", || {
         // Earlier datagrams may have received FORMERR, and a full queue may have dropped the query.
         socket.send(&marked).unwrap();
         let length = socket.recv(&mut reply).ok()?;
@@ -99,10 +99,8 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
     let (updates, notify) =
         ([&good[..2], &[0x28, 0], &good[4..]].concat(), [&good[..2], &[0x20, 0], &good[4..]].concat());
     for other in [updates, notify] {
-        assert!(
-            matches!(response_code(&machine, &other, PATIENCE), Some(4 | 5)),
-            "expected NOTIMP or REFUSED"
-        );
+        let code = response_code(&machine, &other, TIMEOUT);
+        assert!(matches!(code, Some(4 | 5)), "expected NOTIMP or REFUSED, got {code:?}");
     }
 
     // Over TCP: wrong or incomplete length prefixes, no data, random data, and connections closed early.
@@ -154,7 +152,7 @@ fn malformed_dns_queries_do_not_affect_valid_ones() {
 fn response_code(machine: &Machine, datagram: &[u8], grace: Duration) -> Option<u8> {
     let socket = UdpSocket::bind((loopback(), 0)).unwrap();
     socket.connect(machine.socket(8600)).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut marked = question(b"\x06before\x07service\x06consul\0");
     marked[..2].copy_from_slice(&[0xbe, 0xef]);
     socket.send(datagram).unwrap();
@@ -162,7 +160,7 @@ fn response_code(machine: &Machine, datagram: &[u8], grace: Duration) -> Option<
     // All datagrams from one socket go to the same worker, which may answer the valid query first.
     socket.send(&marked).unwrap();
     let mut code = None;
-    for wait in [PATIENCE, grace] {
+    for wait in [TIMEOUT, grace] {
         socket.set_read_timeout(Some(wait)).unwrap();
         let Ok(length) = socket.recv(&mut reply) else { break };
         if length > 4 && reply[..2] != [0xbe, 0xef] {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::{assert_data_intact, server};
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 
 /// Sends raw bytes and reads the response until the server closes the connection or `wait` has passed.
 fn send(machine: &Machine, bytes: &[u8], wait: Duration) -> String {
@@ -153,7 +153,7 @@ fn rejects_oversized_bodies_with_and_without_content_length() {
     let chunk = [b"20000\r\n", &vec![b'x'; 0x20000][..], b"\r\n"].concat();
     let head =
         b"PUT /v1/kv/big HTTP/1.1\r\nHost: a\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n";
-    let text = send(&machine, &[head, &chunk.repeat(8)[..], b"0\r\n\r\n"].concat(), PATIENCE);
+    let text = send(&machine, &[head, &chunk.repeat(8)[..], b"0\r\n\r\n"].concat(), TIMEOUT);
     assert!(text.starts_with("HTTP/1.1 413 ") && text.contains("Request body too large"), "{text}");
     assert_eq!(machine.request("GET", "/v1/kv/big", b"").unwrap().0, 404);
     // A content length that is impossibly large.
@@ -202,21 +202,21 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
         (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", ""),
     ];
     for (bytes, answer) in bad {
-        let text = send(&machine, bytes, PATIENCE);
+        let text = send(&machine, bytes, TIMEOUT);
         assert!(text.starts_with(answer), "{}: {text}", bytes.escape_ascii());
     }
     let many = (0..1000).map(|number| format!("X-{number}: y\r\n")).collect::<String>();
-    let text = send(&machine, format!("GET / HTTP/1.1\r\nHost: a\r\n{many}\r\n").as_bytes(), PATIENCE);
+    let text = send(&machine, format!("GET / HTTP/1.1\r\nHost: a\r\n{many}\r\n").as_bytes(), TIMEOUT);
     assert!(text.starts_with("HTTP/1.1 431 "), "{text}");
     let long = format!("GET /v1/kv/{} HTTP/1.1\r\nHost: a\r\n\r\n", "x".repeat(200_000));
-    let text = send(&machine, long.as_bytes(), PATIENCE);
+    let text = send(&machine, long.as_bytes(), TIMEOUT);
     assert!(text.starts_with("HTTP/1.1 414 ") || text.starts_with("HTTP/1.1 431 "), "{text}");
     let path = format!("/v1/catalog/nodes?{}", "a=b&".repeat(300));
     assert_eq!(machine.request("GET", &path, b"").unwrap().0, 400);
 
     // Garbage after a valid request must not change the response to that request.
     let text =
-        send(&machine, b"GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n\r\n\0\x01garbage\r\n\r\n", PATIENCE);
+        send(&machine, b"GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n\r\n\0\x01garbage\r\n\r\n", TIMEOUT);
     assert!(text.starts_with("HTTP/1.1 200 ") && text.contains(":8300\""), "{text}");
     assert_eq!(text.matches("HTTP/1.1 200 ").count(), 1, "{text}");
     // Pipelined requests get their responses in order.
@@ -224,7 +224,7 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
         &machine,
         b"PUT /v1/kv/p HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\noneGET /v1/kv/p?raw HTTP/1.1\r\nHost: a\r\n\r\nGET \
           /v1/kv/q HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n",
-        PATIENCE,
+        TIMEOUT,
     );
     let statuses: Vec<&str> = text.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
     assert_eq!(statuses, ["200", "200", "404"], "{text}");

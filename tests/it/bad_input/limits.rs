@@ -9,7 +9,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
-use crate::support::machine::{Machine, PATIENCE, exchange, formed};
+use crate::support::machine::{Machine, TIMEOUT, exchange, formed};
 use crate::support::{binary, eventually, loopback, said};
 
 /// Limits of 300 MiB for heap and stacks and two minutes of CPU time. Copying [`TAGS`] tags for each of
@@ -32,7 +32,7 @@ fn server() -> Machine {
 }
 
 fn send(machine: &Machine, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-    let response = exchange(machine.socket(8500), method, path, "", body, PATIENCE);
+    let response = exchange(machine.socket(8500), method, path, "", body, TIMEOUT);
     let (status, _, body) = response.unwrap_or_else(|| panic!("no response to {method} {path}"));
     (status, body)
 }
@@ -52,7 +52,7 @@ fn list(count: usize, item: impl Fn(usize) -> Value) -> Value {
 /// Waits until the agent's replica has `count` checks for `service`.
 #[track_caller]
 fn has_checks(machine: &Machine, service: &str, count: usize) {
-    eventually(PATIENCE, &format!("{} has the checks of {service}", machine.name), || {
+    eventually(TIMEOUT, &format!("{} has the checks of {service}", machine.name), || {
         let all = machine.get("/v1/internal/ui/services?stale")?;
         let summary = all.as_array()?.iter().find(|summary| summary["Name"] == service)?;
         let counts =
@@ -112,7 +112,7 @@ fn many_tags_and_checks_fit_in_memory_across_restart_and_restore() {
     client.start();
     has_checks(&client, "wide", CHECKS);
     server.start();
-    eventually(PATIENCE, "the server leads again", || server.get("/v1/catalog/service/wide"));
+    eventually(TIMEOUT, "the server leads again", || server.get("/v1/catalog/service/wide"));
     assert_eq!(tags_of_check(&server, "c7"), TAGS);
     assert_eq!(client.dig(&["t.wide.service.consul"]), ["10.0.0.1"]);
     expect(&client, "GET", "/v1/agent/checks", &Value::Null, 413, r#"service "own" on node "c1""#);
@@ -262,7 +262,7 @@ fn oversized_data_from_release_0_2_still_loads_and_syncs() {
     let assert_complete = || {
         has_checks(&server, "wide", 2100);
         has_checks(&server, &long, 2);
-        eventually(PATIENCE, "the server leads", || server.get("/v1/catalog/service/wide"));
+        eventually(TIMEOUT, "the server leads", || server.get("/v1/catalog/service/wide"));
         assert_eq!(tags_of_check(&server, "c7"), 50);
     };
     assert_complete();

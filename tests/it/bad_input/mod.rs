@@ -9,7 +9,7 @@ mod start;
 
 use std::fs::{self, File};
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually};
 
 /// Starts a server with a service and a KV entry, both of which must survive the test.
@@ -24,7 +24,7 @@ fn server() -> Machine {
 
 #[track_caller]
 fn assert_data_intact(machine: &Machine) {
-    eventually(PATIENCE, "the service resolves in DNS", || {
+    eventually(TIMEOUT, "the service resolves in DNS", || {
         (machine.dig(&["before.service.consul"]) == [machine.address.to_string()]).then_some(())
     });
     let answer = machine.request("GET", "/v1/kv/before?raw&consistent", b"");
@@ -36,15 +36,15 @@ fn assert_data_intact(machine: &Machine) {
 /// Runs the binary and asserts that it exits with status `code` and prints `words` and a hint to stderr.
 #[track_caller]
 fn refused(arguments: &[&str], code: i32, words: &[&str]) {
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
     let mut command = corediscover();
     command
         .args(arguments)
-        .stdout(File::create(folder.path().join("out")).unwrap())
+        .stdout(File::create(dir.path().join("out")).unwrap())
         .stderr(File::create(&log).unwrap());
     let mut process = Running::start("corediscover", &mut command);
-    let found = process.exit_code(PATIENCE);
+    let found = process.exit_code(TIMEOUT);
     let text = fs::read_to_string(&log).unwrap();
     assert_eq!(found, Some(code), "{arguments:?}: {text}");
     for word in words {

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use serde_json::{Value, json};
 
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, exchange};
+use crate::support::machine::{Machine, TIMEOUT, exchange};
 
 const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
 const PUB: &str = "22222222-2222-4222-8222-222222222222";
@@ -22,7 +22,7 @@ const CATALOG: &str = "/v1/catalog/register";
 fn send(machine: &Machine, token: &str, method: &str, path: &str, body: &Value) -> Option<(u16, String)> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let header = format!("X-Consul-Token: {token}\r\n");
-    let (status, _, body) = exchange(machine.socket(8500), method, path, &header, body.as_bytes(), PATIENCE)?;
+    let (status, _, body) = exchange(machine.socket(8500), method, path, &header, body.as_bytes(), TIMEOUT)?;
     Some((status, String::from_utf8(body).unwrap()))
 }
 
@@ -34,7 +34,7 @@ fn expect(machine: &Machine, token: &str, path: &str, body: &Value, status: u16,
 
 /// Waits until a read with the management token contains `wanted`.
 fn wait_for(machine: &Machine, path: &str, wanted: &str) {
-    eventually(PATIENCE, &format!("{path} has {wanted}"), || {
+    eventually(TIMEOUT, &format!("{path} has {wanted}"), || {
         send(machine, MANAGEMENT, "GET", path, &Value::Null).filter(|(_, text)| text.contains(wanted))
     });
 }

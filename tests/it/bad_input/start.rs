@@ -9,13 +9,13 @@ use nix::sys::signal::Signal;
 
 use super::disk::Disk;
 use super::{assert_data_intact, refused, server};
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{eventually, loopback};
 
 #[test]
 fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data").display().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data").display().to_string();
     let own = loopback().to_string();
     let with = |flags: &[&str], code: i32, words: &[&str]| {
         let usual = ["agent", "-bind", &own, "-client", &own, "-data-dir", &data];
@@ -47,7 +47,7 @@ fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
     let of_another = ["192.0.2.1:8301", "this machine has no address 192.0.2.1; it has ", "127.0.0.1 (lo)"];
     refused(&["agent", "-bind", "192.0.2.1", "-data-dir", &data], 1, &of_another);
 
-    let file = folder.path().join("agent.json");
+    let file = dir.path().join("agent.json");
     let named = file.display().to_string();
     for (text, code, words) in [
         (r#"{"server": tru"#, 2, &["failed to parse"][..]),
@@ -79,16 +79,16 @@ fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
     let large = File::create(&file).unwrap();
     large.set_len(1 << 30).unwrap();
     with(&["-config-file", &named], 2, &[&named, "1073741824 bytes"]);
-    fs::write(folder.path().join("agent.hcl"), "server = true\nports {\n  dns = nought\n}\n").unwrap();
+    fs::write(dir.path().join("agent.hcl"), "server = true\nports {\n  dns = nought\n}\n").unwrap();
     fs::remove_file(&file).unwrap();
-    let named = folder.path().display().to_string();
+    let named = dir.path().display().to_string();
     with(&["-config-dir", &named], 2, &["agent.hcl", "line 3, column 9: `nought` is not a value", "hint: "]);
     with(&["-hcl", "server = = 1"], 2, &["-hcl", "line 1, column 10"]);
 }
 
 #[test]
 fn rejects_unusable_data_directory_and_names_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let own = loopback().to_string();
     let with = |data: &Path, words: &[&str]| {
         let data = data.display().to_string();
@@ -97,26 +97,26 @@ fn rejects_unusable_data_directory_and_names_it() {
         refused(&arguments, 1, &[&[data.as_str()], words].concat());
     };
     with(Path::new("/proc/no/such"), &["cannot create the directory"]);
-    let file = folder.path().join("file");
+    let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
     with(&file, &["cannot create the directory"]);
-    let damaged = folder.path().join("damaged");
+    let damaged = dir.path().join("damaged");
     fs::create_dir(&damaged).unwrap();
     fs::write(damaged.join("incarnation"), "not a uuid").unwrap();
     with(&damaged, &["incarnation is damaged"]);
     // A read-only file system.
-    let disk = Disk::mount(&folder.path().join("readonly"), 1 << 20, "ro");
+    let disk = Disk::mount(&dir.path().join("readonly"), 1 << 20, "ro");
     with(&disk.0.join("data"), &["Read-only file system"]);
 
     // Invalid machine-ids.
-    let id = folder.path().join("machine-id");
+    let id = dir.path().join("machine-id");
     for (text, word) in [
         ("", "holds no machine-id"),
         ("uninitialized\n", "holds no machine-id"),
         ("a b/c", "holds no machine-id"),
     ] {
         fs::write(&id, text).unwrap();
-        let (data, id) = (folder.path().join("new").display().to_string(), id.display().to_string());
+        let (data, id) = (dir.path().join("new").display().to_string(), id.display().to_string());
         let rest = ["--etcd=http://127.0.0.1:1", "--advertise=127.0.0.1", "--expect=1", "--data-dir", &data];
         refused(&[&["bootstrap", "--machine-id-file", &id], &rest[..]].concat(), 1, &[&id, word]);
     }
@@ -165,7 +165,7 @@ fn bootstrap_waits_for_etcd_and_logs_unresponsive_endpoints() {
     let mute = format!("http://{}", silent.local_addr().unwrap());
     for etcd in [nobody, mute] {
         let mut machine = Machine::bootstrap("lonely", &etcd, 1).started();
-        eventually(PATIENCE, "the log names the unresponsive etcd endpoint", || {
+        eventually(TIMEOUT, "the log names the unresponsive etcd endpoint", || {
             machine.log().contains(&etcd).then_some(())
         });
         assert!(machine.is_alive());

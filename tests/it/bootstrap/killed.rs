@@ -10,7 +10,7 @@ use super::PREFIX;
 use crate::support::etcd::Etcd;
 use crate::support::etcd_proxy::{Moment, Proxy, Step, bound_in};
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// Whether etcd keeps its data.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,24 +84,24 @@ fn run_with_etcd_kill(space: Space, step: Step, moment: Moment, data: Data) {
     let machines: Vec<Machine> = (1..=3)
         .map(|number| Machine::bootstrap(&format!("machine-{number}"), &proxy.url(), 3).started())
         .collect();
-    proxy.wait_reached(PATIENCE);
+    proxy.wait_reached(TIMEOUT);
     if step == Step::BindSecond {
         // The hardest case: one machine has started to bootstrap the cluster, and the others do not know that
         // yet.
-        eventually(PATIENCE, "a machine has written its bootstrap record", || {
+        eventually(TIMEOUT, "a machine has written its bootstrap record", || {
             machines.iter().find_map(record)
         });
     }
     if first != moment {
         proxy.stop_at(step, moment);
-        proxy.wait_reached(PATIENCE);
+        proxy.wait_reached(TIMEOUT);
     }
     if moment == Moment::After {
-        while !eventually(PATIENCE, "etcd has executed or rejected the step", || {
+        while !eventually(TIMEOUT, "etcd has executed or rejected the step", || {
             outcome(step, &proxy, &etcd, space)
         }) {
             proxy.stop_at(step, moment);
-            proxy.wait_reached(PATIENCE);
+            proxy.wait_reached(TIMEOUT);
         }
     }
     match data {
@@ -119,12 +119,12 @@ fn run_with_etcd_kill(space: Space, step: Step, moment: Moment, data: Data) {
     proxy.open();
 
     formed(&machines.iter().collect::<Vec<_>>(), 3);
-    let clusters = eventually(PATIENCE, "all machines record their cluster as formed", || {
+    let clusters = eventually(TIMEOUT, "all machines record their cluster as formed", || {
         let known = |machine: &Machine| formed_clusters(std::slice::from_ref(machine)).len() == 1;
         machines.iter().all(known).then(|| formed_clusters(&machines))
     });
     assert_eq!(clusters.len(), 1, "{clusters:?}");
-    let recorded = eventually(PATIENCE, "etcd has a formed certificate and three claims", || {
+    let recorded = eventually(TIMEOUT, "etcd has a formed certificate and three claims", || {
         let certificate = certificate(&etcd, space).filter(|found| found["formed"] == true)?;
         (claims(&etcd, space) == 3).then_some(certificate)
     });

@@ -110,8 +110,8 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn start(number: usize, folder: &Path, store: impl ClaimStore + 'static, forms: bool) -> Self {
-        let data_dir = folder.join(format!("m{number}"));
+    pub(super) fn start(number: usize, dir: &Path, store: impl ClaimStore + 'static, forms: bool) -> Self {
+        let data_dir = dir.join(format!("m{number}"));
         let settings = Settings {
             machine_id: format!("m{number}").parse().unwrap(),
             address: format!("10.0.0.{number}"),

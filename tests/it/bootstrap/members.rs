@@ -26,9 +26,9 @@ async fn one_dead_etcd_member_barely_delays_bootstrap() {
         members[dead].kill();
         members[(dead + 1) % 3].wait();
         for space in [Space::V2, Space::V3] {
-            let (folder, prefix) = (tempfile::tempdir().unwrap(), format!("/dead/{dead}/{space}"));
+            let (dir, prefix) = (tempfile::tempdir().unwrap(), format!("/dead/{dead}/{space}"));
             let began = Instant::now();
-            let start = |number| Machine::start(number, folder.path(), store(&members, &prefix, space), true);
+            let start = |number| Machine::start(number, dir.path(), store(&members, &prefix, space), true);
             let mut machines: Vec<Machine> = (1..=3).map(start).collect();
             for machine in &mut machines {
                 machine.plan().await;

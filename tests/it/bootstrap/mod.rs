@@ -63,8 +63,8 @@ async fn in_memory_store_passes_the_suite() {
 
 #[tokio::test]
 async fn file_store_passes_the_suite() {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, clock) = (folder.path().join("coordinator.json"), since_start());
+    let dir = tempfile::tempdir().unwrap();
+    let (file, clock) = (dir.path().join("coordinator.json"), since_start());
     let open = |ttl| Embedded::in_file(&file, clock.clone(), ttl).store();
     Box::pin(check_store([LONG_TTL; 3].map(open), open(SHORT_TTL))).await;
 }
@@ -103,12 +103,12 @@ async fn late_response_about_an_expired_lease_does_not_affect_the_next_lease() {
 
 async fn seven_concurrent_machines_always_choose_three_initial_servers(world: World) {
     for round in 0..20 {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let prefix = format!("/round/{round}");
         let machines: Vec<Machine> = (1..=7)
             .map(|number| {
                 let store = world.store_at(&prefix, Duration::from_mins(1));
-                Machine::start(number, folder.path(), store, true)
+                Machine::start(number, dir.path(), store, true)
             })
             .collect();
         let mut servers = BTreeSet::new();
@@ -141,9 +141,9 @@ async fn seven_concurrent_machines_always_choose_three_initial_servers(world: Wo
 }
 
 async fn exactly_three_of_seven_may_initialise_until_the_cluster_forms(world: World) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let machines: Vec<Machine> = (1..=7)
-        .map(|number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), false))
+        .map(|number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), false))
         .collect();
     until(&world, "three machines are bound", |pairs| {
         pairs.iter().any(|(key, value)| {
@@ -172,8 +172,8 @@ async fn exactly_three_of_seven_may_initialise_until_the_cluster_forms(world: Wo
 
 async fn machines_need_etcd_to_bootstrap_but_not_to_restart(mut world: World) {
     world.etcd.kill();
-    let folder = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let dir = tempfile::tempdir().unwrap();
+    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     assert!(
         machines.iter().all(|machine| machine.seen.borrow().plans.is_empty()),
@@ -191,7 +191,7 @@ async fn machines_need_etcd_to_bootstrap_but_not_to_restart(mut world: World) {
     for machine in machines {
         machine.stop().await;
     }
-    let start = |number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     for machine in &mut machines {
         let plan = machine.plan().await;
@@ -225,10 +225,10 @@ fn created(world: &World) -> Option<i64> {
 }
 
 async fn claim_is_recreated_after_its_lease_expires(mut world: World) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     // The lease must not expire before the test revokes it, and a renewal must be due long before the deadline.
     let store = world.store(DEADLINE / 2);
-    let machine = Machine::start(1, folder.path(), store, true);
+    let machine = Machine::start(1, dir.path(), store, true);
     let claimed = |pairs: &[(String, String)]| pairs.iter().any(|(key, _)| key.ends_with("/machines/m1"));
     until(&world, "m1 has a claim", claimed).await;
     let before = created(&world).unwrap();
@@ -253,8 +253,8 @@ async fn claim_is_recreated_after_its_lease_expires(mut world: World) {
 }
 
 async fn wiped_etcd_keys_are_restored_and_a_new_machine_joins(world: World) {
-    let folder = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let dir = tempfile::tempdir().unwrap();
+    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
     until(&world, "the certificate is marked as formed", is_formed).await;
@@ -274,12 +274,12 @@ async fn wiped_etcd_keys_are_restored_and_a_new_machine_joins(world: World) {
 }
 
 async fn cloned_machine_id_is_rejected_with_both_boot_ids(world: World) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let other = world.store(Duration::from_mins(1));
     let mut foreign = details(7);
     "another-boot".clone_into(&mut foreign.boot_id);
     assert!(other.put_claim(&"m1".parse().unwrap(), "10.0.0.99", &foreign, None).await.unwrap());
-    let machine = Machine::start(1, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let machine = Machine::start(1, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
     let error = tokio::time::timeout(DEADLINE, machine.task).await.expect("m1 exits").unwrap().unwrap_err();
     let report = corediscover::hint::report(&error);
     let own_boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
@@ -288,13 +288,13 @@ async fn cloned_machine_id_is_rejected_with_both_boot_ids(world: World) {
 }
 
 async fn a_machine_that_lost_its_disk_joins_and_never_initialises(world: World) {
-    let folder = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, folder.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let dir = tempfile::tempdir().unwrap();
+    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
     until(&world, "the certificate is marked as formed", is_formed).await;
     machines.pop().unwrap().stop().await;
-    std::fs::remove_dir_all(folder.path().join("m3")).unwrap();
+    std::fs::remove_dir_all(dir.path().join("m3")).unwrap();
     let mut third = start(3);
     let plan = third.plan().await;
     assert_eq!((plan.role, plan.cluster_id), (Role::Client, cluster));
@@ -318,8 +318,8 @@ fn refused(args: &[&str], code: i32, texts: &[&str]) {
 
 #[test]
 fn invalid_arguments_are_rejected_with_a_hint() {
-    let folder = tempfile::tempdir().unwrap();
-    let data_dir = folder.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().join("data");
     let data_dir = data_dir.to_str().unwrap();
     let with = |etcd, id, advertise, expect| {
         [
@@ -355,9 +355,9 @@ fn invalid_arguments_are_rejected_with_a_hint() {
 #[test]
 fn a_waiting_machine_logs_the_reason_and_can_be_stopped() {
     use std::io::{BufRead as _, BufReader};
-    let folder = tempfile::tempdir().unwrap();
-    let data_dir = folder.path().join("data");
-    let file = folder.path().join("coordinator.json");
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().join("data");
+    let file = dir.path().join("coordinator.json");
     let mut command = crate::support::corediscover();
     command
         .args(["bootstrap", "-machine-id=m1", "-advertise=10.0.0.1", "-expect=2"])

@@ -6,7 +6,7 @@ use corediscover::hint;
 
 use super::{PREFIX, details};
 use crate::support::etcd::{Etcd, tls_file};
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{corediscover, eventually};
 
 fn tls(authority: &str, with_identity: bool) -> Tls {
@@ -58,15 +58,15 @@ fn the_command_reads_certificates_from_files() {
         &tls_file("client-key.pem"),
     ]);
     let machine = machine.started();
-    eventually(PATIENCE, "a leader is elected", || machine.leader());
+    eventually(TIMEOUT, "a leader is elected", || machine.leader());
     assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 1);
 
     // An invalid certificate file causes an immediate error, without retries.
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let output = corediscover()
         .args(["bootstrap", "--etcd", &etcd.url(), "--etcd-ca", "/etc/hostname", "--machine-id", "m1"])
         .args(["--advertise", "127.0.0.1", "--expect", "1", "--data-dir"])
-        .arg(folder.path().join("data"))
+        .arg(dir.path().join("data"))
         .output()
         .unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();

@@ -128,8 +128,8 @@ async fn at_most_one_of_two_concurrent_certificates_is_used() {
 #[tokio::test(flavor = "multi_thread")]
 async fn later_machines_with_the_other_api_do_not_start_an_agent() {
     let etcd = Etcd::start_with_v2();
-    let folder = tempfile::tempdir().unwrap();
-    let start = |number: usize, api| Machine::start(number, folder.path(), open(&etcd, api), true);
+    let dir = tempfile::tempdir().unwrap();
+    let start = |number: usize, api| Machine::start(number, dir.path(), open(&etcd, api), true);
     let mut first: Vec<Machine> = (1..=3).map(|number| start(number, Api::Only(Space::V2))).collect();
     for machine in &mut first {
         machine.plan().await;

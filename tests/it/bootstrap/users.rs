@@ -7,7 +7,7 @@ use corediscover::hint;
 use super::{PREFIX, details};
 use crate::support::etcd::Etcd;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE};
+use crate::support::machine::{Machine, TIMEOUT};
 
 /// Starts an etcd with three users: `root`, `cd` (password `a:b`) with access to the bootstrap keys, and
 /// `other` with no access.
@@ -39,7 +39,7 @@ async fn user_with_access_to_the_prefix_can_use_every_store_operation() {
     let store = open(&etcd, Some(("cd", "a:b")));
     let mut changes = store.watch().await.unwrap();
     assert!(store.put_claim(&"m1".parse().unwrap(), "10.0.0.1", &details(1), None).await.unwrap());
-    tokio::time::timeout(PATIENCE, changes.next()).await.expect("the watch fires").unwrap();
+    tokio::time::timeout(TIMEOUT, changes.next()).await.expect("the watch fires").unwrap();
     assert!(store.renew().await.unwrap());
     assert_eq!(store.snapshot().await.unwrap().claims.len(), 1);
     store.release().await.unwrap();
@@ -70,18 +70,18 @@ async fn credentials_are_harmless_while_authentication_is_disabled() {
 #[test]
 fn the_command_reads_the_user_from_a_file_or_from_the_url() {
     let etcd = with_users();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("etcd-user");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("etcd-user");
     corediscover::host::files::write_atomic(&file, b"cd:a:b\n", 0o600).unwrap();
     let mut machine = Machine::bootstrap("one", &etcd.url(), 1);
     machine.insert_flags(&["--etcd-user-file", file.to_str().unwrap()]);
     let machine = machine.started();
-    eventually(PATIENCE, "a leader is elected", || machine.leader());
+    eventually(TIMEOUT, "a leader is elected", || machine.leader());
     drop(machine);
 
     let url = etcd.url().replace("http://", "http://cd:a%3Ab@");
     let machine = Machine::bootstrap("two", &url, 1).started();
-    eventually(PATIENCE, "the machine has a claim", || {
+    eventually(TIMEOUT, "the machine has a claim", || {
         let keys = etcd.etcdctl(&["--user", "root:secret", "get", "--prefix", "--keys-only", PREFIX]);
         keys.contains("/machines/two").then_some(())
     });

@@ -14,7 +14,7 @@ use self::progress::{MANAGEMENT, until_synced};
 use self::scenario::Scenario;
 use crate::support::loopback;
 use crate::support::machine::{Machine, exchange, formed};
-use crate::support::{PATIENCE, eventually, target};
+use crate::support::{TIMEOUT, eventually, target};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/consul-answers");
 
@@ -60,7 +60,7 @@ fn play_one(file: &Path) -> Vec<String> {
     }
     // A new leader writes the server table and then the protocol version. If these writes happened between
     // two steps, they would raise the index of a snapshot.
-    eventually(PATIENCE, "the new cluster finishes its initial writes", || {
+    eventually(TIMEOUT, "the new cluster finishes its initial writes", || {
         machine.log().contains("raised the cluster's protocol version").then_some(())
     });
 
@@ -95,12 +95,12 @@ fn play_one(file: &Path) -> Vec<String> {
 fn wait_for_acl_setup(machine: &Machine) {
     let asked = |path: &str, token: &str| {
         let headers = format!("X-Consul-Token: {token}\r\n");
-        let (status, _, body) = exchange(machine.socket(8500), "GET", path, &headers, b"", PATIENCE)?;
+        let (status, _, body) = exchange(machine.socket(8500), "GET", path, &headers, b"", TIMEOUT)?;
         (status == 200).then_some(body)
     };
-    eventually(PATIENCE, "the anonymous token exists", || asked("/v1/acl/token/self", "anonymous"));
+    eventually(TIMEOUT, "the anonymous token exists", || asked("/v1/acl/token/self", "anonymous"));
     if asked("/v1/acl/token/self", MANAGEMENT).is_some() {
-        eventually(PATIENCE, "the agent's node is registered", || {
+        eventually(TIMEOUT, "the agent's node is registered", || {
             let checks = asked("/v1/health/state/passing", MANAGEMENT)?;
             String::from_utf8_lossy(&checks).contains("serfHealth").then_some(())
         });

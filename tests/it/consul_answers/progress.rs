@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use serde_json::Value;
 
 use crate::support::machine::exchange;
-use crate::support::{PATIENCE, eventually};
+use crate::support::{TIMEOUT, eventually};
 
 /// The management token of most recorded agents with ACLs.
 pub(super) const MANAGEMENT: &str = "99999999-9999-4999-8999-999999999999";
@@ -13,7 +13,7 @@ pub(super) const MANAGEMENT: &str = "99999999-9999-4999-8999-999999999999";
 /// Consul writes a registration to the catalog before it responds, and our agent afterwards. Without this wait, two
 /// registrations could share one log entry where the recording has two indexes.
 pub(super) fn until_synced(address: SocketAddr) {
-    eventually(PATIENCE, "the agent's changes reach the catalog", || {
+    eventually(TIMEOUT, "the agent's changes reach the catalog", || {
         (gauge(address, "agent.sync_pending")? == 0.0).then_some(())
     });
 }
@@ -24,7 +24,7 @@ pub(super) fn has_blocked_query(address: SocketAddr) -> bool {
 
 fn gauge(address: SocketAddr, name: &str) -> Option<f64> {
     let headers = format!("X-Consul-Token: {MANAGEMENT}\r\n");
-    let (_, _, body) = exchange(address, "GET", "/v1/agent/metrics", &headers, b"", PATIENCE)?;
+    let (_, _, body) = exchange(address, "GET", "/v1/agent/metrics", &headers, b"", TIMEOUT)?;
     let metrics: Value = serde_json::from_slice(&body).ok()?;
     let is_wanted = |gauge: &&Value| gauge["Name"].as_str().is_some_and(|full| full.ends_with(name));
     metrics["Gauges"].as_array()?.iter().find(is_wanted)?["Value"].as_f64()

@@ -13,7 +13,7 @@ use super::differences;
 use super::placeholders::{Bindings, at};
 use super::progress::has_blocked_query;
 use crate::support::machine::exchange;
-use crate::support::{PATIENCE, eventually, soak};
+use crate::support::{TIMEOUT, eventually, soak};
 
 /// The headers that are compared. Any of them that is missing from the recording must be absent.
 const HEADERS: [&str; 16] = [
@@ -194,7 +194,7 @@ impl Step {
     /// Replays the step, and retries it until it matches or its `within_s` has passed.
     pub(super) fn play(&self, address: SocketAddr, seen: &mut Bindings) -> Played {
         // Only `make soak` treats the recorded time as a bound.
-        let margin = if self.within_s > 0.0 && !soak::is_on() { PATIENCE } else { Duration::ZERO };
+        let margin = if self.within_s > 0.0 && !soak::is_on() { TIMEOUT } else { Duration::ZERO };
         let end = Instant::now() + Duration::from_secs_f64(self.within_s) + margin;
         // The recording let this time pass, for example for a TTL or a lock delay.
         std::thread::sleep(Duration::from_secs_f64(self.sleep_s));
@@ -230,7 +230,7 @@ impl Step {
         let (got, was_blocked, mut differences) = std::thread::scope(|scope| {
             let asking = scope.spawn(|| Received::ask(begin, address, method, &path, &headers, &body));
             let was_blocked = !self.meanwhile.is_empty()
-                && eventually(PATIENCE, "the query blocks or returns", || {
+                && eventually(TIMEOUT, "the query blocks or returns", || {
                     if asking.is_finished() {
                         Some(false)
                     } else {

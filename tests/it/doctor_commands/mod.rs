@@ -48,21 +48,21 @@ const PROGRAMS: [&str; 16] = [
 const STUBS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/stand-ins");
 
 /// Runs a command line with only the stubs on its `PATH`, and returns their output.
-fn run(folder: &Path, line: &str) -> String {
-    let output = Command::new("/bin/sh").args(["-c", line]).env_clear().env("PATH", folder).output().unwrap();
+fn run(dir: &Path, line: &str) -> String {
+    let output = Command::new("/bin/sh").args(["-c", line]).env_clear().env("PATH", dir).output().unwrap();
     assert!(output.status.success() && output.stderr.is_empty(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// Creates a directory with the stubs.
 fn stubs() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for program in PROGRAMS {
-        symlink(format!("{STUBS}/print-arguments"), folder.path().join(program)).unwrap();
+        symlink(format!("{STUBS}/print-arguments"), dir.path().join(program)).unwrap();
     }
-    symlink(format!("{STUBS}/sudo"), folder.path().join("sudo")).unwrap();
-    symlink("/bin/sh", folder.path().join("sh")).unwrap();
-    folder
+    symlink(format!("{STUBS}/sudo"), dir.path().join("sudo")).unwrap();
+    symlink("/bin/sh", dir.path().join("sh")).unwrap();
+    dir
 }
 
 /// Returns the fix for the check's only finding, as printed for root and for another user.
@@ -79,10 +79,10 @@ fn printed(check: Check) -> [String; 2] {
 /// programs receive.
 #[track_caller]
 fn assert_fixes_run<const COUNT: usize>(rows: [(Check, String); COUNT]) {
-    let folder = stubs();
+    let dir = stubs();
     for (check, want) in rows {
         for fix in printed(check) {
-            assert_eq!(run(folder.path(), &fix), want, "{fix}");
+            assert_eq!(run(dir.path(), &fix), want, "{fix}");
         }
     }
 }

@@ -17,16 +17,16 @@ use super::{AGENT, assert_fixes_run, docker_facts, names, printed, run, socket, 
 #[track_caller]
 fn assert_fix_writes(check: Check, before: (&str, &str), after: (&str, &str), want: &str) {
     for fix in printed(check) {
-        let folder = stubs();
+        let dir = stubs();
         for program in ["grep", "mkdir", "sed"] {
-            symlink(format!("/usr/bin/{program}"), folder.path().join(program)).unwrap();
+            symlink(format!("/usr/bin/{program}"), dir.path().join(program)).unwrap();
         }
-        let etc = folder.path().join("etc");
+        let etc = dir.path().join("etc");
         let path = etc.join(before.0);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         write_atomic(&path, before.1.as_bytes(), MODE_PUBLIC).unwrap();
         let line = fix.replace("/etc/", &format!("{}/", etc.display()));
-        assert_eq!(run(folder.path(), &line), want, "{fix}");
+        assert_eq!(run(dir.path(), &line), want, "{fix}");
         assert_eq!(fs::read_to_string(etc.join(after.0)).unwrap(), after.1, "{fix}");
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::scarcity::limit;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, exchange};
+use crate::support::machine::{Machine, TIMEOUT, exchange};
 
 const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
 const ANONYMOUS: &str = "";
@@ -38,9 +38,9 @@ fn capped() -> Machine {
         r#"acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{MANAGEMENT}" }} }}"#
     );
     let machine = Machine::agent("m0", &["-server", "-bootstrap", "-hcl", &acl]).started();
-    eventually(PATIENCE, "the management token exists and the node is registered", || {
+    eventually(TIMEOUT, "the management token exists and the node is registered", || {
         let token = format!("X-Consul-Token: {MANAGEMENT}\r\n");
-        let response = exchange(machine.socket(8500), "GET", "/v1/health/node/m0", &token, b"", PATIENCE)?;
+        let response = exchange(machine.socket(8500), "GET", "/v1/health/node/m0", &token, b"", TIMEOUT)?;
         String::from_utf8_lossy(&response.2).contains("serfHealth").then_some(())
     });
     let status = std::fs::read_to_string(format!("/proc/{}/status", machine.id())).unwrap();
@@ -54,7 +54,7 @@ fn capped() -> Machine {
 #[track_caller]
 fn send(machine: &Machine, token: &str, method: &str, path: &str, body: &str) -> (u16, String) {
     let token = format!("X-Consul-Token: {token}\r\n");
-    let response = exchange(machine.socket(8500), method, path, &token, body.as_bytes(), PATIENCE);
+    let response = exchange(machine.socket(8500), method, path, &token, body.as_bytes(), TIMEOUT);
     let (status, _, body) = response.unwrap_or_else(|| panic!("no response to {method} {path:.80}"));
     (status, String::from_utf8(body).unwrap())
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::support::Link;
 use crate::support::client::Client;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::{Network, beside};
 use crate::support::resolver::Resolver;
 use crate::support::soak;
@@ -67,7 +67,7 @@ fn cut_off(block_outgoing: bool, block_incoming: bool) {
                 let least = if number == victim { 1 } else { 2 };
                 scope.spawn(move || {
                     let _inside = network.enter();
-                    let mut resolver = Resolver::new(machine.socket(8600), PATIENCE);
+                    let mut resolver = Resolver::new(machine.socket(8600), TIMEOUT);
                     while !stop.load(Ordering::Relaxed) {
                         let sent = Instant::now();
                         let found = resolver.addresses("web.service.consul");
@@ -84,20 +84,20 @@ fn cut_off(block_outgoing: bool, block_incoming: bool) {
             cut(&network, victim, block_outgoing, block_incoming);
             for writer in (0..3).filter(|number| *number != victim) {
                 let mut client = Client::new(machines[writer].socket(8500), WRITE_WAIT);
-                eventually(PATIENCE, &format!("a write through m{writer} while {what}"), || {
+                eventually(TIMEOUT, &format!("a write through m{writer} while {what}"), || {
                     let answer = client.call("PUT", "/v1/kv/cut", what.as_bytes()).ok()?;
                     (answer.status == 200).then_some(())
                 });
             }
             // The others must notice the failure: a machine that cannot send is unusable.
-            eventually(PATIENCE, &format!("another machine marks it as failed while {what}"), || {
+            eventually(TIMEOUT, &format!("another machine marks it as failed while {what}"), || {
                 let observer = (victim + 1) % 3;
                 let members = machines[observer].get("/v1/agent/members")?;
                 let name = format!("m{victim}");
                 let member = members.as_array()?.iter().find(|member| member["Name"] == name.as_str())?;
                 (member["Status"] == 4).then_some(())
             });
-            eventually(PATIENCE, &format!("over 20 DNS queries are answered while {what}"), || {
+            eventually(TIMEOUT, &format!("over 20 DNS queries are answered while {what}"), || {
                 (answers.load(Ordering::Relaxed) > 20).then_some(())
             });
             network.links().heal();
@@ -134,8 +134,8 @@ fn cut(network: &Network, victim: usize, block_outgoing: bool, block_incoming: b
 fn wait_until_healthy(all: &[&Machine], every: &BTreeSet<Ipv4Addr>) -> usize {
     let leader = formed(all, all.len());
     for machine in all {
-        let mut resolver = Resolver::new(machine.socket(8600), PATIENCE);
-        eventually(PATIENCE, "every machine resolves all instances", || {
+        let mut resolver = Resolver::new(machine.socket(8600), TIMEOUT);
+        eventually(TIMEOUT, "every machine resolves all instances", || {
             (resolver.addresses("web.service.consul")? == *every).then_some(())
         });
     }

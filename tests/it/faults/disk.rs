@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::{leader_of, three_servers};
 use crate::support::eventually;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 
 /// Size of the disk: enough for the first log segments and a snapshot.
 const DISK_BYTES: u64 = 256 << 20;
@@ -17,18 +17,18 @@ struct Disk {
 }
 
 impl Disk {
-    fn mount_at(folder: &Path) -> Self {
+    fn mount_at(dir: &Path) -> Self {
         let image = tempfile::NamedTempFile::new().unwrap();
         image.as_file().set_len(DISK_BYTES).unwrap();
         run("mkfs.ext4", &["-q", "-F", "-O", "^has_journal", &image.path().display().to_string()]);
-        let disk = Self { mounted: folder.to_owned(), image };
+        let disk = Self { mounted: dir.to_owned(), image };
         disk.mount();
         disk
     }
 
     fn mount(&self) {
-        let (image, folder) = (self.image.path().display().to_string(), self.mounted.display().to_string());
-        run("mount", &["-o", "loop,errors=remount-ro", &image, &folder]);
+        let (image, dir) = (self.image.path().display().to_string(), self.mounted.display().to_string());
+        run("mount", &["-o", "loop,errors=remount-ro", &image, &dir]);
     }
 
     /// Simulates the kernel's reaction to an error in the file system: no more writes, even to open files.
@@ -54,7 +54,7 @@ impl Disk {
     }
 
     fn unmount(&self) {
-        eventually(PATIENCE, "the disk can be unmounted", || {
+        eventually(TIMEOUT, "the disk can be unmounted", || {
             let done = Command::new("umount").arg(&self.mounted).output().unwrap();
             done.status.success().then_some(())
         });
@@ -108,20 +108,20 @@ fn read_only_disk_stops_one_server_and_loses_no_acknowledged_write() {
         done
     };
     for number in 0..20 {
-        eventually(PATIENCE, "each server accepts writes", || {
+        eventually(TIMEOUT, "each server accepts writes", || {
             write(&machines, number % 3, &format!("before{number}")).then_some(())
         });
     }
     disk.fail();
     for number in 0..20 {
-        eventually(PATIENCE, "the other servers accept writes", || {
+        eventually(TIMEOUT, "the other servers accept writes", || {
             write(&machines, number % 2, &format!("after{number}")).then_some(())
         });
         write(&machines, 2, &format!("there{number}"));
     }
     let victim = machines.last_mut().unwrap();
     let told = |log: &str| log.contains("Read-only file system");
-    eventually(PATIENCE, "the server logs the disk error", || told(&victim.log()).then_some(()));
+    eventually(TIMEOUT, "the server logs the disk error", || told(&victim.log()).then_some(()));
     victim.kill();
     disk.repair();
     victim.start();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{is_open, server_with_remote_client};
 use crate::support::eventually;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 use crate::support::netns::beside;
 use crate::support::resolver::addresses_over_tcp;
 use crate::support::soak;
@@ -26,7 +26,7 @@ const NAME: &str = "consul.service.consul";
 /// Connects and sends a query; `None` if the connection was closed without an answer.
 fn connect_and_query(server: SocketAddr) -> Option<(TcpStream, BTreeSet<Ipv4Addr>)> {
     let mut stream = TcpStream::connect(server).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let found = addresses_over_tcp(&mut stream, NAME)?;
     Some((stream, found))
 }
@@ -38,7 +38,7 @@ fn one_client_cannot_occupy_all_dns_connections() {
     let server = machine.socket(8600);
     let all = BTreeSet::from([machine.address]);
     let _others = network.enter();
-    eventually(PATIENCE, "the name resolves", || (connect_and_query(server)?.1 == all).then_some(()));
+    eventually(TIMEOUT, "the name resolves", || (connect_and_query(server)?.1 == all).then_some(()));
     let mut held: Vec<TcpStream> = {
         let _bad = network.enter_machine(1);
         let wanted = (0..PER_CLIENT + EXCESS).map(|_| connect_and_query(server));
@@ -57,11 +57,11 @@ fn one_client_cannot_occupy_all_dns_connections() {
     }
     assert_eq!(machine.dig(&[NAME]), [machine.address.to_string()], "UDP is unaffected");
     // Idle connections are closed, which frees their slots.
-    eventually(PATIENCE, "idle connections are closed", || {
+    eventually(TIMEOUT, "idle connections are closed", || {
         held.iter().all(|stream| !is_open(stream)).then_some(())
     });
     let _bad = network.enter_machine(1);
-    eventually(PATIENCE, "the limited client is served again", || {
+    eventually(TIMEOUT, "the limited client is served again", || {
         (connect_and_query(server)?.1 == all).then_some(())
     });
 }

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::{Network, beside};
 use crate::support::{Running, bare_command, binary, eventually};
 
@@ -19,7 +19,7 @@ const SERVICE: &str = "engine-test";
 
 /// A Docker engine that keeps all its files in one directory.
 struct Engine {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     launcher: Vec<String>,
     process: Option<Running>,
 }
@@ -29,15 +29,15 @@ impl Engine {
         // `ip netns exec` would hide the control groups that the engine needs.
         let namespace = network.namespace(0).display().to_string();
         let launcher = vec!["nsenter".to_owned(), format!("--net={namespace}")];
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::File::create(folder.path().join("daemon.json")).unwrap().write_all(b"{}").unwrap();
-        let mut engine = Self { folder, launcher, process: None };
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::File::create(dir.path().join("daemon.json")).unwrap().write_all(b"{}").unwrap();
+        let mut engine = Self { dir, launcher, process: None };
         engine.restart();
         engine
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.dir.path().join(name).display().to_string()
     }
 
     fn host(&self) -> String {
@@ -61,8 +61,7 @@ impl Engine {
             .stderr(log);
         self.process = Some(Running::start("dockerd (Debian package `docker.io`)", &mut command));
         let answers = || self.try_docker(&["info"]);
-        let answered =
-            catch_unwind(AssertUnwindSafe(|| eventually(PATIENCE, "the engine responds", answers)));
+        let answered = catch_unwind(AssertUnwindSafe(|| eventually(TIMEOUT, "the engine responds", answers)));
         assert!(answered.is_ok(), "the engine does not respond:\n{}", self.log());
     }
 
@@ -110,7 +109,7 @@ impl Engine {
     fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.signal(Signal::SIGTERM);
-            process.exit_code(PATIENCE);
+            process.exit_code(TIMEOUT);
         }
     }
 
@@ -124,7 +123,7 @@ impl Engine {
     /// Kills the processes left behind by an engine that did not stop cleanly: its child processes and those
     /// of the containers.
     fn kill_leftovers(&self) {
-        let mut marks = vec![self.folder.path().display().to_string()];
+        let mut marks = vec![self.dir.path().display().to_string()];
         let containers = std::fs::read_dir(self.path("data/containers")).into_iter().flatten().flatten();
         marks.extend(containers.map(|entry| entry.file_name().to_string_lossy().into_owned()));
         for process in std::fs::read_dir("/proc").unwrap().flatten() {
@@ -177,7 +176,7 @@ fn after_an_engine_restart_exactly_the_running_containers_are_registered() {
         rows.as_array()?.iter().map(|row| row["ServicePort"].as_u64()).collect()
     };
     let settled = |engine: &Engine, count: usize, what: &str| {
-        eventually(PATIENCE, what, || {
+        eventually(TIMEOUT, what, || {
             let (runs, known) = (engine.ports()?, registered()?);
             (runs == known && runs.len() == count).then_some(())
         });

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{HTTP_PER_CLIENT, leader_of, three_servers, three_servers_on};
 use crate::support::client::Client;
-use crate::support::machine::{Machine, PATIENCE, deaths};
+use crate::support::machine::{Machine, TIMEOUT, deaths};
 use crate::support::netns::{Network, turn};
 use crate::support::resolver::{Resolver, question};
 use crate::support::{eventually, loopback, soak};
@@ -31,7 +31,7 @@ const WAIT: Duration = Duration::from_secs(1);
 /// Whether the flood should continue. Except under `make soak`, a busy test machine gets extra time to reach
 /// the minimum counts.
 fn continues(began: Instant, has_reached_counts: bool) -> bool {
-    began.elapsed() < if has_reached_counts || soak::is_on() { FLOOD } else { PATIENCE }
+    began.elapsed() < if has_reached_counts || soak::is_on() { FLOOD } else { TIMEOUT }
 }
 
 /// Stops the flood even after a panic.
@@ -92,7 +92,7 @@ fn others_are_answered_while_one_client_floods_dns() {
     let machines = three_servers();
     let flooded = &machines[leader_of(&machines)];
     assert!(flooded.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#));
-    eventually(PATIENCE, "web resolves", || (flooded.dig(&["web.service.consul"]).len() == 1).then_some(()));
+    eventually(TIMEOUT, "web resolves", || (flooded.dig(&["web.service.consul"]).len() == 1).then_some(()));
     // A name that workers answer from their cache, and one for the slow path.
     for name in ["web.service.consul", "no-such-name.of.nobody.consul"] {
         let (end, sent) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -142,7 +142,7 @@ impl Progress {
 /// Sends requests back to back until `end` is set, reconnecting as needed. Returns the number of successful
 /// responses and the number of 429 responses.
 fn flood_http(number: usize, server: SocketAddr, end: &AtomicBool, progress: &Progress) -> (u64, u64) {
-    let mut client = Client::new(server, PATIENCE);
+    let mut client = Client::new(server, TIMEOUT);
     let path = ["/v1/kv/k?stale", "/v1/catalog/services?stale", "/v1/kv/k"][number % 3];
     let (mut answers, mut refusals) = (0, 0);
     loop {
@@ -184,7 +184,7 @@ fn write_while_flooded<P>(
         };
         let flooders: Vec<_> = (0..connections).map(flood).collect();
         let ending = StopOnDrop(end);
-        let mut other = Client::new(server, PATIENCE);
+        let mut other = Client::new(server, TIMEOUT);
         let began = Instant::now();
         let mut slowest = Duration::ZERO;
         while continues(began, progress.has_reached_counts(connections)) {

@@ -12,7 +12,7 @@ use super::{HTTP_PER_CLIENT, agent_on, is_open, leader_of, server_with_remote_cl
 use crate::support::Link;
 use crate::support::client::Client;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::{Network, beside, turn};
 use crate::support::soak;
 
@@ -127,15 +127,15 @@ fn one_client_is_limited_and_slow_requests_time_out() {
         let slow = (0..HTTP_PER_CLIENT).map(|_| send_partial_header(server)).collect();
         let mut refused = TcpStream::connect(server).unwrap();
         let mut told = String::new();
-        refused.set_read_timeout(Some(PATIENCE)).unwrap();
+        refused.set_read_timeout(Some(TIMEOUT)).unwrap();
         refused.read_to_string(&mut told).unwrap();
         assert!(told.starts_with("HTTP/1.1 429 "), "an extra connection must be refused: {told}");
         slow
     };
     let _good = network.enter();
-    let mut other = Client::new(server, PATIENCE);
+    let mut other = Client::new(server, TIMEOUT);
     while !slow.is_empty() {
-        assert!(began.elapsed() < PATIENCE, "{} slow connections are still open", slow.len());
+        assert!(began.elapsed() < TIMEOUT, "{} slow connections are still open", slow.len());
         soak::at_most("closing the slow connections", began.elapsed(), HEAD_CLOSED_BY);
         slow.retain_mut(|stream| {
             // Send one more header byte, far more slowly than a real client. The write fails once the server
@@ -152,8 +152,8 @@ fn one_client_is_limited_and_slow_requests_time_out() {
     }
     // The slots are free again.
     let _bad = network.enter_machine(1);
-    eventually(PATIENCE, "the slow client is served when it sends normally", || {
-        let answer = Client::new(server, PATIENCE).call("GET", "/v1/kv/k?raw", b"").ok()?;
+    eventually(TIMEOUT, "the slow client is served when it sends normally", || {
+        let answer = Client::new(server, TIMEOUT).call("GET", "/v1/kv/k?raw", b"").ok()?;
         (answer.status == 200).then_some(())
     });
 }
@@ -163,7 +163,7 @@ fn connect_rpc(server: SocketAddr) -> Option<TcpStream> {
     let hello = serde_json::json!({"version": 1, "cluster": null, "node": 99, "name": "stranger"});
     let body = rmp_serde::to_vec_named(&hello).unwrap();
     let mut stream = TcpStream::connect_timeout(&server, CONNECT_WAIT).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(&[&u32::try_from(body.len()).unwrap().to_be_bytes(), body.as_slice()].concat()).ok()?;
     let mut length = [0; 4];
     stream.read_exact(&mut length).ok()?;
@@ -241,7 +241,7 @@ fn hoarded_rpc_and_gossip_connections_prevent_neither_elections_nor_joins() {
         let join: Vec<String> = servers.iter().map(|server| server.address.to_string()).collect();
         let client = agent_on(network, 3, &["-retry-join", &join[0], "-retry-join", &join[1]]);
         formed(&[&servers[0], &servers[1], &client], 3);
-        eventually(PATIENCE, "the new client's replica has the service", || {
+        eventually(TIMEOUT, "the new client's replica has the service", || {
             (client.dig(&["web.service.consul"]) == [servers[0].address.to_string()]).then_some(())
         });
         assert!(client.put("/v1/kv/through-the-newcomer", "v"), "the new client's requests are served");
@@ -265,9 +265,9 @@ fn server_closes_the_connections_of_a_powered_off_client() {
     let _inside = network.enter();
     formed(&[&server, &client], 2);
     assert!(client.put("/v1/kv/k", "v"), "a write opens a second RPC connection");
-    eventually(PATIENCE, "two RPC connections", || (rpc_connections(&network, 0) == 2).then_some(()));
+    eventually(TIMEOUT, "two RPC connections", || (rpc_connections(&network, 0) == 2).then_some(()));
     network.links().set_both(0, 1, Link { cut: true, ..Link::default() });
     client.kill();
     assert_eq!(rpc_connections(&network, 0), 2, "the server cannot have noticed yet");
-    eventually(PATIENCE, "the server closes both", || (rpc_connections(&network, 0) == 0).then_some(()));
+    eventually(TIMEOUT, "the server closes both", || (rpc_connections(&network, 0) == 0).then_some(()));
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{leader_of, three_servers};
 use crate::support::client::Client;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, deaths, formed};
+use crate::support::machine::{Machine, TIMEOUT, deaths, formed};
 
 /// File limit of the agent: enough for itself and the waiting clients, but not for many more.
 const FILES: usize = 192;
@@ -34,7 +34,7 @@ fn without_file_descriptors_an_agent_stays_a_member_and_closes_idle_connections(
     let machines = three_servers();
     let starved = &machines[1];
     assert!(starved.put("/v1/kv/waited", "x"));
-    let answer = Client::new(starved.socket(8500), PATIENCE).call("GET", "/v1/kv/waited", b"").unwrap();
+    let answer = Client::new(starved.socket(8500), TIMEOUT).call("GET", "/v1/kv/waited", b"").unwrap();
     let index = answer.index.unwrap();
     let wait = format!("GET /v1/kv/waited?index={index}&wait=10m HTTP/1.1\r\nHost: t\r\n\r\n");
     let waiting: Vec<TcpStream> = (0..WAITING)
@@ -55,7 +55,7 @@ fn without_file_descriptors_an_agent_stays_a_member_and_closes_idle_connections(
         assert!(machines[number % 2 * 2].put(&path, "x"));
     }
     assert_eq!(starved.dig(&["consul.service.consul"]).len(), 3, "DNS over UDP needs no new socket");
-    eventually(PATIENCE, "the agent serves requests by closing idle connections", || {
+    eventually(TIMEOUT, "the agent serves requests by closing idle connections", || {
         let answer = starved.request("GET", "/v1/kv/files/19?raw", b"")?;
         (answer.0 == 200 && answer.2 == b"x").then_some(())
     });
@@ -72,7 +72,7 @@ fn file_descriptor_exhaustion_is_logged_once_with_a_hint() {
     limit(&machine, "--nofile=1:");
     let _waiting = TcpStream::connect(machine.socket(8301)).unwrap();
     let told = || machine.log().matches("cannot accept gossip connections").count();
-    eventually(PATIENCE, "the error is logged", || (told() > 0).then_some(()));
+    eventually(TIMEOUT, "the error is logged", || (told() > 0).then_some(()));
     std::thread::park_timeout(SEVERAL_ATTEMPTS);
     assert_eq!(told(), 1);
     assert!(machine.log().contains("LimitNOFILE"));
@@ -93,7 +93,7 @@ fn server_out_of_memory_exits_and_loses_no_acknowledged_write() {
         let path = format!("/v1/kv/memory/{}", number % 100);
         let value = format!("{number} {value}");
         let writer = (victim + 1 + number % 2) % 3;
-        eventually(PATIENCE, "the other servers accept writes", || {
+        eventually(TIMEOUT, "the other servers accept writes", || {
             machines[writer].put_once(&path, &value).then_some(())
         });
         acknowledged.retain(|(known, _): &(String, usize)| *known != path);

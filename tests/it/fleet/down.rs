@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use super::machine::PATIENCE;
+use super::machine::TIMEOUT;
 use super::up::Site;
 use crate::support::{corediscover, eventually, said};
 
@@ -26,7 +26,7 @@ fn removed_machines_keep_no_files_and_can_rejoin() {
     assert!(stderr.contains("10.77.0.3: left the cluster\n"), "{stderr}");
     let left = |number: usize| TRACES.iter().filter(|path| site.machines[number].path(path).exists()).count();
     assert_eq!((left(0), left(2)), (5, 0));
-    eventually(PATIENCE, "two voters remain", || {
+    eventually(TIMEOUT, "two voters remain", || {
         (site.status(0)["voters"].as_array()?.len() == 2).then_some(())
     });
     // The machine rejoins as a new member.
@@ -87,7 +87,7 @@ fn purge_snapshots_a_server_with_a_custom_node_name() {
                 -config-file /var/lib/name.json -data-dir /var/lib/corediscover\n";
     site.machines[0].put("system/corediscover-agent.service", unit, 0o644);
     site.ssh(0, &["systemctl", "start", "corediscover-agent.service"]);
-    eventually(PATIENCE, "the agent accepts writes", || {
+    eventually(TIMEOUT, "the agent accepts writes", || {
         (site.run_shell_on(0, "/opt/bin/corediscover kv put precious value").0 == 0).then_some(())
     });
     assert_eq!(site.status(0)["node"], "one");
@@ -115,7 +115,7 @@ fn purging_the_last_copy_needs_a_snapshot_or_an_explicit_flag() {
         site.machines[0].read(unit).replace(" -data-dir ", " -config-file /var/lib/acl.json -data-dir ");
     site.machines[0].put(unit, &with_acl, 0o644);
     site.ssh(0, &["systemctl", "restart", "corediscover-agent.service"]);
-    eventually(PATIENCE, "the management token works", || {
+    eventually(TIMEOUT, "the management token works", || {
         let save = "CONSUL_HTTP_TOKEN=secret /opt/bin/corediscover snapshot save /var/lib/test.snap";
         (site.run_shell_on(0, save).0 == 0).then_some(())
     });

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use super::machine::{Machine, PATIENCE, User};
+use super::machine::{Machine, TIMEOUT, User};
 use crate::support::{Running, eventually};
 
 /// The error message for an unknown exit code.
@@ -40,11 +40,11 @@ fn a_connection_lost_before_the_exit_code_is_an_error() {
     command.stderr(std::fs::File::create(&output).unwrap()).stdout(Stdio::null());
     let mut process = Running::start("fleet ssh", &mut command);
     // The first connection reads the machine's state.
-    eventually(PATIENCE, "sshd sends EOF", || {
+    eventually(TIMEOUT, "sshd sends EOF", || {
         (machine.sshd_log().matches("send eof").count() > 1).then_some(())
     });
     machine.put("opt/end", "", 0o644);
-    assert_eq!(process.exit_code(PATIENCE), Some(255));
+    assert_eq!(process.exit_code(TIMEOUT), Some(255));
     let stderr = std::fs::read_to_string(output).unwrap();
     assert!(stderr.contains(LOST), "{stderr}");
 }

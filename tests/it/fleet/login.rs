@@ -4,28 +4,28 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use super::machine::{Machine, PATIENCE, User, key};
+use super::machine::{Machine, TIMEOUT, User, key};
 use super::terminal::at_prompt;
 use crate::support::{Running, bare_command, eventually, said};
 
 /// A running ssh-agent.
 struct Agent {
     _process: Running,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Agent {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let mut command = bare_command("ssh-agent");
-        command.arg("-D").arg("-a").arg(folder.path().join("socket")).stdout(Stdio::null());
-        let agent = Self { _process: Running::start("ssh-agent", &mut command), folder };
-        eventually(PATIENCE, "ssh-agent listens", || agent.socket().exists().then_some(()));
+        command.arg("-D").arg("-a").arg(dir.path().join("socket")).stdout(Stdio::null());
+        let agent = Self { _process: Running::start("ssh-agent", &mut command), dir };
+        eventually(TIMEOUT, "ssh-agent listens", || agent.socket().exists().then_some(()));
         agent
     }
 
     fn socket(&self) -> PathBuf {
-        self.folder.path().join("socket")
+        self.dir.path().join("socket")
     }
 
     /// Adds a key without a passphrase.

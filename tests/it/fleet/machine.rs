@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::support::{Running, bare_command, corediscover, eventually, loopback, said, shell};
 
 /// Timeout that is long enough for a busy host.
-pub(super) const PATIENCE: Duration = Duration::from_mins(2);
+pub(super) const TIMEOUT: Duration = Duration::from_mins(2);
 /// sshd must be started with its full path.
 const SSHD: &str = "/usr/sbin/sshd";
 /// Parent of the machines' directories. sshd ignores keys under a world-writable directory such as /tmp.
@@ -134,7 +134,7 @@ exit 0
 pub(super) struct Machine {
     pub(super) name: String,
     pub(super) address: SocketAddr,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     process: Option<Running>,
     launcher: Vec<String>,
 }
@@ -153,8 +153,8 @@ impl Machine {
             nix::unistd::geteuid().is_root(),
             "this test creates mount namespaces: run the tests as root"
         );
-        let folder = tempfile::tempdir_in(ROOT).unwrap();
-        let machine = Self { name: name.to_owned(), address, folder, process: None, launcher };
+        let dir = tempfile::tempdir_in(ROOT).unwrap();
+        let machine = Self { name: name.to_owned(), address, dir, process: None, launcher };
         for name in ["system", "lib", "opt"] {
             fs::create_dir(machine.path(name)).unwrap();
         }
@@ -170,7 +170,7 @@ impl Machine {
 
     /// Writes the configuration of sshd with `more` first, since sshd uses the first value of a setting.
     pub(super) fn configure(&self, more: &str) {
-        let folder = self.folder.path().display();
+        let dir = self.dir.path().display();
         let keys: Vec<String> = ["ed25519", "rsa"]
             .map(|kind| self.path(&format!("host_{kind}")))
             .iter()
@@ -179,7 +179,7 @@ impl Machine {
             .collect();
         let (ip, port) = (self.address.ip(), self.address.port());
         let text = format!(
-            "{more}\nListenAddress {ip}\nPort {port}\n{}PidFile none\nAuthorizedKeysFile {folder}/authorized_keys\n\
+            "{more}\nListenAddress {ip}\nPort {port}\n{}PidFile none\nAuthorizedKeysFile {dir}/authorized_keys\n\
              StrictModes yes\nLogLevel VERBOSE\nUsePAM no\nPasswordAuthentication no\nKbdInteractiveAuthentication no\n\
              PermitRootLogin prohibit-password\n",
             keys.concat()
@@ -232,7 +232,7 @@ impl Machine {
         let mut line: Vec<String> = self.launcher.clone();
         line.extend(words.map(str::to_owned));
         line.extend(["sh", "-c", INIT, "sh"].map(str::to_owned));
-        line.push(self.folder.path().display().to_string());
+        line.push(self.dir.path().display().to_string());
         line.push(self.name.clone());
         let log = fs::File::create(self.path("sshd.log")).unwrap();
         let mut command = bare_command(&line[0]);
@@ -240,9 +240,9 @@ impl Machine {
         self.process = Some(Running::start(&self.name, &mut command));
         let address = self.address;
         if self.launcher.is_empty() {
-            eventually(PATIENCE, "sshd listens", || TcpStream::connect(address).ok());
+            eventually(TIMEOUT, "sshd listens", || TcpStream::connect(address).ok());
         } else {
-            eventually(PATIENCE, "sshd listens", || {
+            eventually(TIMEOUT, "sshd listens", || {
                 self.sshd_log().contains("Server listening").then_some(())
             });
         }
@@ -252,7 +252,7 @@ impl Machine {
     pub(super) fn power_off(&mut self) {
         self.process = None;
         if self.launcher.is_empty() {
-            eventually(PATIENCE, "sshd stops listening", || {
+            eventually(TIMEOUT, "sshd stops listening", || {
                 TcpStream::connect(self.address).is_err().then_some(())
             });
         }
@@ -265,7 +265,7 @@ impl Machine {
 
     /// Returns the path of a file in the machine's directory.
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Returns the content of a file on the machine, or an empty string if it does not exist.

@@ -84,10 +84,10 @@ fn ssh_config_hosts_are_reached_directly_and_through_proxies() {
     let own = user.home.path().join("a key");
     key(&own, "ed25519", "");
     let [gate, inner] = ["gate", "inner"].map(|name| Machine::new(name).authorize(&own).start());
-    let folder = user.home.path().join(".ssh");
-    fs::create_dir(folder.join("config.d")).unwrap();
+    let dir = user.home.path().join(".ssh");
+    fs::create_dir(dir.join("config.d")).unwrap();
     put(
-        &folder.join("config"),
+        &dir.join("config"),
         "Include config.d/*\nHost *\n  User root\n  Port 2222\n  IdentityFile \"~/a key\"\n",
     );
     let ssh = format!(
@@ -96,7 +96,7 @@ fn ssh_config_hosts_are_reached_directly_and_through_proxies() {
         gate.address.ip()
     );
     put(
-        &folder.join("config.d/farm"),
+        &dir.join("config.d/farm"),
         &format!(
             "Host gate\n  HostName {}\nHost inner direct piped\n  HostName {}\nHost inner\n  ProxyJump gate\n\
              Host piped\n  ProxyCommand {ssh}\nHost circle\n  ProxyJump circle\n",

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 
-use super::machine::{Machine, PATIENCE, User, unused_address};
+use super::machine::{Machine, TIMEOUT, User, unused_address};
 use crate::support::{Running, eventually, said};
 
 #[test]
@@ -123,9 +123,9 @@ fn power_failure_during_a_command_is_reported_as_lost_connection() {
     let mut command = user.command(&words);
     command.stderr(std::fs::File::create(&output).unwrap()).stdout(Stdio::null());
     let mut process = Running::start("fleet ssh", &mut command);
-    eventually(PATIENCE, "the remote command starts", || machine.path("opt/begun").exists().then_some(()));
+    eventually(TIMEOUT, "the remote command starts", || machine.path("opt/begun").exists().then_some(()));
     machine.power_off();
-    assert_eq!(process.exit_code(PATIENCE), Some(255));
+    assert_eq!(process.exit_code(TIMEOUT), Some(255));
     let stderr = std::fs::read_to_string(output).unwrap();
     let lost = format!("error: {name}: the connection ended before the command's exit code arrived\n");
     assert!(stderr.contains(&lost), "{stderr}");
@@ -138,7 +138,7 @@ fn power_failure_during_a_command_is_reported_as_lost_connection() {
 fn relay(listener: TcpListener, server: SocketAddr, replies: usize) {
     // A blocking `accept` would hang the test if `fleet` never connected.
     listener.set_nonblocking(true).unwrap();
-    let (client, _) = eventually(PATIENCE, "fleet connects to the relay", || listener.accept().ok());
+    let (client, _) = eventually(TIMEOUT, "fleet connects to the relay", || listener.accept().ok());
     client.set_nonblocking(false).unwrap();
     // After a failed key exchange, `fleet` reconnects to list the server's algorithms. Close the listener so
     // that this attempt does not hang.
@@ -212,10 +212,10 @@ fn a_vagrant_machine_that_is_off_is_reported() {
          'ssh-config on')\nprintf 'Host on\\n  HostName {ip}\\n  User root\\n  Port {port}\\n  StrictHostKeyChecking no\\n' ;;\n\
          *) echo 'the machine is not ready' >&2; exit 1 ;;\nesac\n"
     );
-    let folder = user.home.path().join("bin");
-    std::fs::create_dir(&folder).unwrap();
-    corediscover::host::files::write_atomic(&folder.join("vagrant"), vagrant.as_bytes(), 0o755).unwrap();
-    let path = format!("{}:/usr/bin:/bin", folder.display());
+    let dir = user.home.path().join("bin");
+    std::fs::create_dir(&dir).unwrap();
+    corediscover::host::files::write_atomic(&dir.join("vagrant"), vagrant.as_bytes(), 0o755).unwrap();
+    let path = format!("{}:/usr/bin:/bin", dir.display());
     let mut command = user.command(&["--vagrant", "list-machines", "--no-legend"]);
     let (code, stdout, stderr) = said(&command.env("PATH", path).output().unwrap());
     assert_eq!((code, stdout.lines().count()), (1, 1), "{stderr}");

@@ -3,18 +3,18 @@
 
 use std::fs;
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{corediscover, eventually, loopback};
 
 #[test]
 fn identical_units_make_listed_machines_servers_and_others_clients() {
     let addresses: Vec<_> = (0..5).map(|_| loopback()).collect();
     let join: Vec<String> = addresses[..3].iter().map(ToString::to_string).collect();
-    let folder = tempfile::tempdir().unwrap();
-    let out = folder.path().display().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().display().to_string();
     let words = ["units", "--join", &join.join(","), "--servers", "3", "--advertise", "auto", "--out", &out];
     assert!(corediscover().args(words).output().unwrap().status.success());
-    let unit = fs::read_to_string(folder.path().join("corediscover-agent.service")).unwrap();
+    let unit = fs::read_to_string(dir.path().join("corediscover-agent.service")).unwrap();
     let line =
         unit.split("ExecStart=").nth(1).unwrap().split("\nExecReload").next().unwrap().replace("\\\n", " ");
     let words: Vec<&str> = line.split_whitespace().collect();
@@ -37,7 +37,7 @@ fn identical_units_make_listed_machines_servers_and_others_clients() {
     formed(&all, 5);
     let mut servers: Vec<String> = join.iter().map(|address| format!("{address}:8300")).collect();
     servers.sort();
-    eventually(PATIENCE, "exactly the listed machines are voters", || {
+    eventually(TIMEOUT, "exactly the listed machines are voters", || {
         let peers = machines[4].get("/v1/status/peers")?;
         let mut peers: Vec<String> = serde_json::from_value(peers).ok()?;
         peers.sort();

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::machine::{Machine, User};
 use crate::support::eventually;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 use crate::support::netns::Network;
 
 /// A network with machines.
@@ -170,7 +170,7 @@ fn cluster_key_is_generated_and_copied_to_joining_machines() {
     let (code, stdout, stderr) = site.up_these(&[3], &[]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[3].read("lib/agent.log"));
     assert_ne!(site.machines[3].read(KEY_FILE), key);
-    eventually(PATIENCE, "the command that moves the machine is printed", || {
+    eventually(TIMEOUT, "the command that moves the machine is printed", || {
         let (code, _, stderr) = site.up(4, &[]);
         assert!(code == 1 && !stderr.contains(key.trim()), "{stderr}");
         stderr.contains(" --encrypt @/run/corediscover-next-key; systemctl start ").then_some(())

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 
 #[test]
 fn traefik_gets_catalog_and_health_instances_in_the_same_order() {
@@ -48,7 +48,7 @@ fn fabio_gets_the_check_ids_it_expects_and_its_kv_configuration() {
     let wanted = ["_node_maintenance", "_service_maintenance:fabio-m1", "serfHealth", "service:fabio-m1"];
     let wanted = BTreeSet::from(wanted.map(str::to_owned));
     let mut index = "0".to_owned();
-    eventually(PATIENCE, "Fabio receives all checks", || {
+    eventually(TIMEOUT, "Fabio receives all checks", || {
         let path = format!("/v1/health/state/any?consistent=&wait=1s&index={index}");
         let (status, head, body) = machine.request("GET", &path, b"")?;
         let found = head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
@@ -77,7 +77,7 @@ fn prometheus_watches_services_filtered_by_tags_and_node_metadata() {
     // Prometheus treats any index that differs from its last one as a change.
     let (mut index, mut known) = ("0".to_owned(), json!({}));
     let mut hears_of = |wanted: &[&str]| {
-        eventually(PATIENCE, &format!("Prometheus receives {wanted:?}"), || {
+        eventually(TIMEOUT, &format!("Prometheus receives {wanted:?}"), || {
             let path = format!("/v1/catalog/services?index={index}&wait=1s&stale=&node-meta=rack%3Aa");
             let (status, head, body) = machine.request("GET", &path, b"")?;
             index = head.lines().find_map(|line| line.strip_prefix("x-consul-index: ")).unwrap().to_owned();

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::json;
 
-use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::machine::{Machine, TIMEOUT, formed, request};
 use crate::support::{Running, bare_command, eventually, loopback, target};
 
 /// Where HAProxy listens on its machine.
@@ -46,10 +46,10 @@ backend web
 fn haproxy_follows_a_service_by_its_srv_records() {
     let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("haproxy.cfg");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("haproxy.cfg");
     write_atomic(&path, configuration(&machine).as_bytes(), MODE_PRIVATE).unwrap();
-    let log = File::create(folder.path().join("log")).unwrap();
+    let log = File::create(dir.path().join("log")).unwrap();
     let mut command = bare_command("haproxy");
     command.args(["-db", "-f"]).arg(&path).stdout(log.try_clone().unwrap()).stderr(log);
     let _haproxy = Running::start("haproxy", &mut command);
@@ -61,7 +61,7 @@ fn haproxy_follows_a_service_by_its_srv_records() {
     };
     let answer = |instances: &[Ipv4Addr]| {
         let wanted: BTreeSet<String> = instances.iter().map(ToString::to_string).collect();
-        eventually(PATIENCE, &format!("HAProxy routes to {wanted:?}"), || {
+        eventually(TIMEOUT, &format!("HAProxy routes to {wanted:?}"), || {
             let seen: Option<BTreeSet<String>> = (0..ROUND).map(|_| answering()).collect();
             (seen? == wanted).then_some(())
         });

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::machine::{Machine, TIMEOUT, formed, request};
 use crate::support::netns::beside;
 use crate::support::{Running, bare_command, eventually};
 
@@ -29,24 +29,24 @@ struct Database {
     /// Runs in its own PID namespace, so that killing it also kills PostgreSQL.
     patroni: Option<Running>,
     agent: Machine,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Database {
     fn new(name: &str, server: &Machine) -> Self {
         let agent = Machine::agent(name, &["-retry-join", &server.address.to_string()]);
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         #[allow(clippy::disallowed_methods, reason = "tests are linked dynamically, so NSS works")]
         let user = nix::unistd::User::from_name(USER).unwrap().expect("PostgreSQL is installed (postgresql)");
-        chown(folder.path(), Some(user.uid.as_raw()), Some(user.gid.as_raw())).unwrap();
-        let database = Self { patroni: None, agent, folder };
+        chown(dir.path(), Some(user.uid.as_raw()), Some(user.gid.as_raw())).unwrap();
+        let database = Self { patroni: None, agent, dir };
         let configuration = File::create(database.configuration()).unwrap();
         serde_json::to_writer(configuration, &database.settings()).unwrap();
         database
     }
 
     fn configuration(&self) -> PathBuf {
-        self.folder.path().join("patroni.yml")
+        self.dir.path().join("patroni.yml")
     }
 
     /// Patroni's configuration as JSON, which is valid YAML.
@@ -80,13 +80,13 @@ impl Database {
                 "listen": format!("{address}:{POSTGRES_PORT}"),
                 "connect_address": format!("{address}:{POSTGRES_PORT}"),
                 "bin_dir": programs(),
-                "data_dir": self.folder.path().join("data"),
-                "pgpass": self.folder.path().join("pgpass"),
+                "data_dir": self.dir.path().join("data"),
+                "pgpass": self.dir.path().join("pgpass"),
                 "authentication": {
                     "superuser": { "username": "postgres" },
                     "replication": { "username": "replicator" },
                 },
-                "parameters": { "unix_socket_directories": self.folder.path(), "fsync": "off" },
+                "parameters": { "unix_socket_directories": self.dir.path(), "fsync": "off" },
                 "pg_hba": ["local all all trust", anybody("all"), anybody("replication")],
                 "basebackup": ["no-sync", { "checkpoint": "fast" }],
             },
@@ -110,14 +110,14 @@ impl Database {
         if let Some(mut patroni) = self.patroni.take() {
             patroni.kill();
         }
-        eventually(PATIENCE, "PostgreSQL has stopped", || self.query("SELECT 1").is_none().then_some(()));
+        eventually(TIMEOUT, "PostgreSQL has stopped", || self.query("SELECT 1").is_none().then_some(()));
     }
 
     /// Waits until Patroni reports the role, `primary` or `replica`.
     #[track_caller]
     fn becomes(&self, role: &str) {
         let address = self.agent.socket(PATRONI_PORT);
-        eventually(PATIENCE, &format!("{} is the {role}", self.agent.name), || {
+        eventually(TIMEOUT, &format!("{} is the {role}", self.agent.name), || {
             let (status, ..) = request(address, "GET", &format!("/{role}"), b"")?;
             (status == 200).then_some(())
         });
@@ -135,13 +135,13 @@ impl Database {
     /// Waits until the `orders` table has exactly these rows.
     #[track_caller]
     fn has(&self, orders: &str) {
-        eventually(PATIENCE, &format!("{} has the orders {orders:?}", self.agent.name), || {
+        eventually(TIMEOUT, &format!("{} has the orders {orders:?}", self.agent.name), || {
             (self.query("SELECT name FROM orders ORDER BY name")? == orders).then_some(())
         });
     }
 
     fn log_path(&self) -> PathBuf {
-        self.folder.path().join("log")
+        self.dir.path().join("log")
     }
 }
 
@@ -172,14 +172,14 @@ fn patroni_fails_over_when_the_primary_machine_dies() {
     let names_follow = |primary: &Database, replica: &Database| {
         for (tag, database) in [("primary", primary), ("replica", replica)] {
             let name = format!("{tag}.orders.service.consul");
-            eventually(PATIENCE, &format!("{name} resolves to {}", database.agent.name), || {
+            eventually(TIMEOUT, &format!("{name} resolves to {}", database.agent.name), || {
                 (server.dig(&[&name]) == [database.agent.address.to_string()]).then_some(())
             });
         }
     };
 
     old.start_patroni();
-    eventually(PATIENCE, "Patroni initializes the database", || {
+    eventually(TIMEOUT, "Patroni initializes the database", || {
         server.get("/v1/kv/service/orders/initialize")
     });
     new.start_patroni();
@@ -192,7 +192,7 @@ fn patroni_fails_over_when_the_primary_machine_dies() {
     old.kill();
     new.becomes("primary");
     new.has("before");
-    eventually(PATIENCE, "the new primary accepts writes", || {
+    eventually(TIMEOUT, "the new primary accepts writes", || {
         new.query("INSERT INTO orders VALUES ('later')")
     });
 

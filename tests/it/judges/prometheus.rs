@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::conda_program;
 use crate::manual::page;
-use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::machine::{Machine, TIMEOUT, formed, request};
 use crate::support::{Running, bare_command, eventually};
 
 /// Not Prometheus' default port, which an instance started by its package may be using.
@@ -46,17 +46,17 @@ struct Prometheus<'a> {
 
 impl<'a> Prometheus<'a> {
     fn start(machine: &'a Machine, mut command: Command, settings: &Value) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("prometheus.yml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("prometheus.yml");
         serde_json::to_writer(File::create(&path).unwrap(), settings).unwrap();
-        let log = File::create(folder.path().join("log")).unwrap();
+        let log = File::create(dir.path().join("log")).unwrap();
         command
             .arg(format!("--config.file={}", path.display()))
-            .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
+            .arg(format!("--storage.tsdb.path={}", dir.path().join("data").display()))
             .arg(format!("--web.listen-address={}", machine.socket(PORT)))
             .stdout(log.try_clone().unwrap())
             .stderr(log);
-        Self { machine, _process: Running::start("prometheus", &mut command), _folder: folder }
+        Self { machine, _process: Running::start("prometheus", &mut command), _folder: dir }
     }
 
     fn ask(&self, path: &str) -> Option<Value> {
@@ -68,7 +68,7 @@ impl<'a> Prometheus<'a> {
     /// Waits until the targets of the job `services` have these ports; returns the targets.
     #[track_caller]
     fn watches(&self, ports: &[&str]) -> Vec<Value> {
-        eventually(PATIENCE, &format!("Prometheus has targets on the ports {ports:?}"), || {
+        eventually(TIMEOUT, &format!("Prometheus has targets on the ports {ports:?}"), || {
             let mut targets = self.ask("/api/v1/targets?state=active")?["activeTargets"].as_array()?.clone();
             targets.retain(|target| target["labels"]["job"] == "services");
             let instances: BTreeSet<&str> = targets
@@ -154,7 +154,7 @@ fn prometheus_follows_services_and_reads_the_agents_metrics() {
     assert!(machine.put("/v1/agent/service/deregister/web", ""));
     prometheus.watches(&["8003"]);
 
-    eventually(PATIENCE, "Prometheus has scraped that this server is the leader", || {
+    eventually(TIMEOUT, "Prometheus has scraped that this server is the leader", || {
         let found = prometheus.ask("/api/v1/query?query=consul_server_isLeader")?;
         (found["result"][0]["value"][1] == "1").then_some(())
     });
@@ -166,7 +166,7 @@ fn prometheus_follows_services_and_reads_the_agents_metrics() {
     assert_eq!(graphs.len(), 5, "{graphs:?}");
     for graph in graphs {
         let encoded: String = graph.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        eventually(PATIENCE, &format!("Prometheus has a value for {graph}"), || {
+        eventually(TIMEOUT, &format!("Prometheus has a value for {graph}"), || {
             // Timings cover only the last minute, so cause a new write.
             assert!(machine.put("/v1/kv/drawn", "x"));
             let found = prometheus.ask(&format!("/api/v1/query?query={encoded}"))?;

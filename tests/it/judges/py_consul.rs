@@ -26,21 +26,21 @@ fn fixture(name: &str) -> PathBuf {
 /// One part of the tests, with a copy of py-consul.
 struct Part {
     pytest: Running,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Part {
     fn start(servers: usize, number: usize) -> Self {
         let source = repository().join("target/py-consul");
         assert!(source.join("tests").is_dir(), "py-consul's source is missing: `make test-it` fetches it");
-        let folder = tempfile::tempdir().unwrap();
-        let suite = folder.path().join("suite");
+        let dir = tempfile::tempdir().unwrap();
+        let suite = dir.path().join("suite");
         let copied = Command::new("cp").arg("-r").args([&source, &suite]).status().unwrap();
         assert!(copied.success());
         for name in ["conftest.py", "left-out.txt"] {
             fs::copy(fixture(name), suite.join(name)).unwrap();
         }
-        let log = File::create(folder.path().join("log")).unwrap();
+        let log = File::create(dir.path().join("log")).unwrap();
         // The tests assume Consul's default ports on 127.0.0.1, so each part gets its own network namespace.
         let mut command = bare_command("unshare");
         command
@@ -56,17 +56,17 @@ impl Part {
             .env("COREDISCOVER_PROGRAM", binary())
             .env("SERVERS", servers.to_string())
             .env("PART", format!("{number}/{PARTS}"))
-            .env("TMPDIR", folder.path())
+            .env("TMPDIR", dir.path())
             .current_dir(suite)
             .stdout(log.try_clone().unwrap())
             .stderr(log);
-        Self { pytest: Running::start("pytest", &mut command), folder }
+        Self { pytest: Running::start("pytest", &mut command), dir }
     }
 
     #[track_caller]
     fn succeeds(mut self) {
         let code = self.pytest.exit_code(PART_TIME_MAX);
-        let log = fs::read_to_string(self.folder.path().join("log")).unwrap();
+        let log = fs::read_to_string(self.dir.path().join("log")).unwrap();
         assert_eq!(code, Some(0), "{log}");
     }
 }

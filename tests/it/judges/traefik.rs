@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::conda_program;
-use crate::support::machine::{Machine, PATIENCE, formed, request};
+use crate::support::machine::{Machine, TIMEOUT, formed, request};
 use crate::support::{Running, bare_command, eventually, loopback, target};
 
 /// Traefik's ports for proxied requests and for its own API.
@@ -24,8 +24,8 @@ struct Traefik<'a> {
 
 impl<'a> Traefik<'a> {
     fn start(machine: &'a Machine, provider: &[&str]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let log = File::create(folder.path().join("log")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let log = File::create(dir.path().join("log")).unwrap();
         let mut command = bare_command(&conda_program("traefik"));
         command
             .args(["--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"])
@@ -33,17 +33,17 @@ impl<'a> Traefik<'a> {
             .arg(format!("--entryPoints.web.address={}", machine.socket(PORT)))
             .arg(format!("--entryPoints.traefik.address={}", machine.socket(API_PORT)))
             .args(provider)
-            .current_dir(folder.path())
+            .current_dir(dir.path())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
-        Self { machine, _process: Running::start("traefik", &mut command), _folder: folder }
+        Self { machine, _process: Running::start("traefik", &mut command), _folder: dir }
     }
 
     /// Waits until the service has exactly these servers and one of them responds to a request for `/web`.
     #[track_caller]
     fn routes_to(&self, service: &str, instances: &[Ipv4Addr]) {
         let wanted: BTreeSet<String> = instances.iter().map(|address| url(*address)).collect();
-        eventually(PATIENCE, &format!("Traefik's {service} has {wanted:?}"), || {
+        eventually(TIMEOUT, &format!("Traefik's {service} has {wanted:?}"), || {
             let path = format!("/api/http/services/{service}");
             let (_, _, body) = request(self.machine.socket(API_PORT), "GET", &path, b"")?;
             let told: Value = serde_json::from_slice(&body).ok()?;
@@ -56,7 +56,7 @@ impl<'a> Traefik<'a> {
 
     #[track_caller]
     fn has_no_route(&self) {
-        eventually(PATIENCE, "Traefik has no route", || (self.get("/web")?.0 == 404).then_some(()));
+        eventually(TIMEOUT, "Traefik has no route", || (self.get("/web")?.0 == 404).then_some(()));
     }
 
     fn get(&self, path: &str) -> Option<(u16, Vec<u8>)> {

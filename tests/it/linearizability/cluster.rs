@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::workload::Load;
 use crate::support::chance::Chance;
 use crate::support::client::Client;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::Network;
 use crate::support::{Link, eventually, faketime_library};
 
@@ -273,7 +273,7 @@ impl Cluster {
         for (machine, wrong) in self.machines.iter().zip(&self.wrong) {
             let name = &machine.name;
             let before = machine.log().len();
-            eventually(PATIENCE, &format!("{name} logs a time that is off by {wrong:+} s"), || {
+            eventually(TIMEOUT, &format!("{name} logs a time that is off by {wrong:+} s"), || {
                 // The signal only serves to make the server write a log line.
                 machine.signal(Signal::SIGHUP);
                 pass(CLOCK_POLL_INTERVAL);

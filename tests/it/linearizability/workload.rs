@@ -12,7 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 use super::history::{Action, History, Operation, StaleRead, Value, Version};
 use crate::support::chance::Chance;
 use crate::support::client::{Answer, Client, Lost};
-use crate::support::{PATIENCE, eventually};
+use crate::support::{TIMEOUT, eventually};
 
 /// Number of keys in use; few, so that clients conflict.
 const KEYS: usize = 5;
@@ -71,11 +71,11 @@ impl Load {
 
     /// Reads every key after all faults have ended, to check that no acknowledged write was lost.
     pub(super) fn read_all(&self, server: usize) {
-        let mut client = Client::new(self.servers[server], PATIENCE);
+        let mut client = Client::new(self.servers[server], TIMEOUT);
         let keys: Vec<String> = self.histories.lock().unwrap().keys().cloned().collect();
         for key in keys {
             // A busy machine can cause another election even without faults.
-            let (invoked, found) = eventually(PATIENCE, &format!("{key} is read"), || {
+            let (invoked, found) = eventually(TIMEOUT, &format!("{key} is read"), || {
                 let invoked = self.time();
                 let answer = client.call("GET", &format!("/v1/kv/{key}?consistent"), b"").ok()?;
                 Some((invoked, found(&answer).ok()?))

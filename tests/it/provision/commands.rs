@@ -34,17 +34,17 @@ const NOT_GENERATED: [&str; 1] = ["README.md"];
 const COMMANDS: [&str; 8] =
     ["cloud-config", "cloud-init", "ignition", "butane", "units", "compose", "sysext", "vagrant"];
 
-/// Lists the files under `folder` recursively, as relative paths.
-fn list_files(folder: &Path) -> BTreeSet<PathBuf> {
+/// Lists the files under `dir` recursively, as relative paths.
+fn list_files(dir: &Path) -> BTreeSet<PathBuf> {
     let mut found = BTreeSet::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(next) = folders.pop() {
+    let mut dirs = vec![dir.to_owned()];
+    while let Some(next) = dirs.pop() {
         for entry in fs::read_dir(next).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else {
-                found.insert(path.strip_prefix(folder).unwrap().to_owned());
+                found.insert(path.strip_prefix(dir).unwrap().to_owned());
             }
         }
     }
@@ -58,8 +58,8 @@ fn committed_files_match_generated_output() {
         expect_file(&repository().join(file), &text);
     }
     for (command, committed) in WRITTEN {
-        let folder = tempfile::tempdir().unwrap();
-        let out = folder.path().join("new/folder");
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().join("new/folder");
         let printed = succeeded(corediscover().args(command).arg("--out").arg(&out).output().unwrap());
         let mut written = BTreeSet::new();
         for path in printed.lines().map(Path::new) {
@@ -85,15 +85,15 @@ fn committed_debian_units_match_generated_output() {
 
 #[test]
 fn a_single_unit_can_be_written_without_changing_the_others() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (agent, registrator) = ("corediscover-agent.service", "corediscover-registrator.service");
-    write_atomic(&folder.path().join(agent), b"mine\n", MODE_PUBLIC).unwrap();
+    write_atomic(&dir.path().join(agent), b"mine\n", MODE_PUBLIC).unwrap();
     let units = |only: &[&str]| {
         let mut call = corediscover();
         call.args(["units", "--binary", "path=/usr/bin/corediscover"])
             .args(only)
             .arg("--out")
-            .arg(folder.path());
+            .arg(dir.path());
         call.output().unwrap()
     };
     let output = units(&["--only", registrator, "--only", "registrator"]);
@@ -101,33 +101,33 @@ fn a_single_unit_can_be_written_without_changing_the_others() {
     assert_eq!(output.status.code(), Some(2), "{errors}");
     assert!(errors.contains("these settings produce no unit `registrator`; nothing was written"), "{errors}");
     assert!(errors.contains(&format!("hint: the units are {agent}, {registrator}, ")), "{errors}");
-    assert_eq!(list_files(folder.path()).len(), 1);
+    assert_eq!(list_files(dir.path()).len(), 1);
     let printed = succeeded(units(&["--only", registrator]));
-    assert_eq!(printed, format!("{}\n", folder.path().join(registrator).display()));
-    assert_eq!(list_files(folder.path()).len(), 2);
-    assert_eq!(fs::read_to_string(folder.path().join(agent)).unwrap(), "mine\n");
-    let unit = fs::read_to_string(folder.path().join(registrator)).unwrap();
+    assert_eq!(printed, format!("{}\n", dir.path().join(registrator).display()));
+    assert_eq!(list_files(dir.path()).len(), 2);
+    assert_eq!(fs::read_to_string(dir.path().join(agent)).unwrap(), "mine\n");
+    let unit = fs::read_to_string(dir.path().join(registrator)).unwrap();
     assert!(unit.contains("ExecStart=/usr/bin/corediscover registrator "), "{unit}");
 }
 
 /// Runs a command and returns its stdout, or the files that it wrote, as a single string.
 fn output_of(command: &str, arguments: &[&str]) -> String {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut call = corediscover();
     call.arg(command).args(arguments);
     match command {
-        "units" | "vagrant" => call.arg("--out").arg(folder.path()),
-        "sysext" => call.arg("--no-binary").arg("--out").arg(folder.path()),
+        "units" | "vagrant" => call.arg("--out").arg(dir.path()),
+        "sysext" => call.arg("--no-binary").arg("--out").arg(dir.path()),
         _ => {
             return succeeded(call.output().unwrap());
         }
     };
     succeeded(call.output().unwrap());
-    let files = list_files(folder.path());
+    let files = list_files(dir.path());
     assert!(files.len() >= 3);
     files
         .iter()
-        .map(|path| format!("{}:\n{}", path.display(), fs::read_to_string(folder.path().join(path)).unwrap()))
+        .map(|path| format!("{}:\n{}", path.display(), fs::read_to_string(dir.path().join(path)).unwrap()))
         .collect()
 }
 
@@ -160,8 +160,8 @@ fn a_spec_file_and_flags_give_the_same_output() {
             _ => FLAGS.to_vec(),
         };
         let by_flags = output_of(command, &flags);
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("corediscover.yaml");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("corediscover.yaml");
         let spec = succeeded(corediscover().arg(command).args(&flags).arg("--print-spec").output().unwrap());
         write_atomic(&file, spec.as_bytes(), MODE_PUBLIC).unwrap();
         let file = file.to_str().unwrap();
@@ -179,16 +179,15 @@ fn a_spec_file_and_flags_give_the_same_output() {
 fn bootstrap_accepts_flags_from_generated_unit() {
     let files =
         ["--etcd-ca", "/etc/etcd/ca.pem", "--etcd-cert", "/etc/etcd/c.pem", "--etcd-key", "/etc/etcd/k.pem"];
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    write_atomic(&folder.path().join("id"), b"0123456789abcdef0123456789abcdef\n", MODE_PUBLIC).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    write_atomic(&dir.path().join("id"), b"0123456789abcdef0123456789abcdef\n", MODE_PUBLIC).unwrap();
     for count in [2, 6] {
         let mut call = corediscover();
         call.args(["units", "--advertise", "auto", "--etcd", "https://10.0.0.9,https://[fd00::9]:4001"]);
-        succeeded(call.args(&files[..count]).arg("--out").arg(folder.path()).output().unwrap());
-        let unit = fs::read_to_string(folder.path().join("corediscover-agent.service"))
-            .unwrap()
-            .replace("\\\n", " ");
+        succeeded(call.args(&files[..count]).arg("--out").arg(dir.path()).output().unwrap());
+        let unit =
+            fs::read_to_string(dir.path().join("corediscover-agent.service")).unwrap().replace("\\\n", " ");
         let command =
             unit.lines().find_map(|line| line.strip_prefix("ExecStart=/opt/bin/corediscover ")).unwrap();
         let command =
@@ -242,9 +241,9 @@ fn explain_only_adds_comments() {
 
 #[test]
 fn diff_compares_settings_or_output_of_two_spec_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
         path.to_str().unwrap().to_owned()
     };
@@ -262,8 +261,8 @@ fn diff_compares_settings_or_output_of_two_spec_files() {
 
 #[test]
 fn spec_file_errors_report_line_and_column() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("corediscover.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("corediscover.yaml");
     for (text, code, part) in [
         ("servers: 3\nserver: 5\n", 1, "line 2, column 1: unknown setting `server`"),
         ("servers: 2\n", 1, "line 1, column 10: cannot use 2 servers"),
@@ -281,8 +280,8 @@ fn spec_file_errors_report_line_and_column() {
 
 #[test]
 fn compose_rejects_proxy_from_flag_or_spec_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("corediscover.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("corediscover.yaml");
     write_atomic(&path, b"proxy: true\n", MODE_PUBLIC).unwrap();
     let file = path.to_str().unwrap();
     let refused = |words: &[&str]| {
@@ -297,8 +296,8 @@ fn compose_rejects_proxy_from_flag_or_spec_file() {
 
 #[test]
 fn a_system_extension_contains_the_running_binary() {
-    let folder = tempfile::tempdir().unwrap();
-    let out = folder.path().join("tree");
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("tree");
     let printed = succeeded(corediscover().args(["sysext", "--out"]).arg(&out).output().unwrap());
     assert!(printed.contains("usr/bin/corediscover\n"), "{printed}");
     let program = out.join("usr/bin/corediscover");

@@ -14,10 +14,10 @@ use crate::support::corediscover;
 
 /// Writes `text` to a file called `name` and lints it. Returns the exit code, stdout and stderr.
 fn lint(name: &str, text: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
-    let folder = tempfile::tempdir().unwrap();
-    write_atomic(&folder.path().join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    write_atomic(&dir.path().join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
     let output =
-        corediscover().arg("lint").args(arguments).arg(name).current_dir(folder.path()).output().unwrap();
+        corediscover().arg("lint").args(arguments).arg(name).current_dir(dir.path()).output().unwrap();
     (
         output.status.code(),
         String::from_utf8(output.stdout).unwrap(),
@@ -48,7 +48,7 @@ fn lint_output_matches_the_scenarios() {
 fn generated_files_have_only_deprecation_warnings() {
     let mut files = vec![repository().join("units/compose/compose.yaml")];
     let extension = "units/sysext/usr/lib/systemd/system";
-    for folder in [
+    for dir in [
         "cloud-config",
         "units/systemd",
         "units/fleet",
@@ -57,7 +57,7 @@ fn generated_files_have_only_deprecation_warnings() {
         &format!("{extension}/multi-user.target.d"),
         "vagrant/units",
     ] {
-        files.extend(fs::read_dir(repository().join(folder)).unwrap().map(|entry| entry.unwrap().path()));
+        files.extend(fs::read_dir(repository().join(dir)).unwrap().map(|entry| entry.unwrap().path()));
     }
     files.retain(|file| file.is_file() && !file.ends_with("README.md"));
     for file in files {
@@ -89,8 +89,8 @@ fn lint_prints_json_and_reads_standard_input() {
 #[test]
 fn lint_rejects_unreadable_input_with_a_hint() {
     for (name, bytes) in [("packed", &b"\x1f\x8b\x08\xff"[..]), ("large", &vec![b'#'; (256 << 10) + 1])] {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(name);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(name);
         write_atomic(&path, bytes, MODE_PUBLIC).unwrap();
         let output = corediscover().arg("lint").arg(&path).output().unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
@@ -133,13 +133,13 @@ const IGNITION_PARTS: [&str; 26] = [
 
 #[test]
 fn lint_and_ignition_validate_agree_on_errors() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let versions = ["3.0.0", "3.3.0", "4.0.0", "9.9.0"]
         .map(|version| format!("{{\"ignition\": {{\"version\": \"{version}\"}}}}"));
     let parts = IGNITION_PARTS.map(|part| format!("{{\"ignition\": {{\"version\": \"3.3.0\"}},\n{part}}}\n"));
     let mut refused = 0;
     for text in versions.iter().chain(&parts) {
-        let path = put(folder.path(), "a.ign", text);
+        let path = put(dir.path(), "a.ign", text);
         let fine = run(Command::new("ignition-validate").arg(path), "ignition").status.success();
         let (code, report, _) = lint("a.ign", text, &[]);
         assert_eq!(code, Some(i32::from(!fine)), "{text}{report}");
@@ -194,10 +194,10 @@ for path in sys.argv[1:]:
 
 #[test]
 fn lint_agrees_with_cloud_init_schema() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let texts = CLOUD_INIT_BODIES.map(|body| format!("#cloud-config\n{body}\n"));
     let paths: Vec<_> =
-        (0..).zip(&texts).map(|(number, text)| put(folder.path(), &format!("{number}.yaml"), text)).collect();
+        (0..).zip(&texts).map(|(number, text)| put(dir.path(), &format!("{number}.yaml"), text)).collect();
     let output = run(Command::new(PYTHON).args(["-c", CLOUD_INIT_VERDICTS]).args(&paths), "cloud-init");
     let verdicts = String::from_utf8(output.stdout).unwrap();
     let verdicts: Vec<&str> = verdicts.lines().filter(|line| ["fine", "refused"].contains(line)).collect();
@@ -230,9 +230,9 @@ const UNITS: [(&str, bool); 11] = [
 
 #[test]
 fn lint_and_systemd_agree_on_errors_in_units() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for (text, is_read) in UNITS {
-        let path = put(folder.path(), "a.service", text);
+        let path = put(dir.path(), "a.service", text);
         let output = run(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path), "systemd");
         let report = String::from_utf8_lossy(&output.stderr);
         assert_eq!(!report.contains("a.service"), is_read, "{text}{report}");

@@ -167,14 +167,14 @@ fn cloud_config_contains_the_same_units_as_the_units_command() {
 fn systemd_accepts_every_unit_without_warnings() {
     for (number, spec) in specs().iter().enumerate() {
         let manager = if number % 4 == 3 { Manager::Fleet } else { Manager::Systemd };
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let mut verify = Command::new("systemd-analyze");
         verify.args(["verify", "--man=no"]).env("SYSTEMD_LOG_LEVEL", "info");
         for file in unit_files(spec, manager).unwrap() {
             // The test machine has no /opt/bin/corediscover.
             let text = if number % 2 == 0 { file.text } else { explain(&file.text) };
             let text = text.replace("/opt/bin/corediscover ", &format!("{} ", binary().display()));
-            let path = folder.path().join(file.name);
+            let path = dir.path().join(file.name);
             write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
             verify.arg(path);
         }
@@ -196,15 +196,15 @@ pub(crate) fn shell_commands(unit: &str, key: &str) -> Vec<String> {
 }
 
 /// Runs a unit's shell commands in order with mocks of systemctl, curl and docker; stops at the first failure.
-fn run_commands(commands: &[String], folder: &Path, replaced: &str, settings: &[(&str, &str)]) -> bool {
+fn run_commands(commands: &[String], dir: &Path, replaced: &str, settings: &[(&str, &str)]) -> bool {
     let path = format!("{}:/usr/bin:/bin", scenarios().join("fake-bin").display());
     commands.iter().all(|command| {
         Command::new("/bin/sh")
             .arg("-c")
-            .arg(command.replace(replaced, folder.to_str().unwrap()))
+            .arg(command.replace(replaced, dir.to_str().unwrap()))
             .env_clear()
             .env("PATH", &path)
-            .env("FAKE_LOG", folder.join("log"))
+            .env("FAKE_LOG", dir.join("log"))
             .envs(settings.iter().copied())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -214,8 +214,8 @@ fn run_commands(commands: &[String], folder: &Path, replaced: &str, settings: &[
     })
 }
 
-fn take_log(folder: &Path) -> Vec<String> {
-    let path = folder.join("log");
+fn take_log(dir: &Path) -> Vec<String> {
+    let path = dir.join("log");
     let text = fs::read_to_string(&path).unwrap_or_default();
     if path.exists() {
         fs::remove_file(&path).unwrap();
@@ -235,10 +235,10 @@ fn the_etcd_unit_fails_without_an_address() {
     let etcd2 = units.iter().find(|unit| unit["name"] == "etcd2.service").unwrap();
     let checks = etcd2["drop_ins"][0]["content"].as_str().unwrap();
     let commands = &shell_commands(checks, "ExecStartPre")[..1];
-    let folder = tempfile::tempdir().unwrap();
-    assert!(run_commands(commands, folder.path(), "/none", &[("COREOS_PRIVATE_IPV4", "10.0.0.1")]));
-    assert!(!run_commands(commands, folder.path(), "/none", &[("COREOS_PRIVATE_IPV4", "")]));
-    assert!(!run_commands(commands, folder.path(), "/none", &[]));
+    let dir = tempfile::tempdir().unwrap();
+    assert!(run_commands(commands, dir.path(), "/none", &[("COREOS_PRIVATE_IPV4", "10.0.0.1")]));
+    assert!(!run_commands(commands, dir.path(), "/none", &[("COREOS_PRIVATE_IPV4", "")]));
+    assert!(!run_commands(commands, dir.path(), "/none", &[]));
 }
 
 #[test]
@@ -248,20 +248,20 @@ fn download_is_verified_and_skipped_once_installed() {
     let url = "https://a.example/corediscover%20v1";
     let spec = Spec { binary: format!("url={url},sha512={digest}").parse().unwrap(), ..Spec::default() };
     let commands = shell_commands(&unit_text(&spec, "corediscover-install.service"), "ExecStart");
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
-    let binary = folder.join("corediscover");
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let binary = dir.join("corediscover");
 
     let settings = [("FAKE_DOWNLOAD", "a page of somebody on the way"), ("FAKE_LATER", "binary")];
-    assert!(run_commands(&commands, folder, "/opt/bin", &settings));
-    assert_eq!(take_log(folder), [url, url], "a download with the wrong digest is retried");
-    assert_eq!(fs::read_dir(folder).unwrap().count(), 1, "the bad download was removed");
+    assert!(run_commands(&commands, dir, "/opt/bin", &settings));
+    assert_eq!(take_log(dir), [url, url], "a download with the wrong digest is retried");
+    assert_eq!(fs::read_dir(dir).unwrap().count(), 1, "the bad download was removed");
     assert_eq!(fs::read_to_string(&binary).unwrap(), "binary");
     let mode = std::os::unix::fs::PermissionsExt::mode(&fs::metadata(&binary).unwrap().permissions());
     assert_eq!(mode & 0o777, 0o755);
 
-    assert!(run_commands(&commands, folder, "/opt/bin", &[("FAKE_DOWNLOAD", "evil")]));
-    assert_eq!(take_log(folder), [""; 0], "an installed binary is not downloaded again");
+    assert!(run_commands(&commands, dir, "/opt/bin", &[("FAKE_DOWNLOAD", "evil")]));
+    assert_eq!(take_log(dir), [""; 0], "an installed binary is not downloaded again");
 }
 
 #[test]
@@ -372,11 +372,11 @@ fn the_printed_command_works_as_an_unquoted_command_substitution() {
 }
 
 /// Returns the arguments that `docker` receives when `shell` evaluates `line` as `$(…)`.
-fn evaluate(shell: &str, line: &str, folder: &Path) -> Vec<String> {
-    write_atomic(&folder.join("line"), line.as_bytes(), MODE_PUBLIC).unwrap();
+fn evaluate(shell: &str, line: &str, dir: &Path) -> Vec<String> {
+    write_atomic(&dir.join("line"), line.as_bytes(), MODE_PUBLIC).unwrap();
     let output = Command::new(shell)
         .args(["-c", "$(cat line)"])
-        .current_dir(folder)
+        .current_dir(dir)
         .env_clear()
         .env("PATH", format!("{}:/usr/bin:/bin", scenarios().join("fake-bin").display()))
         .env("HOSTNAME", "web1")
@@ -441,13 +441,13 @@ proptest! {
             }
         };
         prop_assert_eq!(line.matches('\n').count(), 1);
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         // Create files that an unquoted glob pattern would match.
         for name in ["a", "'a'", "0", "f:8300:8300", "aA"] {
-            write_atomic(&folder.path().join(name), b"", MODE_PUBLIC).unwrap();
+            write_atomic(&dir.path().join(name), b"", MODE_PUBLIC).unwrap();
         }
         for shell in SHELLS {
-            let words = evaluate(shell, &line, folder.path());
+            let words = evaluate(shell, &line, dir.path());
             prop_assert_eq!(&words[..7], ["run", "--name", "consul", "-h", "web1", "-p", "[fd00::1]:8300:8300"]);
             prop_assert_eq!(&words[23..23 + arguments.len()], &arguments[..], "{} {}", shell, line);
             let rest = ["corediscover", "-server", "-advertise", "fd00::1", "-join", "fd00::2"];

@@ -48,8 +48,8 @@ fn assert_quiet_success(output: Output, about: &str) {
     assert!(output.status.success() && stderr.is_empty(), "{about}: {:?}\n{stderr}", output.status);
 }
 
-pub(super) fn put(folder: &Path, name: &str, text: &str) -> std::path::PathBuf {
-    let path = folder.join(name);
+pub(super) fn put(dir: &Path, name: &str, text: &str) -> std::path::PathBuf {
+    let path = dir.join(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
     path
@@ -57,12 +57,12 @@ pub(super) fn put(folder: &Path, name: &str, text: &str) -> std::path::PathBuf {
 
 #[test]
 fn cloud_init_schema_accepts_every_variant() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut paths = Vec::new();
     for (number, spec) in specs().iter().enumerate() {
         let text = cloud_init(spec).unwrap();
-        paths.push(put(folder.path(), &format!("{number}.yaml"), &text));
-        paths.push(put(folder.path(), &format!("{number}-explained.yaml"), &explain(&text)));
+        paths.push(put(dir.path(), &format!("{number}.yaml"), &text));
+        paths.push(put(dir.path(), &format!("{number}-explained.yaml"), &explain(&text)));
     }
     assert_quiet_success(
         run(Command::new(PYTHON).args(["-c", CLOUD_INIT_SCHEMA]).args(&paths), "cloud-init"),
@@ -73,8 +73,7 @@ fn cloud_init_schema_accepts_every_variant() {
         run(Command::new("cloud-init").args(["schema", "--config-file"]).arg(path), "cloud-init")
     };
     assert_quiet_success(check(&paths[0]), "cloud-init schema");
-    let wrong =
-        put(folder.path(), "wrong", "#cloud-config\nwrite_files:\n  - path: 7\n    permissions: 0744\n");
+    let wrong = put(dir.path(), "wrong", "#cloud-config\nwrite_files:\n  - path: 7\n    permissions: 0744\n");
     assert!(!check(&wrong).status.success(), "the schema rejects an invalid file");
 }
 
@@ -91,8 +90,8 @@ fn package_installation_is_retried_until_it_succeeds() {
         2,
         "enabled and started: {commands}"
     );
-    let folder = tempfile::tempdir().unwrap();
-    let path = put(folder.path(), "corediscover-packages.service", unit);
+    let dir = tempfile::tempdir().unwrap();
+    let path = put(dir.path(), "corediscover-packages.service", unit);
     assert_quiet_success(
         run(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(path), "systemd"),
         unit,
@@ -101,20 +100,20 @@ fn package_installation_is_retried_until_it_succeeds() {
     // Mock apt so that its first call fails, as it would without a network or while another process holds its
     // lock.
     for program in ["sleep", "mkdir", "sed", "grep"] {
-        symlink(format!("/usr/bin/{program}"), folder.path().join(program)).unwrap();
+        symlink(format!("/usr/bin/{program}"), dir.path().join(program)).unwrap();
     }
     // The machine's DNS servers are in resolv.conf, which Debian's systemd-resolved package replaces.
     let servers =
         "# by DHCP\nsearch corp.example\nnameserver 127.0.0.1\nnameserver 10.0.2.3\nnameserver\t10.0.2.4\n";
-    let resolv = put(folder.path(), "resolv.conf", servers);
-    let kept = folder.path().join("kept");
+    let resolv = put(dir.path(), "resolv.conf", servers);
+    let kept = dir.path().join("kept");
     let apt = "#!/bin/sh\necho \"$*\" >>\"${0%/*}/log\"\nif test $1 = install; then \
                for program in dockerd resolvectl; do : >\"${0%/*}/$program\"; /usr/bin/chmod 755 \"${0%/*}/$program\"; done; elif ! test -e \"$0.ready\"; then : >\"$0.ready\"; exit 100; fi\n";
-    let program = put(folder.path(), "apt-get", apt);
+    let program = put(dir.path(), "apt-get", apt);
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).unwrap();
     // A failure of systemctl must not abort the installation.
     let systemctl = "#!/bin/sh\necho \"systemctl $*\" >>\"${0%/*}/log\"\nexit 1\n";
-    let program = put(folder.path(), "systemctl", systemctl);
+    let program = put(dir.path(), "systemctl", systemctl);
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).unwrap();
     for _ in 0..2 {
         for script in shell_commands(unit, "ExecStart") {
@@ -123,10 +122,10 @@ fn package_installation_is_retried_until_it_succeeds() {
                 .replace("/etc/systemd/resolved.conf.d", kept.to_str().unwrap());
             let script = format!("umask 077; {script}");
             let mut shell = Command::new("/bin/sh");
-            let output = shell.args(["-c", &script]).env_clear().env("PATH", folder.path()).output().unwrap();
+            let output = shell.args(["-c", &script]).env_clear().env("PATH", dir.path()).output().unwrap();
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
-        let log = fs::read_to_string(folder.path().join("log")).unwrap();
+        let log = fs::read_to_string(dir.path().join("log")).unwrap();
         let installed = "install -y docker.io systemd-resolved libnss-resolve";
         let restarted = "systemctl --no-block restart corediscover-resolved.service";
         assert_kept(&kept, "[Resolve]\nDomains=corp.example\nDNS=10.0.2.3\nDNS=10.0.2.4\n");
@@ -141,11 +140,11 @@ fn package_installation_is_retried_until_it_succeeds() {
 /// Checks the drop-in that preserves the original DNS servers. It must be world-readable, because
 /// systemd-resolved does not run as root.
 #[track_caller]
-fn assert_kept(folder: &Path, text: &str) {
+fn assert_kept(dir: &Path, text: &str) {
     use std::os::unix::fs::PermissionsExt as _;
-    let file = folder.join("50-kept.conf");
+    let file = dir.join("50-kept.conf");
     assert_eq!(fs::read_to_string(&file).unwrap(), text);
-    for (path, wanted) in [(folder, 0o755), (file.as_path(), 0o644)] {
+    for (path, wanted) in [(dir, 0o755), (file.as_path(), 0o644)] {
         let mode = fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode, wanted, "{}: {mode:o}", path.display());
     }
@@ -157,15 +156,15 @@ fn existing_dns_servers_are_kept_in_every_shell() {
         assert!(!KEEP_SERVERS.contains(forbidden), "{forbidden:?}: {KEEP_SERVERS}");
     }
     for shell in SHELLS {
-        let folder = tempfile::tempdir().unwrap();
-        let (resolv, kept) = (folder.path().join("resolv.conf"), folder.path().join("kept"));
+        let dir = tempfile::tempdir().unwrap();
+        let (resolv, kept) = (dir.path().join("resolv.conf"), dir.path().join("kept"));
         let line = KEEP_SERVERS
             .replace("/etc/resolv.conf", resolv.to_str().unwrap())
             .replace("/etc/systemd/resolved.conf.d", kept.to_str().unwrap());
         // The umask of the user's shell must not change.
         let script = format!("set -e; umask 077; {line} && test \"$(umask)\" = 0077");
         let keep = |servers: &str| {
-            put(folder.path(), "resolv.conf", servers);
+            put(dir.path(), "resolv.conf", servers);
             let output = Command::new(shell).args(["-c", &script]).output().unwrap();
             assert!(output.status.success(), "{shell}: {}", String::from_utf8_lossy(&output.stderr));
         };
@@ -181,24 +180,24 @@ fn existing_dns_servers_are_kept_in_every_shell() {
 }
 
 #[track_caller]
-fn ignition_accepts(folder: &Path, text: &str) {
+fn ignition_accepts(dir: &Path, text: &str) {
     // Debian's Ignition accepts version 3.4 only under its experimental name.
     let text = text.replace("\"version\": \"3.4.0\"", "\"version\": \"3.4.0-experimental\"");
-    let output = run(Command::new("ignition-validate").arg(put(folder, "a.ign", &text)), "ignition");
+    let output = run(Command::new("ignition-validate").arg(put(dir, "a.ign", &text)), "ignition");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "", "{text}");
     assert_quiet_success(output, &text);
 }
 
 #[test]
 fn ignition_validate_accepts_every_variant_without_warnings() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for spec in specs() {
         for version in [Version::V3_3, Version::V3_4] {
-            ignition_accepts(folder.path(), &ignition(&spec, version).unwrap());
+            ignition_accepts(dir.path(), &ignition(&spec, version).unwrap());
         }
     }
     let wrong = put(
-        folder.path(),
+        dir.path(),
         "wrong",
         r#"{"ignition": {"version": "3.3.0"}, "storage": {"files": [{"path": "a"}]}}"#,
     );
@@ -279,7 +278,7 @@ fn translate(config: &Value) -> Value {
 
 #[test]
 fn every_butane_variant_translates_to_our_ignition_config() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for spec in specs() {
         for variant in Variant::ALL {
             let text = butane(&spec, variant).unwrap();
@@ -291,7 +290,7 @@ fn every_butane_variant_translates_to_our_ignition_config() {
             let explained: Value = serde_saphyr::from_str(&explain(&text)).unwrap();
             assert_eq!(explained["variant"], read["variant"]);
         }
-        ignition_accepts(folder.path(), &ignition(&spec, Version::V3_4).unwrap());
+        ignition_accepts(dir.path(), &ignition(&spec, Version::V3_4).unwrap());
     }
 }
 
@@ -299,7 +298,7 @@ fn every_butane_variant_translates_to_our_ignition_config() {
 fn systemd_rates_service_exposure_as_low() {
     // Maximum exposure scores in tenths, the unit that `systemd-analyze security` expects.
     let limits = [("corediscover-agent.service", 20), ("corediscover-registrator.service", 20)];
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for spec in specs() {
         for (name, limit) in limits {
             let text = unit_files(&spec, Manager::Systemd)
@@ -308,7 +307,7 @@ fn systemd_rates_service_exposure_as_low() {
                 .find(|file| file.name == name)
                 .unwrap()
                 .text;
-            let path = put(folder.path(), name, &text);
+            let path = put(dir.path(), name, &text);
             let mut command = Command::new("systemd-analyze");
             command
                 .args(["security", "--no-pager", "--offline=true", &format!("--threshold={limit}")])
@@ -322,8 +321,8 @@ fn systemd_rates_service_exposure_as_low() {
 
 #[test]
 fn compose_accepts_every_variant() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("compose.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("compose.yaml");
     let mut seen = Vec::new();
     for spec in specs() {
         let text = explain(&compose(&spec).unwrap());
@@ -331,10 +330,10 @@ fn compose_accepts_every_variant() {
         if seen.contains(&text) {
             continue;
         }
-        put(folder.path(), "compose.yaml", &text);
+        put(dir.path(), "compose.yaml", &text);
         let command = |known: bool| {
             let mut command = Command::new("docker-compose");
-            command.arg("--file").arg(&file).args(["config", "--quiet"]).current_dir(folder.path());
+            command.arg("--file").arg(&file).args(["config", "--quiet"]).current_dir(dir.path());
             command
                 .env_remove("MACHINE_ID")
                 .env_remove("COREOS_PRIVATE_IPV4")
@@ -395,14 +394,13 @@ fn systemd_merges_the_extension_only_on_its_target_system() {
 
 #[test]
 fn systemd_accepts_extension_units_without_warnings() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for spec in specs() {
         let mut verify = Command::new("systemd-analyze");
         verify.args(["verify", "--man=no"]).env("SYSTEMD_LOG_LEVEL", "info");
         for file in sysext(&spec, &Host::default()).unwrap() {
             let text = file.text.replace("/usr/bin/corediscover ", &format!("{} ", binary().display()));
-            let path =
-                put(folder.path(), Path::new(&file.path).file_name().unwrap().to_str().unwrap(), &text);
+            let path = put(dir.path(), Path::new(&file.path).file_name().unwrap().to_str().unwrap(), &text);
             if path.extension().is_some_and(|extension| extension == "service") {
                 verify.arg(path);
             }
@@ -413,7 +411,7 @@ fn systemd_accepts_extension_units_without_warnings() {
 
 #[test]
 fn ruby_and_vagrant_accept_every_variant() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut seen = Vec::new();
     for spec in specs() {
         for machines in ["1", "9"] {
@@ -424,12 +422,12 @@ fn ruby_and_vagrant_accept_every_variant() {
             if seen.contains(text) {
                 continue;
             }
-            let path = put(folder.path(), "Vagrantfile", text);
-            put(folder.path(), "corediscover", "");
+            let path = put(dir.path(), "Vagrantfile", text);
+            put(dir.path(), "corediscover", "");
             for file in &files[1..] {
-                put(folder.path(), &file.path, &file.text);
+                put(dir.path(), &file.path, &file.text);
             }
-            let explained = put(folder.path(), "explained", &explain(text));
+            let explained = put(dir.path(), "explained", &explain(text));
             for path in [path, explained] {
                 let output = run(Command::new("ruby").args(["-w", "-c"]).arg(path), "ruby");
                 assert_eq!(String::from_utf8_lossy(&output.stdout), "Syntax OK\n");
@@ -441,8 +439,8 @@ fn ruby_and_vagrant_accept_every_variant() {
     assert!(seen.len() >= 4, "{}", seen.len());
     for (provider, more) in [("docker", &[][..]), ("virtualbox", &["--ignore-provider"])] {
         let mut command = Command::new("vagrant");
-        command.arg("validate").args(more).current_dir(folder.path());
-        command.env("VAGRANT_HOME", folder.path().join("home")).env("VAGRANT_DEFAULT_PROVIDER", provider);
+        command.arg("validate").args(more).current_dir(dir.path());
+        command.env("VAGRANT_HOME", dir.path().join("home")).env("VAGRANT_DEFAULT_PROVIDER", provider);
         command.env("VAGRANT_CHECKPOINT_DISABLE", "1");
         let output = run(&mut command, "vagrant");
         let stdout = String::from_utf8_lossy(&output.stdout);

@@ -20,7 +20,7 @@ use self::peers::{HttpClient, REQUEST_WAIT, head, instance, serve};
 use crate::docs::shell_lines;
 use crate::support::docker::{docker, unique_name};
 use crate::support::etcd::tls_file;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::Network;
 use crate::support::{Running, bare_command, binary, corediscover, eventually, said, shell};
 
@@ -33,15 +33,15 @@ const STATISTICS: u16 = 1936;
 struct Proxy {
     machine: Machine,
     process: Running,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Proxy {
     fn start(flags: &[&str]) -> Self {
         let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
         formed(&[&machine], 1);
-        let folder = tempfile::tempdir().unwrap();
-        let log = fs::File::create(folder.path().join("log")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let log = fs::File::create(dir.path().join("log")).unwrap();
         let mut command = corediscover();
         command.args(["proxy", "--bind", &machine.address.to_string(), "--http-port", &HTTP.to_string()]);
         command.args([
@@ -51,13 +51,13 @@ impl Proxy {
             &machine.socket(STATISTICS).to_string(),
         ]);
         command.args(flags).env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
-        command.env("TMPDIR", folder.path());
+        command.env("TMPDIR", dir.path());
         let process = Running::start("the proxy", command.stdout(Stdio::null()).stderr(log));
-        Self { machine, process, folder }
+        Self { machine, process, dir }
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap()
+        fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 
     /// Registers an instance at the machine's address. `more` has additional fields for the registration.
@@ -80,7 +80,7 @@ impl Proxy {
     /// Waits until the instance `name` responds, and returns the request that it received.
     #[track_caller]
     fn answers(&self, host: &str, path: &str, name: &str) -> String {
-        eventually(PATIENCE, &format!("{name} responds at http://{host}{path}: {}", self.log()), || {
+        eventually(TIMEOUT, &format!("{name} responds at http://{host}{path}: {}", self.log()), || {
             let (status, body) = self.get(host, path)?;
             let request = body.strip_prefix(name)?.strip_prefix('\n')?;
             (status == 200).then(|| request.to_owned())
@@ -90,7 +90,7 @@ impl Proxy {
     /// Waits until HAProxy itself responds with this status and a body that contains `text`.
     #[track_caller]
     fn refuses(&self, host: &str, status: u16, text: &str) {
-        eventually(PATIENCE, &format!("http://{host}/ returns {status}"), || {
+        eventually(TIMEOUT, &format!("http://{host}/ returns {status}"), || {
             self.get(host, "/").filter(|(found, body)| *found == status && body.contains(text))
         });
     }
@@ -144,7 +144,7 @@ fn services_are_reached_by_name_port_and_tags_in_any_domain() {
     assert!(request.starts_with("GET /cart HTTP/1.1\r\n"), "{request}");
     let (_, body) = HttpClient::new((address, port).into()).get("", "any", "/").unwrap();
     assert!(body.starts_with("shop\nGET / "), "{body}");
-    eventually(PATIENCE, "the unsupported option is logged", || {
+    eventually(TIMEOUT, "the unsupported option is logged", || {
         proxy.log().contains("`allow=ip:10.0.0.0/8` is not supported").then_some(())
     });
 
@@ -196,7 +196,7 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
                 }
                 proxy.register(&name(change), "web", ports[change % ports.len()], json!({}));
                 proxy.deregister(&name(change - 1));
-                eventually(PATIENCE, "the requests keep up with the changes", || {
+                eventually(TIMEOUT, "the requests keep up with the changes", || {
                     (requests.load(Ordering::Relaxed) > change).then_some(())
                 });
             }
@@ -228,7 +228,7 @@ fn dropped_get_is_retried_on_another_instance_unless_disabled() {
             }
         });
         // The working instance reaches the catalog last, so its first response shows that the proxy has all three.
-        eventually(PATIENCE, "both broken instances are in the catalog", || {
+        eventually(TIMEOUT, "both broken instances are in the catalog", || {
             (proxy.machine.get("/v1/catalog/service/web")?.as_array()?.len() == 2).then_some(())
         });
         proxy.register("answers", "web", instance(address, "web"), json!({}));
@@ -240,8 +240,8 @@ fn dropped_get_is_retried_on_another_instance_unless_disabled() {
 
 #[test]
 fn rejected_configuration_does_not_replace_the_working_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let certificate = folder.path().join("web.pem");
+    let dir = tempfile::tempdir().unwrap();
+    let certificate = dir.path().join("web.pem");
     let good =
         [fs::read(tls_file("server.pem")).unwrap(), fs::read(tls_file("server-key.pem")).unwrap()].concat();
     write_atomic(&certificate, &good, MODE_PRIVATE).unwrap();
@@ -255,7 +255,7 @@ fn rejected_configuration_does_not_replace_the_working_one() {
 
     write_atomic(&certificate, b"not a certificate\n", MODE_PRIVATE).unwrap();
     proxy.register("new", "new", instance(address, "new"), json!({}));
-    eventually(PATIENCE, "HAProxy rejects the configuration", || {
+    eventually(TIMEOUT, "HAProxy rejects the configuration", || {
         proxy.log().contains("HAProxy rejected its configuration").then_some(())
     });
     assert!(proxy.log().contains("web.pem"), "{}", proxy.log());
@@ -276,8 +276,7 @@ fn websockets_survive_a_reload_and_http2_works_end_to_end() {
     proxy.register("web", "web", instance(address, "web"), json!({}));
     let from = "PROXY TCP4 192.0.2.7 192.0.2.1 1234 80\r\n";
     let visit = |host: &str| HttpClient::new(proxy.machine.socket(HTTP)).get(from, host, "/");
-    let (_, body) =
-        eventually(PATIENCE, "web responds", || visit("web").filter(|(status, _)| *status == 200));
+    let (_, body) = eventually(TIMEOUT, "web responds", || visit("web").filter(|(status, _)| *status == 200));
     assert!(body.contains("x-forwarded-for: 192.0.2.7\r\n"), "{body}");
 
     let mut socket = BufReader::new(TcpStream::connect(proxy.machine.socket(HTTP)).unwrap());
@@ -302,12 +301,12 @@ fn websockets_survive_a_reload_and_http2_works_end_to_end() {
         "defaults\n  mode http\n  timeout client 2m\nfrontend greeter\n  bind {address}:{port} proto h2\n  \
          http-request return status 200 content-type text/plain lf-string %[req.ver]\n"
     );
-    let file = proxy.folder.path().join("greeter.cfg");
+    let file = proxy.dir.path().join("greeter.cfg");
     write_atomic(&file, config.as_bytes(), MODE_PRIVATE).unwrap();
     let _greeter =
         Running::start("an instance", bare_command("haproxy").args(["-q", "-db", "-f"]).arg(&file));
     proxy.register("greeter", "greeter", port, json!({ "Tags": ["grpc"] }));
-    eventually(PATIENCE, "the new service responds", || visit("greeter").filter(|(_, body)| body == "2.0"));
+    eventually(TIMEOUT, "the new service responds", || visit("greeter").filter(|(_, body)| body == "2.0"));
     let url = format!("http://{}/", proxy.machine.socket(HTTP));
     let line = [
         "--http2-prior-knowledge",
@@ -330,23 +329,23 @@ fn haproxy_is_restarted_after_a_crash_and_exits_with_the_proxy() {
     proxy.answers("web", "/", "web");
     // HAProxy responds slightly before the proxy notices that it has started, and a failed first start is
     // fatal.
-    eventually(PATIENCE, "the proxy logs that HAProxy has started", || {
+    eventually(TIMEOUT, "the proxy logs that HAProxy has started", || {
         proxy.log().contains("HAProxy serves").then_some(())
     });
     let first = proxy.haproxy().unwrap();
     nix::sys::signal::kill(first, Signal::SIGKILL).unwrap();
-    eventually(PATIENCE, "HAProxy is restarted", || proxy.haproxy().filter(|pid| *pid != first));
+    eventually(TIMEOUT, "HAProxy is restarted", || proxy.haproxy().filter(|pid| *pid != first));
     proxy.answers("web", "/", "web");
 
     let address = proxy.machine.socket(HTTP);
     let is_free = || TcpListener::bind(address).ok();
     proxy.process.kill();
-    eventually(PATIENCE, "the port is free after SIGKILL", is_free);
+    eventually(TIMEOUT, "the port is free after SIGKILL", is_free);
     let mut proxy = Proxy::start(&[]);
     let address = proxy.machine.socket(HTTP);
     proxy.refuses("web", 404, "");
     proxy.process.signal(Signal::SIGTERM);
-    assert_eq!(proxy.process.exit_code(PATIENCE), Some(0), "{}", proxy.log());
+    assert_eq!(proxy.process.exit_code(TIMEOUT), Some(0), "{}", proxy.log());
     TcpListener::bind(address).expect("the port is free after SIGTERM");
 }
 
@@ -411,9 +410,9 @@ fn haproxy_runs_from_a_docker_image() {
     proxy.register("new", "new", instance(address, "new"), json!({}));
     proxy.answers("new", "/", "new");
     proxy.process.signal(Signal::SIGTERM);
-    assert_eq!(proxy.process.exit_code(PATIENCE), Some(0), "{}", proxy.log());
+    assert_eq!(proxy.process.exit_code(TIMEOUT), Some(0), "{}", proxy.log());
     let containers = ["ps", "--all", "--quiet", "--filter", &format!("ancestor={}", image.0)];
-    eventually(PATIENCE, "no container is left", || docker(&containers).is_empty().then_some(()));
+    eventually(TIMEOUT, "no container is left", || docker(&containers).is_empty().then_some(()));
 }
 
 #[test]
@@ -430,7 +429,7 @@ fn quick_start_in_the_manual_reaches_a_service() {
         Machine::agent_at("m1", Ipv4Addr::LOCALHOST, Vec::new(), &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     // The manual's nine retries are too few for a busy machine.
-    let ask = ask.replace("--retry 9 ", &format!("--retry {} ", PATIENCE.as_secs()));
+    let ask = ask.replace("--retry 9 ", &format!("--retry {} ", TIMEOUT.as_secs()));
     let script = format!("{run}\n{register}\n{ask}\nkill $!; wait $!");
     let (code, text, errors) = said(&shell(machine.home(), &script).output().unwrap());
     assert!(code == 0 && text.contains("a first service\nGET / HTTP/1.1"), "{text}{errors}");

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::peers::{HttpClient, instance, serve};
 use super::{HTTP, Proxy, STATISTICS, curl};
 use crate::support::eventually;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 
 /// HAProxy 3.3 and later reject two sections with the same name, even a frontend and a backend.
 #[test]
@@ -29,9 +29,7 @@ fn section_names_are_unique_and_tcp_ports_keep_their_metric_names() {
         "urlprefix-/rpc proto=grpc",
     ];
     proxy.register("db", "db", instance(address, "db"), json!({ "Tags": tags }));
-    eventually(PATIENCE, "the port is served", || {
-        HttpClient::new((address, 5432).into()).get("", "any", "/")
-    });
+    eventually(TIMEOUT, "the port is served", || HttpClient::new((address, 5432).into()).get("", "any", "/"));
     let mut ports = 0;
     for file in fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path()) {
         if file.extension().is_some_and(|extension| extension == "cfg") {
@@ -47,7 +45,7 @@ fn section_names_are_unique_and_tcp_ports_keep_their_metric_names() {
         }
     }
     assert!(ports > 0, "no configuration has the port");
-    eventually(PATIENCE, "the metrics include the port's frontend and backend", || {
+    eventually(TIMEOUT, "the metrics include the port's frontend and backend", || {
         let metrics = curl(&[&format!("http://{}/metrics", proxy.machine.socket(STATISTICS))]);
         let has =
             |side: &str| metrics.contains(&format!("haproxy_{side}_sessions_total{{proxy=\"tcp:5432\"}}"));
@@ -59,12 +57,10 @@ fn section_names_are_unique_and_tcp_ports_keep_their_metric_names() {
 fn the_proxy_never_connects_to_its_own_listeners() {
     let proxy = Proxy::start(&[]);
     let address = proxy.machine.address;
-    let logs = |part: &str| eventually(PATIENCE, part, || proxy.log().contains(part).then_some(()));
+    let logs = |part: &str| eventually(TIMEOUT, part, || proxy.log().contains(part).then_some(()));
     let tags = json!({ "Tags": ["urlprefix-:5432 proto=tcp"] });
     proxy.register("db-1", "db", instance(address, "db"), tags.clone());
-    eventually(PATIENCE, "the port is served", || {
-        HttpClient::new((address, 5432).into()).get("", "any", "/")
-    });
+    eventually(TIMEOUT, "the port is served", || HttpClient::new((address, 5432).into()).get("", "any", "/"));
     proxy.register("web", "web", instance(address, "web"), json!({}));
     proxy.answers("web", "/", "web");
 
@@ -84,7 +80,7 @@ fn the_proxy_never_connects_to_its_own_listeners() {
     proxy.register("db-2", "db", 5432, tags);
     let message = "port 5432 is not served on this machine";
     logs(message);
-    serve(eventually(PATIENCE, "the port is free", || TcpListener::bind((address, 5432)).ok()), "local");
+    serve(eventually(TIMEOUT, "the port is free", || TcpListener::bind((address, 5432)).ok()), "local");
     proxy.answers("db", "/", "local");
     assert_eq!(proxy.log().matches(message).count(), 1, "{}", proxy.log());
     logs("use another port in the tag `urlprefix-:5432`");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::support::{PATIENCE, eventually, loopback};
+use crate::support::{TIMEOUT, eventually, loopback};
 
 #[derive(Default)]
 struct State {
@@ -90,14 +90,14 @@ impl Agent {
         drop(state);
         // The listener only checks `is_stopped` after accepting another connection.
         drop(TcpStream::connect(self.address));
-        eventually(PATIENCE, "the agent's port is closed", || TcpStream::connect(self.address).err());
+        eventually(TIMEOUT, "the agent's port is closed", || TcpStream::connect(self.address).err());
     }
 
     /// Listens on the same address again, with the same registrations.
     pub(crate) fn start_again(&self) {
         self.state.lock().is_stopped = false;
         let bind = || TcpListener::bind(self.address).ok();
-        self.serve(eventually(PATIENCE, "the agent's port is free", bind));
+        self.serve(eventually(TIMEOUT, "the agent's port is free", bind));
     }
 
     /// Forgets all registrations, like an agent whose data directory was deleted.
@@ -157,20 +157,20 @@ impl Agent {
     /// Waits until `id` is registered.
     #[track_caller]
     pub(crate) fn wait_for(&self, id: &str) -> Value {
-        eventually(PATIENCE, &format!("{id} is registered"), || self.service(id))
+        eventually(TIMEOUT, &format!("{id} is registered"), || self.service(id))
     }
 
     /// Waits until `id` is deregistered.
     #[track_caller]
     pub(crate) fn wait_for_removal(&self, id: &str) {
-        eventually(PATIENCE, &format!("{id} is gone"), || self.service(id).is_none().then_some(()));
+        eventually(TIMEOUT, &format!("{id} is gone"), || self.service(id).is_none().then_some(()));
     }
 
     /// Waits until [`Self::is_passing`] returns `passing` for `id`.
     #[track_caller]
     pub(crate) fn wait_for_passing(&self, id: &str, passing: bool) {
         let what = format!("is_passing({id}) returns {passing}");
-        eventually(PATIENCE, &what, || (self.is_passing(id) == passing).then_some(()));
+        eventually(TIMEOUT, &what, || (self.is_passing(id) == passing).then_some(()));
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use super::engine::{Engine, HOSTNAME};
 use crate::support::chance::{Chance, fresh_seed};
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::beside;
 use crate::support::{Running, corediscover, eventually};
 
@@ -79,13 +79,13 @@ fn registrations_match_running_containers_after_random_crashes() {
             registrator_process = registrator(&engine, &machine);
         }
         let id = engine.service_of(&newest);
-        eventually(PATIENCE, &format!("new containers are registered after killing: {victim}"), || {
+        eventually(TIMEOUT, &format!("new containers are registered after killing: {victim}"), || {
             registered(&machine)?.contains_key(&id).then_some(())
         });
     }
     let running = engine.services();
     assert!(running.len() > CONTAINERS / 2 && running.keys().all(|id| id.starts_with(HOSTNAME)));
-    eventually(PATIENCE, "exactly the running containers are registered", || {
+    eventually(TIMEOUT, "exactly the running containers are registered", || {
         (registered(&machine)? == running).then_some(())
     });
     assert!(registrator_process.is_alive());

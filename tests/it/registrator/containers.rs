@@ -10,7 +10,7 @@ use super::agent::Agent;
 use super::proxy::SocketProxy;
 use super::{hostname, registrator, registrator_with};
 use crate::support::docker::{Container, IMAGE_NAME, docker, unique_name};
-use crate::support::{PATIENCE, Running, corediscover, eventually};
+use crate::support::{Running, TIMEOUT, corediscover, eventually};
 
 /// The id of the container's service on port 80.
 fn id_of(container: &Container) -> String {
@@ -46,7 +46,7 @@ fn a_plain_container_is_registered_while_it_runs() {
         let port = web.published_port("80/tcp");
         (agent.service(&id)?["Port"] == port).then_some(())
     };
-    eventually(PATIENCE, "the port after a restart is registered", port_is_right);
+    eventually(TIMEOUT, "the port after a restart is registered", port_is_right);
     web.tell(&["rm", "-f"]);
     agent.wait_for_removal(&id);
     assert_eq!(agent.ids_with(&web.name), [""; 0]);
@@ -141,7 +141,7 @@ fn a_service_is_hidden_while_its_healthcheck_does_not_pass() {
     web.execute(&["rm", "/well"]);
     agent.wait_for_passing(&id, false);
     let check = format!("docker-health:{id}");
-    eventually(PATIENCE, "the check has the probe's output", || {
+    eventually(TIMEOUT, "the check has the probe's output", || {
         agent.check_output(&check).filter(|output| output == "no /well")
     });
 }
@@ -175,7 +175,7 @@ fn failed_requests_to_the_agent_are_retried() {
     goes.tell(&["rm", "-f"]);
     let comes = Container::run("comes", &["-P"]);
     let requests = agent.requests_with("").len();
-    eventually(PATIENCE, "the registrator retries", || {
+    eventually(TIMEOUT, "the registrator retries", || {
         (agent.requests_with("").len() > requests + 3).then_some(())
     });
     assert!(agent.service(&id_of(&comes)).is_none());
@@ -202,7 +202,7 @@ fn rejected_service_does_not_block_other_services() {
     // containers.
     let reads = || agent.requests_with("GET /v1/agent/services").len();
     let before = reads();
-    eventually(PATIENCE, "the registrator sees the failure", || (reads() > before).then_some(()));
+    eventually(TIMEOUT, "the registrator sees the failure", || (reads() > before).then_some(()));
     agent.set_failing(false);
     let body = agent.wait_for(&refused);
     assert_eq!(body["Meta"]["corediscover-container"], bad.id[..12]);
@@ -338,15 +338,15 @@ fn maintenance_set_by_an_operator_survives_a_registrator_restart() {
     let registrations = || agent.requests_with("/service/register").len();
     let before = registrations();
     let _second = registrator(&agent, &[]);
-    eventually(PATIENCE, "the service is registered again", || (registrations() > before).then_some(()));
+    eventually(TIMEOUT, "the service is registered again", || (registrations() > before).then_some(()));
     assert!(!agent.is_passing(&id));
 }
 
 #[test]
 fn connects_to_an_agent_on_a_unix_socket() {
     let agent = Agent::start();
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("agent.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("agent.sock");
     agent.listen_on_unix(&socket);
     let mut command = corediscover();
     command.args(["registrator", "-ip=10.1.1.1"]).arg(format!("consul-unix://{}", socket.display()));
@@ -362,7 +362,7 @@ fn a_stopped_registrator_exits_with_zero_and_keeps_its_services() {
     let web = Container::run("left", &["-P"]);
     agent.wait_for(&id_of(&web));
     registrator.signal(Signal::SIGTERM);
-    assert_eq!(registrator.exit_code(PATIENCE), Some(0));
+    assert_eq!(registrator.exit_code(TIMEOUT), Some(0));
     assert!(agent.service(&id_of(&web)).is_some());
 }
 

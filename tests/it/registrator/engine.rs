@@ -58,7 +58,7 @@ impl State {
 
 /// A mock engine.
 pub(crate) struct Engine {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     shared: Arc<Shared>,
 }
 
@@ -69,9 +69,9 @@ impl Engine {
     }
 
     /// Starts an engine whose socket is `docker.sock` in this directory.
-    pub(crate) fn start_in(folder: tempfile::TempDir) -> Self {
-        let engine = Self { folder, shared: Arc::default() };
-        let listener = UnixListener::bind(engine.folder.path().join("docker.sock")).unwrap();
+    pub(crate) fn start_in(dir: tempfile::TempDir) -> Self {
+        let engine = Self { dir, shared: Arc::default() };
+        let listener = UnixListener::bind(engine.dir.path().join("docker.sock")).unwrap();
         let shared = Arc::clone(&engine.shared);
         std::thread::spawn(move || {
             for stream in listener.incoming() {
@@ -92,7 +92,7 @@ impl Engine {
 
     /// The value for `DOCKER_HOST`.
     pub(crate) fn host(&self) -> String {
-        format!("unix://{}/docker.sock", self.folder.path().display())
+        format!("unix://{}/docker.sock", self.dir.path().display())
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {

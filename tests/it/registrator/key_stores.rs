@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::engine::Engine;
 use crate::support::etcd::Etcd;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually};
 
 /// Starts a registrator with `-ip 10.0.0.1`.
@@ -26,7 +26,7 @@ fn service(engine: &Engine) -> (String, String, u16) {
 
 #[track_caller]
 fn wait_for(wanted: &[(String, String)], read: impl Fn() -> Vec<(String, String)>) {
-    eventually(PATIENCE, &format!("the keys are {wanted:?}"), || (read() == wanted).then_some(()));
+    eventually(TIMEOUT, &format!("the keys are {wanted:?}"), || (read() == wanted).then_some(()));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn keys_with_a_ttl_expire_after_the_registrator_is_killed() {
     wait_for(&pairs, || etcd.pairs_v2("/services"));
     // The keys expire on etcd's clock, so real time must pass. This is a lower bound, which a slow machine cannot break.
     let later = Instant::now() + Duration::from_secs(4);
-    eventually(PATIENCE, "the keys outlive their first TTL", || {
+    eventually(TIMEOUT, "the keys outlive their first TTL", || {
         let are_there = etcd.pairs("/services/") == pairs && etcd.pairs_v2("/services") == pairs;
         (Instant::now() > later && are_there).then_some(())
     });
@@ -93,11 +93,11 @@ fn registers_in_consul_kv_and_with_an_agent_over_https() {
         (status == 200).then(|| String::from_utf8(value).unwrap())
     };
     let instances = || machine.get("/v1/catalog/service/web")?.as_array().map(Vec::len);
-    eventually(PATIENCE, "the service is in the KV store and the catalog", || {
+    eventually(TIMEOUT, "the service is in the KV store and the catalog", || {
         (key()? == address && instances()? == 1).then_some(())
     });
     engine.kill(&container);
-    eventually(PATIENCE, "the service is removed from both", || {
+    eventually(TIMEOUT, "the service is removed from both", || {
         (key().is_none() && instances()? == 0).then_some(())
     });
 }

@@ -15,14 +15,14 @@ struct State {
 
 /// Forwards connections until [`Self::cut`] is called.
 pub(crate) struct SocketProxy {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     state: Arc<Mutex<State>>,
 }
 
 impl SocketProxy {
     /// Starts a proxy for the socket at `target`.
     pub(crate) fn start(target: &'static str) -> Self {
-        let proxy = Self { folder: tempfile::tempdir().unwrap(), state: Arc::default() };
+        let proxy = Self { dir: tempfile::tempdir().unwrap(), state: Arc::default() };
         let listener = UnixListener::bind(proxy.path()).unwrap();
         let state = Arc::clone(&proxy.state);
         std::thread::spawn(move || {
@@ -48,7 +48,7 @@ impl SocketProxy {
     }
 
     fn path(&self) -> PathBuf {
-        self.folder.path().join("docker.sock")
+        self.dir.path().join("docker.sock")
     }
 
     /// The value for `DOCKER_HOST`.

@@ -3,7 +3,7 @@
 use super::machine::Machine;
 use super::put;
 use crate::support::eventually;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 
 const DAEMON: &str = "/etc/docker/daemon.json";
 
@@ -144,7 +144,7 @@ fn firewall_probe_does_not_take_a_container_address() {
         machine.run(&line.split(' ').collect::<Vec<_>>());
     }
     let neighbour = ["ip", "-4", "neighbour", "show", "172.17.255.254"];
-    eventually(PATIENCE, "the container is in the neighbour table", || {
+    eventually(TIMEOUT, "the container is in the neighbour table", || {
         machine.output(&[
             "ip",
             "netns",

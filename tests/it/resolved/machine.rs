@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, setns};
 
 use crate::support::docker::unique_name;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 use crate::support::{Running, bare_command, binary, eventually};
 
 /// Debian packages that the machine needs. They are not installed on the host, because they would take over
@@ -44,10 +44,10 @@ impl Machine {
             nix::unistd::geteuid().is_root(),
             "this test boots systemd in namespaces, which requires root: run the tests as root"
         );
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().join("root");
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("root");
         std::fs::create_dir(&root).unwrap();
-        let log = File::create(folder.path().join("log")).unwrap();
+        let log = File::create(dir.path().join("log")).unwrap();
         let group = unique_name("machine");
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/resolved/machine.sh");
         let mut command = bare_command("unshare");
@@ -58,15 +58,15 @@ impl Machine {
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         let mut booted = Running::start("unshare (util-linux)", &mut command);
-        let init = eventually(PATIENCE, "the machine's init process starts", || child_of(booted.id()));
+        let init = eventually(TIMEOUT, "the machine's init process starts", || child_of(booted.id()));
         let release = format!("/proc/{init}/root/etc/os-release");
-        eventually(PATIENCE, "the machine switches to its own root", || {
-            let said = std::fs::read_to_string(folder.path().join("log")).unwrap();
+        eventually(TIMEOUT, "the machine switches to its own root", || {
+            let said = std::fs::read_to_string(dir.path().join("log")).unwrap();
             assert!(booted.is_alive(), "the machine failed to boot: {said}");
             (std::fs::read_to_string(&release).ok()? == "ID=test\n").then_some(())
         });
-        let machine = Self { booted, group, init, agent: Mutex::new(None), _folder: folder };
-        eventually(PATIENCE, "systemd-resolved runs", || {
+        let machine = Self { booted, group, init, agent: Mutex::new(None), _folder: dir };
+        eventually(TIMEOUT, "systemd-resolved runs", || {
             machine.output(&["systemctl", "is-active", "systemd-resolved"]).status.success().then_some(())
         });
         let asked = machine.listen(&format!("{UPSTREAM}:53"), answer_as_upstream);
@@ -87,7 +87,7 @@ impl Machine {
         command.args(["corediscover", "agent", "-dev", "-node", "m1", "-dns-port", "8601"]);
         command.args(["-config-file", "/tmp/agent.json"]).stdout(Stdio::null()).stderr(Stdio::null());
         *self.agent.lock().unwrap() = Some(Running::start("the agent", &mut command));
-        eventually(PATIENCE, "the agent resolves its service", || {
+        eventually(TIMEOUT, "the agent resolves its service", || {
             let answer = self.output(&["dig", "+short", "-p", "8601", "@127.0.0.1", "web.service.consul"]);
             (answer.stdout == b"10.1.2.3\n").then_some(())
         });
@@ -97,7 +97,7 @@ impl Machine {
     /// Kills the agent. The recording proxy in front of it then stops answering.
     pub(super) fn kill_agent(&self) {
         *self.agent.lock().unwrap() = None;
-        eventually(PATIENCE, "the agent has stopped", || {
+        eventually(TIMEOUT, "the agent has stopped", || {
             (!self.output(&["corediscover", "members"]).status.success()).then_some(())
         });
     }
@@ -178,7 +178,7 @@ impl Machine {
                 }
             }
         });
-        started.recv_timeout(PATIENCE).expect("the DNS socket is bound on the machine");
+        started.recv_timeout(TIMEOUT).expect("the DNS socket is bound on the machine");
         asked
     }
 }
@@ -188,7 +188,7 @@ impl Drop for Machine {
         self.booted.kill();
         for tree in CONTROL_GROUPS {
             let path = Path::new(tree).join(&self.group);
-            let end = Instant::now() + PATIENCE;
+            let end = Instant::now() + TIMEOUT;
             // The killed processes may need a moment to exit.
             while path.exists() && Instant::now() < end {
                 remove_group(&path);
@@ -227,8 +227,8 @@ impl QueryLog {
 fn packages() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("resolved-packages");
-        if !folder.join("lib/systemd/systemd-resolved").exists() {
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("resolved-packages");
+        if !dir.join("lib/systemd/systemd-resolved").exists() {
             let new = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
             shell(new.path(), "apt-get", &["-qq", "update"]);
             for package in PACKAGES {
@@ -242,15 +242,15 @@ fn packages() -> &'static Path {
                 shell(new.path(), "cp", &["-a", "root/lib", "root/usr/"]);
             }
             // Another test process may have been faster.
-            drop(std::fs::rename(new.path().join("root/usr"), &folder));
+            drop(std::fs::rename(new.path().join("root/usr"), &dir));
         }
-        folder
+        dir
     })
 }
 
 #[track_caller]
-fn shell(folder: &Path, program: &str, arguments: &[&str]) {
-    let output = Command::new(program).args(arguments).current_dir(folder).output();
+fn shell(dir: &Path, program: &str, arguments: &[&str]) {
+    let output = Command::new(program).args(arguments).current_dir(dir).output();
     let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{program} {}: {errors}", arguments.join(" "));

@@ -11,7 +11,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 use crate::support::{Running, corediscover, eventually};
 use machine::{ELSEWHERE, Machine};
 
@@ -111,7 +111,7 @@ fn drop_in_mode_resolves_names_and_is_removed_completely() {
     assert_resolves(&machine, "example.org", ELSEWHERE);
     machine.resolved(&["apply", "--mode", "drop-in"]);
     machine.resolved(&["remove", "--no-block"]);
-    eventually(PATIENCE, "the resolver's settings are restored", || {
+    eventually(TIMEOUT, "the resolver's settings are restored", || {
         (machine.output(&["resolvectl", "dns"]).status.success() && machine.settings() == before)
             .then_some(())
     });
@@ -173,7 +173,7 @@ fn containers_resolve_on_every_bridge_and_reach_upstream_without_the_agent() {
         words.extend(more);
         machine.run(&words)
     };
-    eventually(PATIENCE, "the container has a network", || {
+    eventually(TIMEOUT, "the container has a network", || {
         machine
             .output(&["ip", "netns", "exec", "box", "dig", "@172.17.42.1", "localhost"])
             .status
@@ -207,7 +207,7 @@ fn containers_resolve_on_every_bridge_and_reach_upstream_without_the_agent() {
     assert_eq!(machine.text("/etc/docker/daemon.json").unwrap(), daemon);
     machine.run(&["ip", "link", "delete", "out"]);
     machine.run(&["ip", "link", "delete", "docker0"]);
-    eventually(PATIENCE, "the resolver's settings are restored", || {
+    eventually(TIMEOUT, "the resolver's settings are restored", || {
         (machine.settings() == before).then_some(())
     });
 }
@@ -278,7 +278,7 @@ fn prints_a_reminder_until_dockerd_is_restarted() {
     assert!(done.is_empty() && !told.contains("dockerd"), "{done}{told}");
     machine.run(&["systemctl", "stop", "docker"]);
     assert!(!remove().contains("dockerd"));
-    eventually(PATIENCE, "the resolver's settings are restored", || {
+    eventually(TIMEOUT, "the resolver's settings are restored", || {
         (machine.settings() == before).then_some(())
     });
 }
@@ -288,12 +288,12 @@ fn sandboxed_unit_works_and_undoes_its_changes_on_stop() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
     let before = machine.settings();
-    let folder = tempfile::tempdir().unwrap();
-    let units = corediscover().args(["units", "--systemd", "--out"]).arg(folder.path()).output().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let units = corediscover().args(["units", "--systemd", "--out"]).arg(dir.path()).output().unwrap();
     assert!(units.status.success());
     let unit = "corediscover-resolved.service";
     let place = machine.path("/etc/systemd/system").join(unit);
-    fs::copy(folder.path().join(unit), place).unwrap();
+    fs::copy(dir.path().join(unit), place).unwrap();
     machine.run(&["systemctl", "daemon-reload"]);
 
     machine.run(&["systemctl", "start", unit]);
@@ -308,7 +308,7 @@ fn sandboxed_unit_works_and_undoes_its_changes_on_stop() {
     assert!(!machine.output(&["getent", "hosts", "web.service.consul"]).status.success());
     assert_resolves(&machine, "example.org", ELSEWHERE);
     machine.resolved(&["remove", "--docker"]);
-    eventually(PATIENCE, "the resolver's settings are restored", || {
+    eventually(TIMEOUT, "the resolver's settings are restored", || {
         (machine.settings() == before).then_some(())
     });
 
@@ -331,12 +331,12 @@ fn systemd_networkd_does_not_change_our_link() {
     machine.run(&["ip", "link", "add", "cdns9", "type", "bridge"]);
     machine.run(&["ip", "link", "set", "cdns9", "up"]);
     let state = |link: &str| machine.run(&["networkctl", "--no-pager", "status", link]);
-    eventually(PATIENCE, "systemd-networkd configures links", || {
+    eventually(TIMEOUT, "systemd-networkd configures links", || {
         state("cdns9").contains("(configured)").then_some(())
     });
 
     machine.resolved(&["apply", "--mode", "link"]);
-    eventually(PATIENCE, "systemd-networkd lists our link as unmanaged", || {
+    eventually(TIMEOUT, "systemd-networkd lists our link as unmanaged", || {
         state("cdns0").contains("(unmanaged)").then_some(())
     });
     assert_resolves(&machine, "web.service.consul", "10.1.2.3");
@@ -351,7 +351,7 @@ fn systemd_networkd_does_not_change_our_link() {
             .map(str::to_owned)
             .collect::<Vec<_>>()
     };
-    eventually(PATIENCE, "the resolver's settings are restored", || {
+    eventually(TIMEOUT, "the resolver's settings are restored", || {
         (names(&machine.settings()) == names(&before)).then_some(())
     });
     assert_eq!(machine.text("/run/systemd/network/00-consul-dns.network"), None);
@@ -396,7 +396,7 @@ fn invalid_requests_fail_with_a_hint_and_change_nothing() {
     assert_eq!(served, "[Resolve]\nDNSStubListenerExtra=169.254.53.1\n");
     machine.resolved(&["remove", "--docker"]);
     machine.run(&["ip", "address", "delete", address, "dev", link]);
-    eventually(PATIENCE, "the resolver's settings are restored", || {
+    eventually(TIMEOUT, "the resolver's settings are restored", || {
         (machine.settings() == before).then_some(())
     });
 
@@ -409,7 +409,7 @@ fn invalid_requests_fail_with_a_hint_and_change_nothing() {
     // Simulate a dockerd that uses a different configuration file.
     let dockerd = "exec -a dockerd sh -c 'while :; do sleep 60; done' sh --config-file=/etc/other.json";
     let _reading = Running::start("dockerd", &mut machine.command(&["bash", "-c", dockerd]));
-    eventually(PATIENCE, "dockerd runs", || {
+    eventually(TIMEOUT, "dockerd runs", || {
         machine.output(&["pgrep", "-f", "^dockerd "]).status.success().then_some(())
     });
     refused(&[&apply[..], &["--docker"]].concat(), "dockerd runs with --config-file /etc/other.json");
@@ -432,7 +432,7 @@ fn status_reports_a_missing_server_and_names_resolve_once_one_joins() {
     let ask = || machine.output(&["dig", "@127.0.0.1", "-p", "8600", "consul.service.consul"]).stdout;
     let _client =
         agent("-node m1 -data-dir /tmp/m1 -bind 127.0.0.1 -retry-join 127.0.0.2 -retry-interval 1s");
-    eventually(PATIENCE, "the agent answers with SERVFAIL", || {
+    eventually(TIMEOUT, "the agent answers with SERVFAIL", || {
         String::from_utf8(ask()).unwrap().contains("status: SERVFAIL").then_some(())
     });
     machine.resolved(&["apply", "--mode", "link"]);
@@ -442,7 +442,7 @@ fn status_reports_a_missing_server_and_names_resolve_once_one_joins() {
     assert!(!machine.output(&["getent", "ahostsv4", "consul.service.consul"]).status.success());
 
     let _server = agent("-node m2 -data-dir /tmp/m2 -bind 127.0.0.2 -client 127.0.0.2 -server -bootstrap");
-    eventually(PATIENCE, "the agent finds a server", || {
+    eventually(TIMEOUT, "the agent finds a server", || {
         String::from_utf8(ask()).unwrap().contains("ANSWER: 1").then_some(())
     });
     // The name resolves immediately, because the resolver has not cached the failure.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::machine::Machine;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 use crate::support::{corediscover, eventually};
 
 const UNIT: &str = "corediscover-agent.service";
@@ -12,7 +12,7 @@ const PROGRAM: &str = "/opt/bin/corediscover";
 
 /// Installs the agent's unit with these flags, and restarts the agent. There is a single server without etcd.
 fn install(machine: &Machine, flags: &[&str]) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let written = corediscover()
         .args([
             "units",
@@ -26,11 +26,11 @@ fn install(machine: &Machine, flags: &[&str]) {
         ])
         .args(flags)
         .arg("--out")
-        .arg(folder.path())
+        .arg(dir.path())
         .output()
         .unwrap();
     assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
-    fs::copy(folder.path().join(UNIT), machine.path("/etc/systemd/system").join(UNIT)).unwrap();
+    fs::copy(dir.path().join(UNIT), machine.path("/etc/systemd/system").join(UNIT)).unwrap();
     machine.run(&["systemctl", "daemon-reload"]);
     machine.run(&["systemctl", "--no-block", "restart", UNIT]);
 }
@@ -42,7 +42,7 @@ fn until_key(machine: &Machine, words: &[&str], wanted: &str) {
     let mut all = vec![PROGRAM, "kv"];
     all.extend(words);
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually(PATIENCE, "the kv command succeeds", || {
+        eventually(TIMEOUT, "the kv command succeeds", || {
             let output = machine.output(&all);
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             (output.status.success() && text.contains(wanted)).then_some(())

@@ -7,7 +7,7 @@ use super::machine::Machine;
 use super::{assert_resolves, put};
 use crate::registrator::engine::Engine;
 use crate::support::etcd::tls_file;
-use crate::support::machine::PATIENCE;
+use crate::support::machine::TIMEOUT;
 use crate::support::{Running, corediscover, eventually};
 
 #[test]
@@ -99,7 +99,7 @@ fn doctor_shows_the_resolver_units_error_on_old_systemd() {
     put(&machine, "/etc/systemd/system/corediscover-resolved.service", unit);
     machine.run(&["systemctl", "daemon-reload"]);
     machine.run(&["systemctl", "start", "corediscover-resolved"]);
-    eventually(PATIENCE, "the journal has the unit's error", || {
+    eventually(TIMEOUT, "the journal has the unit's error", || {
         machine.run(&["journalctl", "--no-pager"]).contains("error: Docker sleeps").then_some(())
     });
     let (report, _) = run_on_old_systemd(&machine, &["doctor"]);
@@ -110,8 +110,8 @@ fn doctor_shows_the_resolver_units_error_on_old_systemd() {
 fn registers_units_without_docker_and_containers_once_docker_starts() {
     let (machine, _elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
-    let folder = tempfile::tempdir_in(machine.path("/tmp")).unwrap();
-    let name = folder.path().file_name().unwrap().to_str().unwrap();
+    let dir = tempfile::tempdir_in(machine.path("/tmp")).unwrap();
+    let name = dir.path().file_name().unwrap().to_str().unwrap();
     let host = format!("DOCKER_HOST=unix:///tmp/{name}/docker.sock");
     let words = ["env", host.as_str(), "/opt/bin/corediscover", "registrator", "consul://127.0.0.1:8500"];
     let output = machine.output(&words);
@@ -128,25 +128,25 @@ fn registers_units_without_docker_and_containers_once_docker_starts() {
         let found = machine.run(&["dig", "+short", "-p", "8601", "@127.0.0.1", &name, "SRV"]);
         found.contains(&format!(" {port} "))
     };
-    eventually(PATIENCE, "the unit is registered", || has("sleeper", 9999).then_some(()));
+    eventually(TIMEOUT, "the unit is registered", || has("sleeper", 9999).then_some(()));
 
-    let engine = Engine::start_in(folder);
+    let engine = Engine::start_in(dir);
     engine.run();
     let (_, port) = engine.services().into_iter().next().unwrap();
-    eventually(PATIENCE, "the container is registered", || has("web", port).then_some(()));
+    eventually(TIMEOUT, "the container is registered", || has("web", port).then_some(()));
     machine.run(&["systemctl", "stop", "sleeper"]);
-    eventually(PATIENCE, "the unit is deregistered", || (!has("sleeper", 9999)).then_some(()));
+    eventually(TIMEOUT, "the unit is deregistered", || (!has("sleeper", 9999)).then_some(()));
     assert!(has("web", port));
 }
 
 #[test]
 fn resolver_serves_containers_before_docker_starts_at_boot() {
     let (machine, _elsewhere) = Machine::boot();
-    let folder = tempfile::tempdir().unwrap();
-    let units = corediscover().args(["units", "--systemd", "--out"]).arg(folder.path()).output().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let units = corediscover().args(["units", "--systemd", "--out"]).arg(dir.path()).output().unwrap();
     assert!(units.status.success());
     for unit in ["corediscover-containers.service", "corediscover-resolved.service"] {
-        fs::copy(folder.path().join(unit), machine.path("/etc/systemd/system").join(unit)).unwrap();
+        fs::copy(dir.path().join(unit), machine.path("/etc/systemd/system").join(unit)).unwrap();
     }
     // A mock dockerd whose containers send a query immediately.
     let ask = "/usr/bin/dig +short +tries=1 +time=60 @169.254.53.1 localhost";
@@ -164,7 +164,7 @@ fn resolver_serves_containers_before_docker_starts_at_boot() {
 
     put(&machine, "/etc/docker/daemon.json", "{\n  \"dns\": [\"169.254.53.1\"]\n}\n");
     machine.run(&["systemctl", "start", "boot.target"]);
-    eventually(PATIENCE, "docker has started", || {
+    eventually(TIMEOUT, "docker has started", || {
         machine.output(&["systemctl", "is-active", "docker"]).status.success().then_some(())
     });
     let journal = || machine.run(&["journalctl", "--no-pager"]);
@@ -173,7 +173,7 @@ fn resolver_serves_containers_before_docker_starts_at_boot() {
         machine.run(&["systemctl", "show", "--property=Result", "--value", "corediscover-containers"]);
     assert_eq!(state, "success");
     assert_eq!(machine.resolved(&["restore"]), "", "a second restore changes nothing");
-    eventually(PATIENCE, "the journal reports the new link", || {
+    eventually(TIMEOUT, "the journal reports the new link", || {
         let log = machine.run(&["journalctl", "--no-pager", "-u", "corediscover-containers"]);
         log.contains("created the link cdns0").then_some(())
     });
@@ -182,7 +182,7 @@ fn resolver_serves_containers_before_docker_starts_at_boot() {
 #[test]
 fn agent_unit_can_read_root_only_etcd_credentials() {
     let (machine, _elsewhere) = Machine::boot();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let written = corediscover()
         .args(["units", "--systemd", "--etcd", "https://10.99.0.53:2379"])
         .args([
@@ -196,12 +196,12 @@ fn agent_unit_can_read_root_only_etcd_credentials() {
             "/etc/etcd/user",
         ])
         .arg("--out")
-        .arg(folder.path())
+        .arg(dir.path())
         .output()
         .unwrap();
     assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
     let unit = "corediscover-agent.service";
-    fs::copy(folder.path().join(unit), machine.path("/etc/systemd/system").join(unit)).unwrap();
+    fs::copy(dir.path().join(unit), machine.path("/etc/systemd/system").join(unit)).unwrap();
     for (name, file) in [("ca.pem", "ca.pem"), ("a.pem", "client.pem"), ("a.key", "client-key.pem")] {
         let path = format!("/etc/etcd/{name}");
         put(&machine, &path, &fs::read_to_string(tls_file(file)).unwrap());
@@ -217,7 +217,7 @@ fn agent_unit_can_read_root_only_etcd_credentials() {
     machine.run(&["systemctl", "--no-block", "start", unit]);
     let log = || machine.run(&["journalctl", "--no-pager", "-u", unit]);
     // No etcd listens at that address. If the agent gets as far as waiting for it, everything else works.
-    eventually(PATIENCE, "the agent tries to reach etcd", || {
+    eventually(TIMEOUT, "the agent tries to reach etcd", || {
         log().contains("etcd at https://10.99.0.53:2379 cannot be used").then_some(())
     });
     assert!(!log().contains("cannot read"), "{}", log());

@@ -28,10 +28,10 @@ impl Machine {
     fn scripts(&self, unit: &str) -> Vec<Command> {
         let commands = shell_commands(unit, "ExecStart");
         assert_eq!(commands.len(), 1, "{unit}");
-        let folder = self.0.path().to_str().unwrap();
+        let dir = self.0.path().to_str().unwrap();
         let make = |script: &String| {
             let mut command = bare_command("sh");
-            command.arg("-c").arg(script.replace("/opt/bin", folder));
+            command.arg("-c").arg(script.replace("/opt/bin", dir));
             command
         };
         commands.iter().map(make).collect()
@@ -219,15 +219,15 @@ fn serve_truncated_once(content: Vec<u8>) -> String {
 }
 
 fn unit_for(url: &str, content: &[u8]) -> String {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let how = format!("url={url},sha512={}", sha512(content));
     let output = corediscover()
         .args(["units", "--systemd", "--etcd", "http://10.0.0.9:2379", "--binary", &how, "--out"])
-        .arg(folder.path())
+        .arg(dir.path())
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    fs::read_to_string(folder.path().join("corediscover-install.service")).unwrap()
+    fs::read_to_string(dir.path().join("corediscover-install.service")).unwrap()
 }
 
 #[test]
@@ -253,10 +253,10 @@ fn downloads_are_retried_until_the_server_starts() {
         let stderr = fs::read_to_string(&log).unwrap();
         stderr.contains("cannot fetch the binary (try 3): retrying in 4 s").then_some(())
     });
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("program");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("program");
     write_atomic(&file, &content, MODE_PUBLIC).unwrap();
-    let _server = Server::start_with(folder, &address, &["--program", file.to_str().unwrap()]);
+    let _server = Server::start_with(dir, &address, &["--program", file.to_str().unwrap()]);
     assert_eq!(waiting.exit_code(DEADLINE), Some(0));
     fs::remove_file(log).unwrap();
     machine.assert_installed(&content);
@@ -279,15 +279,15 @@ impl Image {
     }
 
     fn put(&self, content: &[u8]) {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir(folder.path().join("bin")).unwrap();
-        write_atomic(&folder.path().join("bin/corediscover"), content, MODE_PUBLIC).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("bin")).unwrap();
+        write_atomic(&dir.path().join("bin/corediscover"), content, MODE_PUBLIC).unwrap();
         let made = bare_command("sh")
             .args([
                 "-c",
                 "tar -C \"$0\" -c bin | docker import --change 'ENTRYPOINT [\"/bin/corediscover\"]' - \"$1\"",
             ])
-            .arg(folder.path())
+            .arg(dir.path())
             .arg(&self.0)
             .output()
             .unwrap();
@@ -312,14 +312,14 @@ fn install_image_with(machine: &Machine, image: &str, programs: Option<&Path>) -
     if let Some(programs) = programs {
         path = format!("{}:{path}", programs.display());
     }
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let output = corediscover()
         .args(["units", "--etcd", "http://10.0.0.9:2379", "--binary", &format!("image={image}"), "--out"])
-        .arg(folder.path())
+        .arg(dir.path())
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let unit = fs::read_to_string(folder.path().join("corediscover-install.service")).unwrap();
+    let unit = fs::read_to_string(dir.path().join("corediscover-install.service")).unwrap();
     let container = format!("cdtest-serve-{}", std::process::id());
     let bin = machine.0.path().to_str().unwrap();
     let mut stderr = String::new();
@@ -359,8 +359,8 @@ fn binary_from_image_is_updated_and_kept_if_image_is_unavailable() {
 /// Creates a mock `docker` whose first `fails` copies write half of the binary and then fail.
 fn docker_that_fails(fails: u32) -> tempfile::TempDir {
     use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::tempdir().unwrap();
-    let program = folder.path().join("docker");
+    let dir = tempfile::tempdir().unwrap();
+    let program = dir.path().join("docker");
     let script = format!(
         "#!/bin/sh\ntest \"$1\" = cp || exit 0\ncount=$(cat \"$0.count\" 2>/dev/null || echo 0)\n\
          echo $((count + 1)) >\"$0.count\"\nprintf half >\"$3\"\ntest $count -ge {fails} || exit 1\n\
@@ -368,7 +368,7 @@ fn docker_that_fails(fails: u32) -> tempfile::TempDir {
     );
     write_atomic(&program, script.as_bytes(), MODE_PUBLIC).unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-    folder
+    dir
 }
 
 #[test]

@@ -33,37 +33,37 @@ struct Server {
     process: Running,
     /// The URL that the server printed, with a trailing slash.
     url: String,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Server {
     /// Starts a server on a free port that serves `program` as the binary.
     fn start(program: &[u8], more: &[&str]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("program");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("program");
         write_atomic(&file, program, MODE_PUBLIC).unwrap();
-        Self::start_with(folder, "127.0.0.1:0", &[&["--program", file.to_str().unwrap()], more].concat())
+        Self::start_with(dir, "127.0.0.1:0", &[&["--program", file.to_str().unwrap()], more].concat())
     }
 
-    fn start_with(folder: tempfile::TempDir, listen: &str, more: &[&str]) -> Self {
-        let log = fs::File::create(folder.path().join("log")).unwrap();
+    fn start_with(dir: tempfile::TempDir, listen: &str, more: &[&str]) -> Self {
+        let log = fs::File::create(dir.path().join("log")).unwrap();
         let mut command = corediscover();
         command.args(["serve-provision", "--listen", listen, "--etcd", "http://10.0.0.9:2379"]).args(more);
         let mut child = command.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
         let mut url = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut url).unwrap();
         let process = Running::of("serve-provision", child);
-        let log = fs::read_to_string(folder.path().join("log")).unwrap();
+        let log = fs::read_to_string(dir.path().join("log")).unwrap();
         assert!(url.starts_with("http://"), "{url} {log}");
-        Self { process, url: url.trim_end().to_owned(), folder }
+        Self { process, url: url.trim_end().to_owned(), dir }
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap()
+        fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 
     fn replace(&self, program: &[u8]) {
-        write_atomic(&self.folder.path().join("program"), program, MODE_PUBLIC).unwrap();
+        write_atomic(&self.dir.path().join("program"), program, MODE_PUBLIC).unwrap();
     }
 
     /// Requests `path` with curl, which writes the response body to stdout.
@@ -94,8 +94,8 @@ impl Server {
 }
 
 fn sha512(content: &[u8]) -> String {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("content");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("content");
     write_atomic(&path, content, MODE_PUBLIC).unwrap();
     let output = bare_command("sha512sum").arg(path).output().unwrap();
     String::from_utf8(output.stdout).unwrap().split(' ').next().unwrap().to_owned()
@@ -177,8 +177,8 @@ fn the_binary_supports_range_requests() {
     assert!(server.head("/corediscover", &["-H", "If-None-Match: \"x\""]).starts_with("http/1.1 200"));
 
     // An interrupted download resumes, or restarts if the file has changed.
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("part");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("part");
     write_atomic(&file, &program[..40_000], MODE_PUBLIC).unwrap();
     let resumed = server.curl("/corediscover", &["-f", "-C", "-", "-o", file.to_str().unwrap()]);
     assert!(resumed.status.success());
@@ -218,8 +218,8 @@ fn rejects_write_methods_and_ignores_host_header() {
 
 #[test]
 fn user_data_contains_the_address_that_the_machine_connected_to() {
-    let folder = tempfile::tempdir().unwrap();
-    let server = Server::start_with(folder, "0.0.0.0:0", &[]);
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start_with(dir, "0.0.0.0:0", &[]);
     let port = server.url.trim_end_matches('/').rsplit_once(':').unwrap().1;
     for address in ["127.0.0.1", "127.0.0.2"] {
         let url = format!("http://{address}:{port}/units/corediscover-install.service");

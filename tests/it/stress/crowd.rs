@@ -6,7 +6,7 @@ use super::{FairClock, Measured, assert_not_too_busy, tell};
 use crate::support::machine::Machine;
 use crate::support::netns::turn;
 use crate::support::soak::at_most;
-use crate::support::{PATIENCE, eventually};
+use crate::support::{TIMEOUT, eventually};
 
 /// Number of agents.
 const AGENTS: usize = 50;
@@ -25,7 +25,7 @@ fn fifty_agents_join_within_ten_seconds() {
     }
     let started = began.elapsed();
     let mut waiting: Vec<&Machine> = machines.iter().collect();
-    eventually(PATIENCE, "every agent lists all others as alive", || {
+    eventually(TIMEOUT, "every agent lists all others as alive", || {
         waiting.retain(|machine| !knows_all(machine));
         waiting.is_empty().then_some(())
     });

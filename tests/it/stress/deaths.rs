@@ -9,7 +9,7 @@ use crate::support::Link;
 use crate::support::chance::{Chance, fresh_seed};
 use crate::support::client::Client;
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::{Network, turn};
 use crate::support::resolver::Resolver;
 use crate::support::soak::is_on;
@@ -68,7 +68,7 @@ impl Cluster {
         let all: BTreeSet<Ipv4Addr> = self.machines.iter().map(|machine| machine.address).collect();
         for machine in &self.machines {
             let mut resolver = Resolver::new(machine.socket(8600), DNS_WAIT);
-            eventually(PATIENCE, "the service is found on all machines", || {
+            eventually(TIMEOUT, "the service is found on all machines", || {
                 (resolver.addresses(SERVICE)? == all).then_some(())
             });
         }
@@ -106,7 +106,7 @@ fn out_of_dns(cluster: &Cluster, dead: &[usize], began: Instant) -> Duration {
                 scope.spawn(move || {
                     let _inside = network.enter();
                     let mut resolver = Resolver::new(server, DNS_WAIT);
-                    eventually(PATIENCE, "the dead machine is out of DNS", || {
+                    eventually(TIMEOUT, "the dead machine is out of DNS", || {
                         let found = resolver.addresses(SERVICE)?;
                         assert!(!found.is_empty(), "DNS must still return the live machines");
                         found.is_disjoint(gone).then(|| began.elapsed())
@@ -174,8 +174,8 @@ fn next_write(cluster: &Cluster, dead: usize, began: Instant) -> Duration {
                 let (network, server) = (&cluster.network, cluster.machines[number].socket(8500));
                 scope.spawn(move || {
                     let _inside = network.enter();
-                    let mut client = Client::new(server, PATIENCE);
-                    eventually(PATIENCE, "a write is acknowledged", || {
+                    let mut client = Client::new(server, TIMEOUT);
+                    eventually(TIMEOUT, "a write is acknowledged", || {
                         let answer = client.call("PUT", "/v1/kv/after", b"x").ok()?;
                         (answer.status == 200 && answer.body == b"true").then(|| began.elapsed())
                     })

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use super::tell;
 use crate::support::chance::{Chance, fresh_seed};
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, deaths, formed};
+use crate::support::machine::{Machine, TIMEOUT, deaths, formed};
 use crate::support::netns::turn;
 use crate::support::soak::is_on;
 
@@ -64,7 +64,7 @@ fn cpu_starved_machine_is_not_declared_dead() {
     // Check that a real death would be detected with the same method.
     let mut dead = machines.remove(3);
     dead.kill();
-    eventually(PATIENCE, "all other machines log the failure", || {
+    eventually(TIMEOUT, "all other machines log the failure", || {
         let (deaths, subject) = (deaths(&machines), format!("member=\"{}\"", dead.name));
         let says = |machine: &Machine| {
             let teller = format!("{}: ", machine.name);
@@ -76,7 +76,7 @@ fn cpu_starved_machine_is_not_declared_dead() {
 
 /// A cgroup that limits the CPU time of one process. It is removed on drop.
 struct Quota {
-    folder: PathBuf,
+    dir: PathBuf,
     home: PathBuf,
     process: u32,
 }
@@ -86,19 +86,19 @@ impl Quota {
         let name = format!("cd-test-{process}");
         let (first, second) = (Path::new("/sys/fs/cgroup/cpu"), Path::new("/sys/fs/cgroup"));
         let quota = if first.join("cpu.cfs_quota_us").exists() || first.join("cgroup.procs").exists() {
-            let quota = Self { folder: first.join(name), home: first.to_owned(), process };
-            fs::create_dir(&quota.folder).expect("cannot create a cgroup (requires root)");
-            write(&quota.folder.join("cpu.cfs_period_us"), &QUOTA.1.to_string());
-            write(&quota.folder.join("cpu.cfs_quota_us"), &QUOTA.0.to_string());
+            let quota = Self { dir: first.join(name), home: first.to_owned(), process };
+            fs::create_dir(&quota.dir).expect("cannot create a cgroup (requires root)");
+            write(&quota.dir.join("cpu.cfs_period_us"), &QUOTA.1.to_string());
+            write(&quota.dir.join("cpu.cfs_quota_us"), &QUOTA.0.to_string());
             quota
         } else {
-            let quota = Self { folder: second.join(name), home: second.to_owned(), process };
+            let quota = Self { dir: second.join(name), home: second.to_owned(), process };
             write(&second.join("cgroup.subtree_control"), "+cpu");
-            fs::create_dir(&quota.folder).expect("cannot create a cgroup (requires root)");
-            write(&quota.folder.join("cpu.max"), &format!("{} {}", QUOTA.0, QUOTA.1));
+            fs::create_dir(&quota.dir).expect("cannot create a cgroup (requires root)");
+            write(&quota.dir.join("cpu.max"), &format!("{} {}", QUOTA.0, QUOTA.1));
             quota
         };
-        write(&quota.folder.join("cgroup.procs"), &process.to_string());
+        write(&quota.dir.join("cgroup.procs"), &process.to_string());
         quota
     }
 }
@@ -112,7 +112,7 @@ impl Drop for Quota {
                 std::io::Write::write_all(&mut file, self.process.to_string().as_bytes())
             }),
         );
-        drop(fs::remove_dir(&self.folder));
+        drop(fs::remove_dir(&self.dir));
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use serde_json::Value;
 
 use super::machine::request;
-use super::{PATIENCE, Running, eventually, loopback};
+use super::{Running, TIMEOUT, eventually, loopback};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
@@ -26,7 +26,7 @@ fn free_port() -> u16 {
 pub(crate) struct Etcd {
     address: Ipv4Addr,
     port: u16,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     serves_v2: bool,
     /// Whether clients need a certificate. The server's certificate is for 127.0.0.1.
     encrypted: bool,
@@ -58,8 +58,8 @@ impl Etcd {
     }
 
     fn prepared(address: Ipv4Addr, port: u16, serves_v2: bool, encrypted: bool) -> Self {
-        let (folder, members) = (tempfile::tempdir().unwrap(), String::new());
-        Self { address, port, folder, serves_v2, encrypted, members, process: None }
+        let (dir, members) = (tempfile::tempdir().unwrap(), String::new());
+        Self { address, port, dir, serves_v2, encrypted, members, process: None }
     }
 
     /// Starts a three-member etcd cluster with both APIs and waits until every member responds.
@@ -99,8 +99,8 @@ impl Etcd {
 
     /// Waits until etcd serves a read, which requires a quorum.
     pub(crate) fn wait(&self) {
-        eventually(PATIENCE, "etcd listens", || TcpStream::connect(self.socket()).ok());
-        eventually(PATIENCE, "etcd responds", || self.try_etcdctl(&["get", "ready"]));
+        eventually(TIMEOUT, "etcd listens", || TcpStream::connect(self.socket()).ok());
+        eventually(TIMEOUT, "etcd responds", || self.try_etcdctl(&["get", "ready"]));
     }
 
     fn spawn(&mut self) {
@@ -118,7 +118,7 @@ impl Etcd {
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .args(["--name", &name, "--data-dir"])
-            .arg(self.folder.path().join("data"))
+            .arg(self.dir.path().join("data"))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &members])
@@ -140,7 +140,7 @@ impl Etcd {
     /// Deletes etcd's data and restarts it.
     pub(crate) fn restart_empty(&mut self) {
         self.kill();
-        std::fs::remove_dir_all(self.folder.path().join("data")).unwrap();
+        std::fs::remove_dir_all(self.dir.path().join("data")).unwrap();
         self.restart();
     }
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-pub(crate) use super::PATIENCE;
+pub(crate) use super::TIMEOUT;
 use super::{Running, bare_command, binary, built, corediscover, eventually, loopback, said, shell};
 
-/// Timeout of an HTTP request. It is shorter than [`PATIENCE`], so that a hung request can be retried.
+/// Timeout of an HTTP request. It is shorter than [`TIMEOUT`], so that a hung request can be retried.
 const REQUEST_WAIT: Duration = Duration::from_mins(1);
 
 /// Lines of a machine's log that are shown when its test fails.
@@ -26,7 +26,7 @@ pub(crate) struct Machine {
     arguments: Vec<String>,
     /// A command prefix, for machines that run in another namespace.
     launcher: Vec<String>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     process: Option<Running>,
 }
 
@@ -65,13 +65,13 @@ impl Machine {
     }
 
     fn new(name: &str, address: Ipv4Addr) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         Self {
             name: name.to_owned(),
             address,
             arguments: Vec::new(),
             launcher: Vec::new(),
-            folder,
+            dir,
             process: None,
         }
     }
@@ -84,7 +84,7 @@ impl Machine {
 
     /// The data directory.
     pub(crate) fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.dir.path().join("data")
     }
 
     /// Starts the machine and returns it.
@@ -121,14 +121,14 @@ impl Machine {
     pub(crate) fn stop(&mut self) {
         let mut process = self.process.take().unwrap();
         process.signal(Signal::SIGTERM);
-        let code = process.exit_code(PATIENCE);
+        let code = process.exit_code(TIMEOUT);
         assert_eq!(code, Some(0), "{} did not exit cleanly:\n{}", self.name, self.log());
     }
 
     /// Waits until the process exits by itself, and returns its exit code.
     pub(crate) fn ended(&mut self) -> Option<i32> {
         let mut process = self.process.take().unwrap();
-        process.exit_code(PATIENCE)
+        process.exit_code(TIMEOUT)
     }
 
     /// Replaces an argument for the next start.
@@ -168,7 +168,7 @@ impl Machine {
     }
 
     fn log_path(&self) -> PathBuf {
-        self.folder.path().join("log")
+        self.dir.path().join("log")
     }
 
     /// The log of the process.
@@ -206,7 +206,7 @@ impl Machine {
     }
 
     fn served(&self, method: &str, path: &str, body: &str) -> (u16, Vec<u8>) {
-        eventually(PATIENCE, &format!("{} serves {method} {path}", self.name), || {
+        eventually(TIMEOUT, &format!("{} serves {method} {path}", self.name), || {
             let (status, _, body) = self.request(method, path, body.as_bytes())?;
             (status < 500).then_some((status, body))
         })
@@ -239,7 +239,7 @@ impl Machine {
 
     /// The working directory of shell commands on this machine.
     pub(crate) fn home(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Builds a shell command that runs a command line from the documentation on this machine.
@@ -275,7 +275,7 @@ fn words(list: &[&str]) -> Vec<String> {
 /// Waits until all machines report the same leader and `nodes` passing nodes; returns the leader's address.
 #[track_caller]
 pub(crate) fn formed(machines: &[&Machine], nodes: usize) -> String {
-    eventually(PATIENCE, "all machines see one leader and all nodes", || {
+    eventually(TIMEOUT, "all machines see one leader and all nodes", || {
         let leaders: Vec<Option<String>> = machines.iter().map(|machine| machine.leader()).collect();
         let first = leaders.first()?.clone()?;
         let all = leaders.iter().all(|leader| leader.as_ref() == Some(&first));

@@ -16,7 +16,7 @@ pub(crate) mod target;
 mod wait;
 mod wire;
 
-pub(crate) use wait::{PATIENCE, eventually, tell_failures_at_once};
+pub(crate) use wait::{TIMEOUT, eventually, tell_failures_at_once};
 pub(crate) use wire::Link;
 
 use std::net::Ipv4Addr;
@@ -49,12 +49,12 @@ pub(crate) fn bare_command(program: &str) -> Command {
     command
 }
 
-/// A shell that runs a command line from the documentation in `folder`, with the binary under test on its PATH.
-pub(crate) fn shell(folder: &Path, line: &str) -> Command {
+/// A shell that runs a command line from the documentation in `dir`, with the binary under test on its PATH.
+pub(crate) fn shell(dir: &Path, line: &str) -> Command {
     let programs = binary().parent().unwrap().display().to_string();
     let system = std::env::var("PATH").unwrap();
     let mut command = bare_command("sh");
-    command.args(["-ec", line]).current_dir(folder).env("PATH", format!("{programs}:{system}"));
+    command.args(["-ec", line]).current_dir(dir).env("PATH", format!("{programs}:{system}"));
     command
 }
 
@@ -67,9 +67,8 @@ pub(crate) fn said(output: &Output) -> (i32, String, String) {
 /// The path of libfaketime, which fakes a process's wall clock. It only works with the [`built`] binary,
 /// because the release binary is statically linked.
 pub(crate) fn faketime_library() -> PathBuf {
-    let folders = std::fs::read_dir("/usr/lib").unwrap().flatten().map(|entry| entry.path());
-    folders
-        .map(|folder| folder.join("faketime/libfaketimeMT.so.1"))
+    let dirs = std::fs::read_dir("/usr/lib").unwrap().flatten().map(|entry| entry.path());
+    dirs.map(|dir| dir.join("faketime/libfaketimeMT.so.1"))
         .find(|library| library.exists())
         .expect("libfaketime is installed (Debian package `faketime`)")
 }

@@ -183,8 +183,8 @@ fn ip(arguments: &[&str]) {
 }
 
 fn remove_stale_namespaces() {
-    let Ok(folder) = std::fs::read_dir(FOLDER) else { return };
-    for entry in folder.flatten() {
+    let Ok(dir) = std::fs::read_dir(FOLDER) else { return };
+    for entry in dir.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let Some(process) = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()) else {
             continue;

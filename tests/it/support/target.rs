@@ -4,7 +4,7 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// The port of the server in recorded scenarios.
 pub(crate) const PORT: u16 = 18080;
@@ -22,7 +22,7 @@ pub(crate) fn serve(address: Ipv4Addr) {
 }
 
 fn answer(stream: TcpStream) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut stream = BufReader::new(stream);
     let mut first = String::new();
     if stream.read_line(&mut first)? == 0 {

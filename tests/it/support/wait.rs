@@ -5,7 +5,7 @@ use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// Timeout for one step of a test, long enough for a heavily loaded machine.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(2);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -27,12 +27,12 @@ const VARIABLES: [(&str, &str); 5] = [
 /// Sets up a directory for one test case. Returns the destination path and the command that renders it.
 fn command(fixture: &Fixture, case: &Path) -> (PathBuf, Command) {
     let name = case.file_stem().unwrap().to_str().unwrap();
-    let folder = fixture.path(name);
-    fs::create_dir(&folder).unwrap();
+    let dir = fixture.path(name);
+    fs::create_dir(&dir).unwrap();
     for (file, text) in FILES {
         fixture.write(&format!("{name}/{file}"), text);
     }
-    fs::copy(case, folder.join("in.ctmpl")).unwrap();
+    fs::copy(case, dir.join("in.ctmpl")).unwrap();
     let mut command = fixture.command(&["-once"]);
     match fs::read_to_string(case.with_extension("hcl")) {
         Ok(more) => {
@@ -42,8 +42,8 @@ fn command(fixture: &Fixture, case: &Path) -> (PathBuf, Command) {
         }
         Err(_) => _ = command.args(["-template", "in.ctmpl:out"]),
     }
-    command.current_dir(&folder).envs(VARIABLES);
-    (folder.join("out"), command)
+    command.current_dir(&dir).envs(VARIABLES);
+    (dir.join("out"), command)
 }
 
 #[test]

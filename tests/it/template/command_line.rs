@@ -103,8 +103,8 @@ fn exits_with_consul_template_codes_and_reports_the_cause() {
 
 #[test]
 fn acts_as_consul_template_when_invoked_by_that_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = folder.path().join("consul-template");
+    let dir = tempfile::tempdir().unwrap();
+    let program = dir.path().join("consul-template");
     symlink(binary(), &program).unwrap();
     let called = |arguments: &[&str]| {
         said(&Command::new(&program).args(arguments).env_clear().stdin(Stdio::null()).output().unwrap())

@@ -8,7 +8,7 @@ use std::time::Instant;
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, eventually};
 
 const INSTANCES: &str = "{{ range service \"web\" }}{{ .Port }}\n{{ end }}";
@@ -46,7 +46,7 @@ fn rerenders_and_runs_command_on_each_service_change() {
     running.signal(Signal::SIGHUP);
     fixture.wait_for_content("out", "new 8002");
     running.signal(Signal::SIGINT);
-    assert_eq!(running.exit_code(PATIENCE), Some(12));
+    assert_eq!(running.exit_code(TIMEOUT), Some(12));
     assert_eq!(fixture.read("pid"), None);
 }
 
@@ -65,7 +65,7 @@ fn rejected_reload_keeps_the_log_level() {
     configure("err", "{{ if }}");
     for round in 1..=2 {
         running.signal(Signal::SIGHUP);
-        eventually(PATIENCE, "the reload is rejected", || {
+        eventually(TIMEOUT, "the reload is rejected", || {
             (fixture.read("log")?.matches("keeping the current configuration").count() == round).then_some(())
         });
     }
@@ -91,7 +91,7 @@ fn reload_can_change_the_kill_signal() {
     running.signal(Signal::SIGHUP);
     fixture.wait_for_content("out", "three");
     running.signal(Signal::SIGPWR);
-    assert_eq!(running.exit_code(PATIENCE), Some(12));
+    assert_eq!(running.exit_code(TIMEOUT), Some(12));
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn keeps_last_rendered_file_while_there_is_no_leader() {
     fixture.machine.kill();
     fixture.wait_for_substring("log", "cannot reach the agent");
     fixture.machine.start();
-    eventually(PATIENCE, "the agent responds again", || fixture.machine.get("/v1/agent/self"));
+    eventually(TIMEOUT, "the agent responds again", || fixture.machine.get("/v1/agent/self"));
     assert!(running.is_alive());
     assert_eq!(fixture.read("out").as_deref(), Some("8001\n"));
 
@@ -202,7 +202,7 @@ fn child_is_restarted_or_signalled_on_change() {
     fixture.put("mode", "two");
     fixture.wait_for_content("told", "begin one\nint\nbegin two\n");
     running.signal(Signal::SIGTERM);
-    assert_eq!(running.exit_code(PATIENCE), Some(7), "the child's exit code is propagated");
+    assert_eq!(running.exit_code(TIMEOUT), Some(7), "the child's exit code is propagated");
     fixture.wait_for_substring("log", "child process exited with code 7");
 
     fs::remove_file(fixture.path("told")).unwrap();
@@ -211,7 +211,7 @@ fn child_is_restarted_or_signalled_on_change() {
     fixture.put("mode", "three");
     fixture.wait_for_content("told", "begin one\nhup\n");
     running.signal(Signal::SIGINT);
-    assert_eq!(running.exit_code(PATIENCE), Some(12));
+    assert_eq!(running.exit_code(TIMEOUT), Some(12));
     assert_eq!(fixture.read("told").as_deref(), Some("begin one\nhup\nterm\n"));
 }
 
@@ -219,7 +219,7 @@ fn child_is_restarted_or_signalled_on_change() {
 /// sleeping.
 #[track_caller]
 fn until_signals_are_handled(running: &Running) {
-    eventually(PATIENCE, "the process has handled its signals", || {
+    eventually(TIMEOUT, "the process has handled its signals", || {
         let is_idle = |thread: fs::DirEntry| {
             let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
             status.contains("State:\tS") && status.contains("ShdPnd:\t0000000000000000")
@@ -245,7 +245,7 @@ fn stop_signal_is_honoured_during_child_restart() {
         running.signal(signal);
         until_signals_are_handled(&running);
         fixture.write("go", "");
-        assert_eq!(running.exit_code(PATIENCE), Some(code), "{signal}");
+        assert_eq!(running.exit_code(TIMEOUT), Some(code), "{signal}");
         assert_eq!(
             fixture.read("told").as_deref(),
             Some("begin\nasked\n"),
@@ -275,7 +275,7 @@ fn after_reload_child_restarts_only_once_all_files_are_rendered() {
     fixture.wait_for_content("told", "begin\nint\nbegin there\n");
     // Stop gracefully, because killing `template` would leave the child running.
     running.signal(Signal::SIGINT);
-    assert_eq!(running.exit_code(PATIENCE), Some(12));
+    assert_eq!(running.exit_code(TIMEOUT), Some(12));
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn once_mode_runs_each_command_once_while_other_templates_wait() {
     fixture.wait_for_content("seen", "1\n");
     fixture.put("number", "2");
     fixture.put("late", "there");
-    assert_eq!(running.exit_code(PATIENCE), Some(0));
+    assert_eq!(running.exit_code(TIMEOUT), Some(0));
     assert_eq!(fixture.read("seen").as_deref(), Some("1\n"));
 }
 

@@ -10,13 +10,13 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, corediscover, eventually, said};
 
 /// A temporary directory for templates, and the agent that they query.
 struct Fixture {
     machine: Machine,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Fixture {
@@ -27,11 +27,11 @@ impl Fixture {
     }
 
     fn at(machine: Machine) -> Self {
-        Self { machine, folder: tempfile::tempdir().unwrap() }
+        Self { machine, dir: tempfile::tempdir().unwrap() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -50,7 +50,7 @@ impl Fixture {
     /// Builds a `template` command that runs in this directory.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = corediscover();
-        command.arg("template").args(arguments).current_dir(self.folder.path());
+        command.arg("template").args(arguments).current_dir(self.dir.path());
         command.env("CONSUL_HTTP_ADDR", self.machine.socket(8500).to_string());
         command
     }
@@ -71,7 +71,7 @@ impl Fixture {
     /// Waits until the content of the file equals `text`.
     #[track_caller]
     fn wait_for_content(&self, name: &str, text: &str) {
-        eventually(PATIENCE, &format!("{name} equals {text:?}"), || {
+        eventually(TIMEOUT, &format!("{name} equals {text:?}"), || {
             (self.read(name).as_deref() == Some(text)).then_some(())
         });
     }
@@ -79,7 +79,7 @@ impl Fixture {
     /// Waits until the file contains `part`.
     #[track_caller]
     fn wait_for_substring(&self, name: &str, part: &str) {
-        eventually(PATIENCE, &format!("{name} contains {part:?}"), || {
+        eventually(TIMEOUT, &format!("{name} contains {part:?}"), || {
             self.read(name).is_some_and(|text| text.contains(part)).then_some(())
         });
     }

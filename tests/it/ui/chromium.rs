@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::{Value, json};
 
-use crate::support::{PATIENCE, Running, bare_command, eventually};
+use crate::support::{Running, TIMEOUT, bare_command, eventually};
 
 /// Chromium reads requests from file descriptor 3 and writes responses to 4.
 const START: &str = r#"exec chromium "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
@@ -59,9 +59,9 @@ impl Page {
 
     fn start(resolver_rules: &str) -> Self {
         let profile = tempfile::tempdir().unwrap();
-        let folder = format!("--user-data-dir={}", profile.path().display());
+        let dir = format!("--user-data-dir={}", profile.path().display());
         let mut command = bare_command("sh");
-        command.args(["-c", START, "sh", &folder]).args(FLAGS).env("HOME", profile.path());
+        command.args(["-c", START, "sh", &dir]).args(FLAGS).env("HOME", profile.path());
         command.arg(format!("--host-resolver-rules={resolver_rules}"));
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = started.expect("a shell starts");
@@ -112,7 +112,7 @@ impl Page {
         let text = format!("{request}\0");
         self.requests.write_all(text.as_bytes()).map_err(|error| format!("{MISSING}: {error}"))?;
         loop {
-            let answer = self.answers.recv_timeout(PATIENCE);
+            let answer = self.answers.recv_timeout(TIMEOUT);
             let mut answer = answer.map_err(|error| format!("{MISSING}: {error}"))?;
             if answer["id"] == self.last {
                 let error = &answer["error"];
@@ -143,7 +143,7 @@ impl Page {
     #[track_caller]
     pub(super) fn until(&mut self, code: &str) {
         let whole = format!("Boolean({code})");
-        eventually(PATIENCE, code, || (self.value(&whole) == Ok(Value::Bool(true))).then_some(()));
+        eventually(TIMEOUT, code, || (self.value(&whole) == Ok(Value::Bool(true))).then_some(()));
     }
 
     /// Sets the window width and the preferred colour scheme.

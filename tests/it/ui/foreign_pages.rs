@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::chromium::Page;
 use super::started;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, bare_command, eventually};
 
 /// The ports of [`front`], on the agent's address.
@@ -34,7 +34,7 @@ fn front(machine: &Machine) -> Running {
     let file = machine.home().join("front.cfg");
     write_atomic(&file, configuration.as_bytes(), MODE_PRIVATE).unwrap();
     let running = Running::start("haproxy", bare_command("haproxy").args(["-q", "-db", "-f"]).arg(&file));
-    eventually(PATIENCE, "HAProxy listens", || TcpStream::connect(machine.socket(TUNNEL)).ok());
+    eventually(TIMEOUT, "HAProxy listens", || TcpStream::connect(machine.socket(TUNNEL)).ok());
     running
 }
 

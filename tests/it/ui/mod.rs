@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use self::chromium::Page;
 use crate::replacement::{SOON, cluster, follower};
 use crate::support::eventually;
-use crate::support::machine::{Machine, PATIENCE, formed};
+use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::soak::at_most;
 
 /// An injection payload that is used for every name and string that users control.
@@ -137,7 +137,7 @@ fn register_hostile(machine: &Machine) {
     };
     // The agent records change history only after it has heard from the leader.
     let mut port = 0;
-    eventually(PATIENCE, "the agent records a change", || {
+    eventually(TIMEOUT, "the agent records a change", || {
         port += 1;
         register(port, "passing");
         let history = machine.get("/v1/agent/history")?;
@@ -197,7 +197,7 @@ fn prompts_for_an_acl_token_and_then_shows_everything() {
     );
     let machine = Machine::agent("m1", &["-dev", "-hcl", &acl]).started();
     let services = format!("/v1/catalog/service/consul?token={SECRET}");
-    eventually(PATIENCE, "a server is visible with the token", || {
+    eventually(TIMEOUT, "a server is visible with the token", || {
         machine.get(&services)?.as_array().filter(|found| !found.is_empty()).map(|_| ())
     });
     let mut page = page_of(&machine);

@@ -47,9 +47,9 @@ pub(super) fn open_data(settings: &Settings, identity: &Identity) -> anyhow::Res
                 // That cluster's bootstrap was abandoned before a leader wrote anything, so nothing is lost.
                 tracing::info!(old = %theirs, new = %ours, "removing the Raft log of a cluster that never formed");
                 log.close();
-                let folder = directory.log();
-                disk.remove_folder(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
-                log = open_log(disk, &folder)?;
+                let dir = directory.log();
+                disk.remove_folder(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+                log = open_log(disk, &dir)?;
                 Some(ours)
             }
             (theirs, ours) => theirs.or(ours),
@@ -70,8 +70,8 @@ pub(super) fn open_data(settings: &Settings, identity: &Identity) -> anyhow::Res
 ///
 /// # Errors
 /// See [`Log::open`].
-pub(super) fn open_log(disk: &Arc<dyn Disk>, folder: &Path) -> anyhow::Result<Log> {
-    let settings = LogSettings::in_folder(Arc::clone(disk), folder);
+pub(super) fn open_log(disk: &Arc<dyn Disk>, dir: &Path) -> anyhow::Result<Log> {
+    let settings = LogSettings::in_folder(Arc::clone(disk), dir);
     #[cfg(test)]
     if !disk.threads() {
         return super::simulated::open_log(settings);

@@ -47,7 +47,7 @@ pub(super) struct Owner {
 #[derive(Debug)]
 pub(super) struct Directory {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
     _lock: Box<dyn FileLock>,
 }
 
@@ -64,24 +64,24 @@ impl Directory {
     ///
     /// # Errors
     /// When another process holds it.
-    pub(super) fn open_folder(disk: &Arc<dyn Disk>, folder: &Path) -> anyhow::Result<Self> {
-        create_private_folder_on(&**disk, folder)?;
-        let data = folder.parent().unwrap_or(folder);
+    pub(super) fn open_folder(disk: &Arc<dyn Disk>, dir: &Path) -> anyhow::Result<Self> {
+        create_private_folder_on(&**disk, dir)?;
+        let data = dir.parent().unwrap_or(dir);
         disk.sync_folder(data).with_context(|| format!("cannot sync {}", data.display()))?;
-        let lock = lock(&**disk, data, &folder.join("lock"))?;
-        Ok(Self { disk: Arc::clone(disk), folder: folder.to_owned(), _lock: lock })
+        let lock = lock(&**disk, data, &dir.join("lock"))?;
+        Ok(Self { disk: Arc::clone(disk), dir: dir.to_owned(), _lock: lock })
     }
 
     pub(super) fn log(&self) -> PathBuf {
-        self.folder.join("log")
+        self.dir.join("log")
     }
 
     pub(super) fn snapshots(&self) -> PathBuf {
-        self.folder.join("snapshots")
+        self.dir.join("snapshots")
     }
 
     fn owner_path(&self) -> PathBuf {
-        self.folder.join(OWNER_FILE)
+        self.dir.join(OWNER_FILE)
     }
 
     /// The owner of the data, if there is one yet.
@@ -104,18 +104,18 @@ impl Directory {
         if known.as_ref() == Some(&owner) {
             return Ok(());
         }
-        write(&*self.disk, &self.folder, &owner)
+        write(&*self.disk, &self.dir, &owner)
     }
 
     /// Saves the node's RPC address, so that [`refuse_copy`] can detect a change of address at the next start.
     pub(super) fn note_address(&self, address: SocketAddr) -> anyhow::Result<()> {
         let Some(known) = self.owner()?.filter(|known| known.address != Some(address)) else { return Ok(()) };
-        write(&*self.disk, &self.folder, &Owner { address: Some(address), ..known })
+        write(&*self.disk, &self.dir, &Owner { address: Some(address), ..known })
     }
 }
 
-fn write(disk: &dyn Disk, folder: &Path, owner: &Owner) -> anyhow::Result<()> {
-    write_atomic_on(disk, &folder.join(OWNER_FILE), &OWNER_FORMAT.encode(owner)?, MODE_PRIVATE)
+fn write(disk: &dyn Disk, dir: &Path, owner: &Owner) -> anyhow::Result<()> {
+    write_atomic_on(disk, &dir.join(OWNER_FILE), &OWNER_FORMAT.encode(owner)?, MODE_PRIVATE)
 }
 
 /// Rejects a `raft` directory that was copied from a machine that is still running: two servers with the same
@@ -133,8 +133,8 @@ pub async fn refuse_copy(
     identity: &Identity,
     spawner: &Spawner,
 ) -> anyhow::Result<()> {
-    let folder = data.join(FOLDER);
-    let Some(owner) = read_owner(disk, &folder.join(OWNER_FILE))? else { return Ok(()) };
+    let dir = data.join(FOLDER);
+    let Some(owner) = read_owner(disk, &dir.join(OWNER_FILE))? else { return Ok(()) };
     let moved = owner.address.filter(|before| *before != here);
     let original = match (owner.copy_of, moved) {
         (Some(original), _) => original,
@@ -143,11 +143,11 @@ pub async fn refuse_copy(
             if !answers_as(before, owner.node, &identity.stranger(), spawner).await {
                 return Ok(());
             }
-            write(disk, &folder, &Owner { copy_of: Some(before), ..owner })?;
+            write(disk, &dir, &Owner { copy_of: Some(before), ..owner })?;
             before
         }
     };
-    let text = format!("{} is a copy of the Raft directory of the server at {original}", folder.display());
+    let text = format!("{} is a copy of the Raft directory of the server at {original}", dir.display());
     Err(anyhow::anyhow!(text))
         .hint("two machines cannot share a Raft id; start this one with an empty data directory and its own node name")
 }
@@ -168,13 +168,13 @@ async fn answers_as(address: SocketAddr, node: NodeId, asker: &Identity, spawner
     false
 }
 
-/// Reads the Raft id of the owner of the `raft` directory `folder` without locking it. Returns `None` if
+/// Reads the Raft id of the owner of the `raft` directory `dir` without locking it. Returns `None` if
 /// there is no owner.
 ///
 /// # Errors
 /// When the owner file is damaged.
-pub fn owner_of(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Option<NodeId>> {
-    Ok(read_owner(disk, &folder.join(OWNER_FILE))?.map(|owner| owner.node))
+pub fn owner_of(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Option<NodeId>> {
+    Ok(read_owner(disk, &dir.join(OWNER_FILE))?.map(|owner| owner.node))
 }
 
 /// Writes the owner file of a `raft` directory that is not in use yet.
@@ -183,11 +183,11 @@ pub fn owner_of(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Option<NodeId>
 /// When it cannot be written.
 pub(super) fn write_owner(
     disk: &dyn Disk,
-    folder: &Path,
+    dir: &Path,
     node: NodeId,
     cluster: Option<ClusterId>,
 ) -> anyhow::Result<()> {
-    write(disk, folder, &Owner { node, cluster, address: None, copy_of: None })
+    write(disk, dir, &Owner { node, cluster, address: None, copy_of: None })
 }
 
 fn read_owner(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Owner>> {

@@ -33,11 +33,11 @@ fn disk() -> Arc<dyn Disk> {
     Arc::new(HostDisk)
 }
 
-fn settings(folder: &Path) -> LogSettings {
+fn settings(dir: &Path) -> LogSettings {
     LogSettings {
         first_bytes: SEGMENT_BYTES,
         max_bytes: 2 * SEGMENT_BYTES,
-        ..LogSettings::in_folder(disk(), folder)
+        ..LogSettings::in_folder(disk(), dir)
     }
 }
 
@@ -135,8 +135,8 @@ fn meta() -> SnapshotMeta {
     SnapshotMeta { last_log_id: Some(log_id(1, 1)), last_membership }
 }
 
-async fn write(folder: &Path) {
-    let directory = Directory::open_folder(&disk(), folder).unwrap();
+async fn write(dir: &Path) {
+    let directory = Directory::open_folder(&disk(), dir).unwrap();
     directory.set_owner(u64::MAX, Some(cluster())).unwrap();
     let store = SnapshotStore::in_folder(&directory.snapshots()).unwrap();
     let snapshot = Bytes::from(catalog().to_bytes(Depth::Full).unwrap());
@@ -157,8 +157,8 @@ async fn write(folder: &Path) {
     log.close();
 }
 
-async fn check(folder: &Path) {
-    let directory = Directory::open_folder(&disk(), folder).unwrap();
+async fn check(dir: &Path) {
+    let directory = Directory::open_folder(&disk(), dir).unwrap();
     let owner = directory.owner().unwrap().unwrap();
     assert_eq!((owner.node, owner.cluster), (u64::MAX, Some(cluster())));
     let store = SnapshotStore::in_folder(&directory.snapshots()).unwrap();
@@ -196,10 +196,10 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn fixture() -> (tempfile::TempDir, PathBuf) {
-    let folder = tempfile::tempdir().unwrap();
-    let raft = folder.path().join("raft");
+    let dir = tempfile::tempdir().unwrap();
+    let raft = dir.path().join("raft");
     copy(Path::new(FIXTURE), &raft);
-    (folder, raft)
+    (dir, raft)
 }
 
 #[tokio::test]
@@ -210,13 +210,13 @@ async fn reads_the_log_and_snapshot_of_the_first_release() {
 
 #[tokio::test]
 async fn the_current_format_is_written_and_read_back() {
-    if let Some(folder) = std::env::var_os("COREDISCOVER_FIXTURES") {
-        write(Path::new(&folder)).await;
-        std::fs::remove_file(Path::new(&folder).join("lock")).unwrap();
+    if let Some(dir) = std::env::var_os("COREDISCOVER_FIXTURES") {
+        write(Path::new(&dir)).await;
+        std::fs::remove_file(Path::new(&dir).join("lock")).unwrap();
     }
-    let folder = tempfile::tempdir().unwrap();
-    write(folder.path()).await;
-    check(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path()).await;
+    check(dir.path()).await;
 }
 
 fn refused<T>(opened: anyhow::Result<T>, path: &Path) {

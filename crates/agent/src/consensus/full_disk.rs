@@ -81,7 +81,7 @@ fn stands(room: Room, only_voter: bool, leaderless: Duration) -> bool {
 }
 
 /// The full-disk message for operators, or `None` if there is enough space.
-fn text(space: &Space, name: &str, folder: &str) -> Option<String> {
+fn text(space: &Space, name: &str, dir: &str) -> Option<String> {
     let what = match space.room {
         Room::Enough => return None,
         Room::Low => "it avoids leadership and accepts only small writes",
@@ -90,7 +90,7 @@ fn text(space: &Space, name: &str, folder: &str) -> Option<String> {
     };
     let why = space.why.as_deref().unwrap_or("no space left");
     Some(format!(
-        "the disk of server {name} is full ({why}): free up space in {folder}. Until then {what} (no \
+        "the disk of server {name} is full ({why}): free up space in {dir}. Until then {what} (no \
          acknowledged write is lost)"
     ))
 }
@@ -120,7 +120,7 @@ impl ServerState {
     }
 
     fn storage_text(&self) -> Option<String> {
-        text(&self.space.borrow(), self.identity.name(), &self.folder)
+        text(&self.space.borrow(), self.identity.name(), &self.dir)
     }
 
     /// Checks whether this leader can accept a write.

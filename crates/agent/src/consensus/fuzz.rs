@@ -171,9 +171,9 @@ pub fn snapshot_seeds() -> Vec<Vec<u8>> {
     let mut catalog = Catalog::default();
     catalog.apply(1, &Command::Register(Box::new(registration())));
     let bytes = catalog.to_bytes(Depth::Full).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let store = super::snapshot::SnapshotStore::in_folder(folder.path()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let store = super::snapshot::SnapshotStore::in_folder(dir.path()).unwrap();
     store.save(&super::types::SnapshotMeta::default(), &Bytes::from(bytes.clone())).unwrap();
-    let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap().path();
+    let file = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
     vec![bytes, std::fs::read(file).unwrap()]
 }

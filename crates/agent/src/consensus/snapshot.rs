@@ -48,7 +48,7 @@ pub(super) struct SnapshotStore {
 #[derive(Clone)]
 struct Location {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl SnapshotStore {
@@ -57,34 +57,34 @@ impl SnapshotStore {
         Self { place: None, memory: Arc::default(), saved: Arc::default(), closed: CancellationToken::new() }
     }
 
-    /// Keeps the snapshot in a file of `folder`, which is created.
+    /// Keeps the snapshot in a file of `dir`, which is created.
     ///
     /// # Errors
     /// When the directory cannot be created.
     #[cfg(any(test, feature = "testing"))]
-    pub(super) fn in_folder(folder: &Path) -> anyhow::Result<Self> {
-        Self::on(Arc::new(corediscover_host::disk::HostDisk), folder)
+    pub(super) fn in_folder(dir: &Path) -> anyhow::Result<Self> {
+        Self::on(Arc::new(corediscover_host::disk::HostDisk), dir)
     }
 
     /// As [`SnapshotStore::in_folder`], on any disk.
     ///
     /// # Errors
     /// When the directory cannot be created.
-    pub(super) fn on(disk: Arc<dyn Disk>, folder: &Path) -> anyhow::Result<Self> {
-        let shown = folder.display();
-        disk.create_folder(folder).with_context(|| format!("cannot create the directory {shown}"))?;
-        disk.remove(&folder.join(FILE_UNFINISHED))
+    pub(super) fn on(disk: Arc<dyn Disk>, dir: &Path) -> anyhow::Result<Self> {
+        let shown = dir.display();
+        disk.create_folder(dir).with_context(|| format!("cannot create the directory {shown}"))?;
+        disk.remove(&dir.join(FILE_UNFINISHED))
             // After a process was killed, the kernel may show a file name that is not on the disk yet. Sync it, because
             // Raft relies on the snapshot.
-            .and_then(|()| disk.sync_folder(folder))
+            .and_then(|()| disk.sync_folder(dir))
             .with_context(|| format!("cannot prepare the directory {shown}"))?;
-        let place = Some(Location { disk, folder: folder.to_owned() });
+        let place = Some(Location { disk, dir: dir.to_owned() });
         Ok(Self { place, memory: Arc::default(), saved: Arc::default(), closed: CancellationToken::new() })
     }
 
     /// Whether a snapshot of this size fits on the disk alongside the current one.
     pub(super) fn fits(&self, bytes: u64) -> bool {
-        self.place.as_ref().is_none_or(|place| disk::may_fit(&*place.disk, &place.folder, bytes))
+        self.place.as_ref().is_none_or(|place| disk::may_fit(&*place.disk, &place.dir, bytes))
     }
 
     /// Fails any snapshot that is waiting for disk space. Called when the server shuts down.
@@ -167,7 +167,7 @@ impl SnapshotStore {
         bytes.extend_from_slice(catalog);
         let checksum = crc32fast::hash(&bytes[16..]);
         bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-        let (path, unfinished) = (place.folder.join(FILE), place.folder.join(FILE_UNFINISHED));
+        let (path, unfinished) = (place.dir.join(FILE), place.dir.join(FILE_UNFINISHED));
         disk::replace(&*place.disk, &path, &unfinished, &bytes, MODE_PRIVATE).map_err(|error| {
             io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
         })
@@ -179,7 +179,7 @@ impl SnapshotStore {
     /// When the file is damaged or has an unsupported format version.
     pub(super) fn load(&self) -> anyhow::Result<Option<(SnapshotMeta, Bytes)>> {
         let Some(place) = &self.place else { return Ok(self.memory.lock().clone()) };
-        let path = place.folder.join(FILE);
+        let path = place.dir.join(FILE);
         let bytes = match place.disk.read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -276,14 +276,14 @@ mod tests {
 
     #[test]
     fn snapshot_round_trips_and_every_flipped_byte_is_detected() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::in_folder(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let store = SnapshotStore::in_folder(dir.path()).unwrap();
         assert!(store.load().unwrap().is_none());
         let meta = SnapshotMeta { last_log_id: Some(LogId::new_term_index(3, 9)), ..SnapshotMeta::default() };
         store.save(&meta, &Bytes::from_static(b"catalog")).unwrap();
         let (loaded, catalog) = store.load().unwrap().unwrap();
         assert_eq!((loaded, &catalog[..]), (meta, &b"catalog"[..]));
-        let path = folder.path().join(FILE);
+        let path = dir.path().join(FILE);
         let good = std::fs::read(&path).unwrap();
         for at in 0..good.len() {
             let mut bad = good.clone();

@@ -53,7 +53,7 @@ impl Server {
         router: &Router,
         spawner: Spawner,
     ) -> anyhow::Result<Self> {
-        let folder = settings.data.as_ref().map(|data| data.display().to_string()).unwrap_or_default();
+        let dir = settings.data.as_ref().map(|data| data.display().to_string()).unwrap_or_default();
         let (directory, log, store): Data = open_data(&settings, &identity)?;
         let feed = Arc::new(Feed::default());
         let machine = StateMachine::open(store.clone(), Arc::clone(&replica), Arc::clone(&feed))?;
@@ -103,7 +103,7 @@ impl Server {
                 votes_from,
                 store,
                 space: log.space(),
-                folder,
+                dir,
                 storage: watch::channel(None).0,
                 handing_over: AtomicBool::new(false),
                 alone: AtomicBool::new(false),

@@ -66,7 +66,7 @@ pub(super) struct ServerState {
     pub(super) store: SnapshotStore,
     pub(super) space: watch::Receiver<Space>,
     /// The data directory, for the full-disk message.
-    pub(super) folder: String,
+    pub(super) dir: String,
     /// The message for operators while the disk is full.
     pub(super) storage: watch::Sender<Option<String>>,
     /// Whether leadership is being handed over because the disk is full.

@@ -186,9 +186,9 @@ async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<FinalState> {
     log.close();
     #[cfg(test)]
     log.written().await;
-    let folder = data.join(FOLDER);
-    let id = last.with_context(|| format!("{} holds no data to recover from", folder.display()))?;
-    ensure!(catalog.cluster().is_some(), "{} belongs to a cluster that never formed", folder.display());
+    let dir = data.join(FOLDER);
+    let id = last.with_context(|| format!("{} holds no data to recover from", dir.display()))?;
+    ensure!(catalog.cluster().is_some(), "{} belongs to a cluster that never formed", dir.display());
     let voters = u32::try_from(voters).context("there are too many voters")?;
     Ok(FinalState {
         catalog,

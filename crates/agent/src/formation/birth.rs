@@ -107,7 +107,7 @@ pub(crate) async fn run(
     mut questions: mpsc::Receiver<Question>,
     decided: watch::Sender<Option<Decided>>,
 ) -> anyhow::Result<()> {
-    let path = context.data_dir.as_ref().map(|folder| folder.join(GOSSIP_BIRTH_FILE));
+    let path = context.data_dir.as_ref().map(|dir| dir.join(GOSSIP_BIRTH_FILE));
     let record = load(&*context.disk, path.as_ref())?;
     let birth = GossipBirth::new(context.me.clone(), context.alone, record, context.raft_state);
     let (answers_sender, mut answers) = mpsc::channel(ANSWERS_MAX);

@@ -56,8 +56,7 @@ pub fn reset(
     let aside = data.join(format!("{ASIDE}{now}"));
     create_private_folder(&aside)?;
     give(&aside)?;
-    let sync =
-        |folder: &Path| sync_folder(folder).with_context(|| format!("cannot sync {}", folder.display()));
+    let sync = |dir: &Path| sync_folder(dir).with_context(|| format!("cannot sync {}", dir.display()));
     let put_aside = |name: &OsStr| {
         std::fs::rename(data.join(name), aside.join(name))
             .with_context(|| format!("cannot move {} to {}", data.join(name).display(), aside.display()))
@@ -110,8 +109,8 @@ mod tests {
         write_atomic(&path, name.as_bytes(), MODE_PRIVATE).unwrap();
     }
 
-    fn names(folder: &Path) -> Vec<String> {
-        let entries = std::fs::read_dir(folder).unwrap();
+    fn names(dir: &Path) -> Vec<String> {
+        let entries = std::fs::read_dir(dir).unwrap();
         let mut names: Vec<_> =
             entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
@@ -120,12 +119,12 @@ mod tests {
 
     #[test]
     fn reset_moves_old_data_into_a_subdirectory() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("private");
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("private");
         for name in ["incarnation", "raft/log/1.log", "services/web.json", "checks/disk.json", ".hidden"] {
             write(&data, name);
         }
-        let link = folder.path().join("corediscover");
+        let link = dir.path().join("corediscover");
         std::os::unix::fs::symlink("private", &link).unwrap();
         let aside = reset(&link, true, &["10.0.0.3:8301".parse().unwrap()], None).unwrap();
         assert_eq!(names(&aside), [".hidden", "incarnation", "raft"]);
@@ -140,25 +139,25 @@ mod tests {
 
     #[test]
     fn an_interrupted_reset_can_be_repeated() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for name in ["agent.lock", "before-1/incarnation", "raft/log/1.log"] {
-            write(folder.path(), name);
+            write(dir.path(), name);
         }
-        let aside = reset(folder.path(), false, &[], None).unwrap();
+        let aside = reset(dir.path(), false, &[], None).unwrap();
         assert_eq!(names(&aside), ["raft"]);
-        assert!(folder.path().join("before-1/incarnation").exists());
+        assert!(dir.path().join("before-1/incarnation").exists());
     }
 
     #[test]
     fn rejects_a_directory_that_is_in_use_or_not_an_agents() {
-        let folder = tempfile::tempdir().unwrap();
-        let refusal = report(&reset(folder.path(), false, &[], None).unwrap_err());
+        let dir = tempfile::tempdir().unwrap();
+        let refusal = report(&reset(dir.path(), false, &[], None).unwrap_err());
         assert!(refusal.contains("is not the data directory of an agent"), "{refusal}");
-        write(folder.path(), "incarnation");
-        let held = lock(&HostDisk, folder.path(), &folder.path().join("agent.lock")).unwrap();
-        let refusal = report(&reset(folder.path(), false, &[], None).unwrap_err());
+        write(dir.path(), "incarnation");
+        let held = lock(&HostDisk, dir.path(), &dir.path().join("agent.lock")).unwrap();
+        let refusal = report(&reset(dir.path(), false, &[], None).unwrap_err());
         assert!(refusal.contains("is in use by another process"), "{refusal}");
         drop(held);
-        assert!(folder.path().join("incarnation").exists());
+        assert!(dir.path().join("incarnation").exists());
     }
 }

@@ -185,7 +185,7 @@ pub(crate) async fn follow_servers(
 
 /// Addresses saved before the last restart. A damaged file is logged and ignored.
 pub(crate) fn remembered(disk: &dyn Disk, data_dir: Option<&PathBuf>) -> anyhow::Result<Vec<SocketAddr>> {
-    let Some(path) = data_dir.map(|folder| folder.join(PEERS_FILE)) else { return Ok(Vec::new()) };
+    let Some(path) = data_dir.map(|dir| dir.join(PEERS_FILE)) else { return Ok(Vec::new()) };
     let Some(bytes) = read_if_there_on(disk, &path)? else { return Ok(Vec::new()) };
     match PEERS_FORMAT.decode(&bytes) {
         Err(newer @ VersionedError::Newer { .. }) => Err(newer.about(&path, "")),

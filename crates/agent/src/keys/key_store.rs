@@ -98,8 +98,8 @@ impl KeyStore {
         disk: Arc<dyn Disk>,
         known: Option<&KeyRing>,
     ) -> anyhow::Result<Self> {
-        let (encrypt, folder) = (&settings.encrypt, settings.data_dir.as_deref());
-        let path = folder.filter(|_| !encrypt.in_memory).map(|folder| folder.join(KEY_RING_FILE));
+        let (encrypt, dir) = (&settings.encrypt, settings.data_dir.as_deref());
+        let path = dir.filter(|_| !encrypt.in_memory).map(|dir| dir.join(KEY_RING_FILE));
         let stored = path.as_deref().map(|path| read(&*disk, path)).transpose()?.flatten();
         let given = encrypt.key.as_ref().map(|key| key.id().to_string());
         let is_order = stored.as_ref().is_none_or(|stored| stored.given != given);
@@ -107,7 +107,7 @@ impl KeyStore {
             (Some(ring), Some(key)) if is_order => Some(with_given(ring, key)),
             (Some(ring), _) => Some(ring.clone()),
             (None, Some(_)) if !is_order => None,
-            (None, Some(key)) if was_in_a_cluster(&*disk, folder) => Some(KeyRing::for_moving(key.clone())),
+            (None, Some(key)) if was_in_a_cluster(&*disk, dir) => Some(KeyRing::for_moving(key.clone())),
             (None, Some(key)) => Some(KeyRing::new(key.clone())),
             (None, None) => None,
         };
@@ -184,8 +184,8 @@ fn with_given(ring: &KeyRing, key: &ClusterKey) -> KeyRing {
     if ring.get(key.id()).is_some() { ring.clone() } else { ring.given(key.clone()) }
 }
 
-fn was_in_a_cluster(disk: &dyn Disk, folder: Option<&Path>) -> bool {
-    folder.is_some_and(|folder| has_cluster_state(disk, folder))
+fn was_in_a_cluster(disk: &dyn Disk, dir: Option<&Path>) -> bool {
+    dir.is_some_and(|dir| has_cluster_state(disk, dir))
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<KeyringFile>> {
@@ -212,14 +212,10 @@ mod tests {
         ClusterKey::new(&[byte; 32]).unwrap()
     }
 
-    fn open(
-        folder: &Path,
-        encrypt: Option<&ClusterKey>,
-        known: Option<&KeyRing>,
-    ) -> anyhow::Result<KeyStore> {
+    fn open(dir: &Path, encrypt: Option<&ClusterKey>, known: Option<&KeyRing>) -> anyhow::Result<KeyStore> {
         let encrypt = encrypt.map(|key| key.to_base64().parse().unwrap());
         let fragment = Fragment {
-            data_dir: Some(folder.to_owned()),
+            data_dir: Some(dir.to_owned()),
             bind_addr: Some("127.0.0.1".to_owned()),
             encrypt: EncryptFragment { encrypt, ..EncryptFragment::default() },
             ..Fragment::default()
@@ -228,62 +224,58 @@ mod tests {
     }
 
     /// The ring that an agent has after a start.
-    fn ring(folder: &Path, encrypt: Option<&ClusterKey>, known: Option<&KeyRing>) -> Option<KeyRing> {
-        open(folder, encrypt, known).unwrap().keys().current().ring.as_deref().cloned()
+    fn ring(dir: &Path, encrypt: Option<&ClusterKey>, known: Option<&KeyRing>) -> Option<KeyRing> {
+        open(dir, encrypt, known).unwrap().keys().current().ring.as_deref().cloned()
     }
 
     #[test]
     fn keyring_survives_restarts_and_overrides_an_unchanged_encrypt() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(ring(folder.path(), None, None), None);
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(ring(dir.path(), None, None), None);
         let first = KeyRing::new(key(1));
-        assert_eq!(ring(folder.path(), Some(&key(1)), None), Some(first.clone()));
-        let mode = std::fs::metadata(folder.path().join(KEY_RING_FILE)).unwrap().permissions().mode();
+        assert_eq!(ring(dir.path(), Some(&key(1)), None), Some(first.clone()));
+        let mode = std::fs::metadata(dir.path().join(KEY_RING_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(ring(folder.path(), None, None), Some(first.clone()));
+        assert_eq!(ring(dir.path(), None, None), Some(first.clone()));
         let mut later = first.clone();
         later.install(key(2)).unwrap();
         later.make_primary(&key(2)).unwrap();
         later.remove(&key(1)).unwrap();
-        assert_eq!(ring(folder.path(), Some(&key(1)), Some(&later)), Some(later.clone()));
-        assert_eq!(
-            ring(folder.path(), Some(&key(1)), None),
-            Some(later),
-            "an unchanged `encrypt` is ignored"
-        );
+        assert_eq!(ring(dir.path(), Some(&key(1)), Some(&later)), Some(later.clone()));
+        assert_eq!(ring(dir.path(), Some(&key(1)), None), Some(later), "an unchanged `encrypt` is ignored");
     }
 
     #[test]
     fn a_key_that_an_operator_changes_in_the_configuration_is_used() {
-        let folder = tempfile::tempdir().unwrap();
-        ring(folder.path(), Some(&key(1)), None);
-        let found = ring(folder.path(), Some(&key(2)), None).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        ring(dir.path(), Some(&key(1)), None);
+        let found = ring(dir.path(), Some(&key(2)), None).unwrap();
         assert_eq!(found.keys().collect::<Vec<_>>(), [&key(2), &key(1)]);
     }
 
     #[test]
     fn moved_machine_uses_its_new_clusters_key_despite_the_configuration() {
-        let folder = tempfile::tempdir().unwrap();
-        ring(folder.path(), Some(&key(1)), None);
+        let dir = tempfile::tempdir().unwrap();
+        ring(dir.path(), Some(&key(1)), None);
         let next = |next: &NextKey| {
-            let file = next.file(&HostDisk, folder.path())?;
-            write_atomic(&folder.path().join(KEY_RING_FILE), &file, 0o600)
+            let file = next.file(&HostDisk, dir.path())?;
+            write_atomic(&dir.path().join(KEY_RING_FILE), &file, 0o600)
         };
         next(&NextKey::Given(key(2))).unwrap();
-        assert_eq!(ring(folder.path(), Some(&key(1)), None), Some(KeyRing::new(key(2))));
+        assert_eq!(ring(dir.path(), Some(&key(1)), None), Some(KeyRing::new(key(2))));
         let refused = corediscover_host::hint::report(&next(&NextKey::Known(key(1).id())).unwrap_err());
         assert!(
             refused.contains("has no key with the id ") && refused.contains("keyring -print"),
             "{refused}"
         );
         next(&NextKey::Known(key(2).id())).unwrap();
-        assert_eq!(ring(folder.path(), Some(&key(1)), None), Some(KeyRing::new(key(2))));
+        assert_eq!(ring(dir.path(), Some(&key(1)), None), Some(KeyRing::new(key(2))));
         next(&NextKey::Absent).unwrap();
         for _ in 0..2 {
-            assert_eq!(ring(folder.path(), Some(&key(1)), None), None);
+            assert_eq!(ring(dir.path(), Some(&key(1)), None), None);
         }
         assert_eq!(
-            ring(folder.path(), Some(&key(3)), None),
+            ring(dir.path(), Some(&key(3)), None),
             Some(KeyRing::new(key(3))),
             "a changed `encrypt` is applied"
         );
@@ -292,18 +284,18 @@ mod tests {
     #[test]
     fn existing_member_accepts_plaintext_but_a_new_machine_does_not() {
         for (trace, wanted) in [(None, PlainText::Refused), (Some("peers.json"), PlainText::Ending)] {
-            let folder = tempfile::tempdir().unwrap();
+            let dir = tempfile::tempdir().unwrap();
             if let Some(trace) = trace {
-                write_atomic(&folder.path().join(trace), b"[]", 0o600).unwrap();
+                write_atomic(&dir.path().join(trace), b"[]", 0o600).unwrap();
             }
-            let keys = open(folder.path(), Some(&key(1)), None).unwrap().keys().current();
+            let keys = open(dir.path(), Some(&key(1)), None).unwrap().keys().current();
             assert_eq!(keys.demanded, wanted == PlainText::Refused);
             assert_eq!(keys.ring.unwrap().plain(), wanted);
         }
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let known = KeyRing::new(key(7));
         assert_eq!(
-            ring(folder.path(), Some(&key(1)), Some(&known)),
+            ring(dir.path(), Some(&key(1)), Some(&known)),
             Some(known),
             "the cluster's keyring takes precedence"
         );
@@ -311,11 +303,11 @@ mod tests {
 
     #[test]
     fn damaged_file_is_rejected_without_leaking_its_content() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for keys in [r#"["c2VjcmV0"]"#, r#""c2VjcmV0""#] {
             let text = format!(r#"{{"ring": {{"version": 0, "plain": "refused", "keys": {keys}}}}}"#);
-            write_atomic(&folder.path().join(KEY_RING_FILE), text.as_bytes(), 0o600).unwrap();
-            let report = corediscover_host::hint::report(&open(folder.path(), None, None).unwrap_err());
+            write_atomic(&dir.path().join(KEY_RING_FILE), text.as_bytes(), 0o600).unwrap();
+            let report = corediscover_host::hint::report(&open(dir.path(), None, None).unwrap_err());
             assert!(
                 report.contains("keyring.json is damaged") && report.contains("-encrypt-file"),
                 "{report}"
@@ -326,8 +318,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_offered_ring_is_saved_before_it_is_used() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = open(folder.path(), Some(&key(1)), None).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path(), Some(&key(1)), None).unwrap();
         let keys = store.keys().clone();
         let mut later = KeyRing::new(key(1));
         later.install(key(2)).unwrap();
@@ -336,7 +328,7 @@ mod tests {
         let (kept, ()) = tokio::join!(store.keep(Arc::new(HostPlatform), stop.clone()), async {
             keys.offer(later.clone());
             changes.changed().await.unwrap();
-            assert_eq!(ring(folder.path(), Some(&key(1)), None), Some(later.clone()));
+            assert_eq!(ring(dir.path(), Some(&key(1)), None), Some(later.clone()));
             stop.cancel();
         });
         kept.unwrap();

@@ -33,9 +33,9 @@ impl ReplicaFile {
     /// # Errors
     /// When the directory cannot be created.
     pub(super) fn open(disk: Arc<dyn Disk>, data: &Path) -> anyhow::Result<Self> {
-        let folder = data.join("replica");
-        create_private_folder_on(&*disk, &folder)?;
-        Ok(Self { disk, path: folder.join("discovery.snapshot") })
+        let dir = data.join("replica");
+        create_private_folder_on(&*disk, &dir)?;
+        Ok(Self { disk, path: dir.join("discovery.snapshot") })
     }
 
     /// The catalog as it was saved, if it can be read.

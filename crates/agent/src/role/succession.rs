@@ -238,16 +238,16 @@ impl Roles {
             address: SocketAddr::new(settings.advertise, settings.ports.server),
             incarnation: machine.incarnation.to_string(),
         };
-        let (disk, folder, cluster) = (machine.site.disk.clone(), data.clone(), successor.clone());
+        let (disk, dir, cluster) = (machine.site.disk.clone(), data.clone(), successor.clone());
         let prepared = machine.site.platform.blocking_steps(async move {
             match replica {
                 Some(replica) => {
                     let prepare = consensus::prepare_successor_of_replica;
-                    prepare(&disk, &folder, replica, &cluster, id, peer).await?
+                    prepare(&disk, &dir, replica, &cluster, id, peer).await?
                 }
-                None => consensus::prepare_successor(&disk, &folder, &cluster, id, peer).await?,
+                None => consensus::prepare_successor(&disk, &dir, &cluster, id, peer).await?,
             };
-            super::disk::succeed(&*disk, &folder, life)
+            super::disk::succeed(&*disk, &dir, life)
         });
         *self.life.lock() = prepared.await??;
         let identity = machine.identity(id, Some(successor));

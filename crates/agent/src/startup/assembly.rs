@@ -46,21 +46,21 @@ pub(crate) struct Sockets {
 
 /// Locks the data directory until the returned file is dropped: two agents would overwrite each other's state.
 pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn FileLock>>> {
-    let Some(folder) = &settings.data_dir else { return Ok(None) };
+    let Some(dir) = &settings.data_dir else { return Ok(None) };
     let advice = "set -data-dir to a directory that this user can write to";
-    refuse_consul_server(folder)?;
-    create_private_folder(folder).hint(advice)?;
-    lock_folder(&HostDisk, folder, &folder.join(LOCK_FILE)).map(Some)
+    refuse_consul_server(dir)?;
+    create_private_folder(dir).hint(advice)?;
+    lock_folder(&HostDisk, dir, &dir.join(LOCK_FILE)).map(Some)
 }
 
 /// Reads the incarnation of the data directory, or creates one. Without a data directory (`-dev`), every
 /// start gets a new one.
 pub(crate) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<Incarnation> {
     let fresh = || Incarnation::from_random(site.platform.random_bits());
-    let Some(folder) = &settings.data_dir else { return Ok(fresh()) };
-    create_private_folder_on(&*site.disk, folder)
+    let Some(dir) = &settings.data_dir else { return Ok(fresh()) };
+    create_private_folder_on(&*site.disk, dir)
         .hint("set -data-dir to a directory that this user can write to")?;
-    read_or_make(&*site.disk, &folder.join(INCARNATION_FILE), fresh)
+    read_or_make(&*site.disk, &dir.join(INCARNATION_FILE), fresh)
 }
 
 /// When the data directory was created.

@@ -148,8 +148,8 @@ mod tests {
     impl Subject {
         #[allow(clippy::disallowed_methods, reason = "the test owns this task")]
         fn start(text: &str) -> Self {
-            let folder = tempfile::tempdir().unwrap();
-            let file = folder.path().join("agent.json");
+            let dir = tempfile::tempdir().unwrap();
+            let file = dir.path().join("agent.json");
             write_atomic(&file, text.as_bytes(), MODE_PRIVATE).unwrap();
             let settings = read(&file).unwrap();
             let connectors = Arc::new(ArcSwap::from_pointee(check_certificates::read(&settings).unwrap()));
@@ -166,7 +166,7 @@ mod tests {
             let encryption = Encryption::default();
             let parts = Parts { local: local.clone(), https: None, encryption, connectors, watches: None };
             let running = tokio::spawn(run(source.clone(), parts, receiver, stop.clone()));
-            Self { file, source, local, level, requests, stop, running, _folder: folder }
+            Self { file, source, local, level, requests, stop, running, _folder: dir }
         }
 
         fn write(&self, text: &str) {

@@ -8,13 +8,13 @@ use super::{Condition, EtcdV2, answer, http};
 use crate::keys::Pair;
 
 impl EtcdV2 {
-    /// Reads all keys below the directory `folder`.
-    pub(crate) async fn read_plain(&self, folder: &str) -> Result<Vec<Pair>> {
-        let folder = folder.trim_end_matches('/');
-        let path = format!("{}?recursive=true&quorum=true", http::path_of(folder));
+    /// Reads all keys below the directory `dir`.
+    pub(crate) async fn read_plain(&self, dir: &str) -> Result<Vec<Pair>> {
+        let dir = dir.trim_end_matches('/');
+        let path = format!("{}?recursive=true&quorum=true", http::path_of(dir));
         let what = "cannot read the keys";
         let reply = self.http.ask(Method::GET, &path, &[]).await.context(what)?;
-        let tree = answer::tree_of(folder, reply.status, &reply.body).context(what)?;
+        let tree = answer::tree_of(dir, reply.status, &reply.body).context(what)?;
         let tree = tree.with_context(|| format!("etcd at {} does not serve the v2 API", self.endpoints));
         Ok(tree.hint("use --etcd-api v3")?.pairs)
     }

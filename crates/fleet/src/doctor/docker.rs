@@ -52,10 +52,10 @@ pub struct Facts {
 pub fn make_group(socket: &str, podman: bool) -> String {
     let group = format!("groupadd --system {GROUP}");
     if podman {
-        let folder = "/etc/systemd/system/podman.socket.d";
+        let dir = "/etc/systemd/system/podman.socket.d";
         return format!(
-            "{group}; mkdir -p {folder} && printf '[Socket]\\nSocketGroup={GROUP}\\nExecStartPost=/bin/chmod 0711 /run/podman\\n' \
-             >{folder}/10-group.conf && systemctl daemon-reload && systemctl stop podman.service && systemctl restart podman.socket"
+            "{group}; mkdir -p {dir} && printf '[Socket]\\nSocketGroup={GROUP}\\nExecStartPost=/bin/chmod 0711 /run/podman\\n' \
+             >{dir}/10-group.conf && systemctl daemon-reload && systemctl stop podman.service && systemctl restart podman.socket"
         );
     }
     let socket = quote(socket);

@@ -88,13 +88,13 @@ mod tests {
 
     #[test]
     fn missing_files_are_ignored_and_unreadable_ones_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("environment");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("environment");
         assert_eq!(read(&path).unwrap(), None);
         write_atomic(&path, b"A=1\n", MODE_PUBLIC).unwrap();
         assert_eq!(read(&path).unwrap().unwrap().len(), 1);
         assert_eq!(read(&path.join("below")).unwrap(), None);
-        let error = read(folder.path()).unwrap_err().to_string();
+        let error = read(dir.path()).unwrap_err().to_string();
         assert!(error.contains("cannot read"), "{error}");
     }
 }

@@ -28,7 +28,7 @@ pub trait Disk: Debug + Send + Sync {
     ///
     /// # Errors
     /// For this and all other methods: the operating system's errors.
-    fn create_folder(&self, folder: &Path) -> io::Result<()>;
+    fn create_folder(&self, dir: &Path) -> io::Result<()>;
 
     /// Creates an empty file, or truncates an existing one.
     fn create(&self, path: &Path, mode: u32) -> io::Result<Box<dyn DiskFile>>;
@@ -49,20 +49,20 @@ pub trait Disk: Debug + Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Removes a directory with its contents.
-    fn remove_folder(&self, folder: &Path) -> io::Result<()>;
+    fn remove_folder(&self, dir: &Path) -> io::Result<()>;
 
     /// Locks a file, creating it if necessary. The lock is released when the result is dropped or the process
     /// exits. Returns `None` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn FileLock>>>;
 
     /// The entries of a directory, sorted.
-    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
 
     /// Makes created, renamed and removed entries of a directory durable.
-    fn sync_folder(&self, folder: &Path) -> io::Result<()>;
+    fn sync_folder(&self, dir: &Path) -> io::Result<()>;
 
     /// Free bytes on the disk that holds a directory.
-    fn free(&self, folder: &Path) -> io::Result<u64>;
+    fn free(&self, dir: &Path) -> io::Result<u64>;
 
     /// An unpredictable number.
     fn random(&self) -> u64;
@@ -123,8 +123,8 @@ pub trait DiskFile: Debug + Send + Sync {
 pub struct HostDisk;
 
 impl Disk for HostDisk {
-    fn create_folder(&self, folder: &Path) -> io::Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
+    fn create_folder(&self, dir: &Path) -> io::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
     }
 
     fn create(&self, path: &Path, mode: u32) -> io::Result<Box<dyn DiskFile>> {
@@ -156,8 +156,8 @@ impl Disk for HostDisk {
         }
     }
 
-    fn remove_folder(&self, folder: &Path) -> io::Result<()> {
-        fs::remove_dir_all(folder)
+    fn remove_folder(&self, dir: &Path) -> io::Result<()> {
+        fs::remove_dir_all(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn FileLock>>> {
@@ -171,19 +171,19 @@ impl Disk for HostDisk {
         }
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let mut paths: Vec<PathBuf> =
-            fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+            fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
         paths.sort();
         Ok(paths)
     }
 
-    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
-        File::open(folder)?.sync_all()
+    fn sync_folder(&self, dir: &Path) -> io::Result<()> {
+        File::open(dir)?.sync_all()
     }
 
-    fn free(&self, folder: &Path) -> io::Result<u64> {
-        let disk = rustix::fs::statvfs(folder)?;
+    fn free(&self, dir: &Path) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(dir)?;
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
@@ -217,12 +217,12 @@ impl DiskFile for File {
 /// The disk's errors. The old file remains until the rename. If syncing the directory fails, either version may
 /// remain.
 pub fn replace(disk: &dyn Disk, path: &Path, temporary: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let written = disk
         .create(temporary, mode)
         .and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync_all()))
         .and_then(|()| disk.rename(temporary, path))
-        .and_then(|()| disk.sync_folder(folder));
+        .and_then(|()| disk.sync_folder(dir));
     if written.is_err() {
         // Report the original error, not an error from the cleanup.
         drop(disk.remove(temporary));
@@ -232,8 +232,8 @@ pub fn replace(disk: &dyn Disk, path: &Path, temporary: &Path, bytes: &[u8], mod
 
 /// Whether this many bytes may fit on the disk. Returns `true` if the free space is unknown, leaving it to
 /// the write to fail.
-pub fn may_fit(disk: &dyn Disk, folder: &Path, bytes: u64) -> bool {
-    !disk.free(folder).is_ok_and(|free| free < bytes)
+pub fn may_fit(disk: &dyn Disk, dir: &Path, bytes: u64) -> bool {
+    !disk.free(dir).is_ok_and(|free| free < bytes)
 }
 
 /// Whether an error means that the disk is full, so that the write may succeed later.
@@ -249,8 +249,8 @@ mod tests {
 
     #[test]
     fn lock_is_released_while_a_child_still_has_the_file_open() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("lock");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
         let file = File::create(&path).unwrap();
         let of_child = file.try_clone().unwrap();
         file.try_lock().unwrap();

@@ -17,7 +17,7 @@ pub(super) enum NameChange {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tree {
     pub(super) names: BTreeMap<PathBuf, FileId>,
-    pub(super) folders: BTreeSet<PathBuf>,
+    pub(super) dirs: BTreeSet<PathBuf>,
 }
 
 /// The new path of `path` after `from` was renamed to `to`.
@@ -31,9 +31,9 @@ impl NameChange {
     pub(super) fn apply(&self, tree: &mut Tree) {
         match self {
             Self::Set(path, file) => drop(tree.names.insert(path.clone(), *file)),
-            Self::Rename(from, to) if tree.folders.contains(from) => {
-                for path in tree.folders.extract_if(.., |path| path.starts_with(from)).collect::<Vec<_>>() {
-                    tree.folders.extend(moved(&path, from, to));
+            Self::Rename(from, to) if tree.dirs.contains(from) => {
+                for path in tree.dirs.extract_if(.., |path| path.starts_with(from)).collect::<Vec<_>>() {
+                    tree.dirs.extend(moved(&path, from, to));
                 }
                 let inside = tree.names.extract_if(.., |path, _| path.starts_with(from)).collect::<Vec<_>>();
                 for (path, file) in inside {
@@ -46,9 +46,9 @@ impl NameChange {
                 }
             }
             Self::Remove(path) => drop(tree.names.remove(path)),
-            Self::RemoveFolder(folder) => {
-                tree.names.retain(|path, _| !path.starts_with(folder));
-                tree.folders.retain(|path| !path.starts_with(folder));
+            Self::RemoveFolder(dir) => {
+                tree.names.retain(|path, _| !path.starts_with(dir));
+                tree.dirs.retain(|path| !path.starts_with(dir));
             }
         }
     }
@@ -66,10 +66,10 @@ impl NameChange {
         }
     }
 
-    pub(super) fn is_in(&self, folder: &Path) -> bool {
+    pub(super) fn is_in(&self, dir: &Path) -> bool {
         match self {
             Self::Set(path, _) | Self::Remove(path) | Self::RemoveFolder(path) | Self::Rename(_, path) => {
-                path.parent() == Some(folder)
+                path.parent() == Some(dir)
             }
         }
     }

@@ -218,9 +218,9 @@ impl State {
             Event::Rename(from, to) => self.change_name(NameChange::Rename(from.clone(), to.clone())),
             Event::Remove(path) => self.change_name(NameChange::Remove(path.clone())),
             Event::RemoveFolder(path) => self.change_name(NameChange::RemoveFolder(path.clone())),
-            Event::SyncFolder(folder) => {
+            Event::SyncFolder(dir) => {
                 for change in std::mem::take(&mut self.unsynced_names) {
-                    if !change.is_in(folder) {
+                    if !change.is_in(dir) {
                         self.unsynced_names.push(change);
                         continue;
                     }
@@ -332,18 +332,18 @@ impl State {
 }
 
 impl Disk for SimulatedDisk {
-    fn create_folder(&self, folder: &Path) -> io::Result<()> {
+    fn create_folder(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
-        for path in folder.ancestors() {
-            state.now.folders.insert(path.to_owned());
-            state.durable.folders.insert(path.to_owned());
+        for path in dir.ancestors() {
+            state.now.dirs.insert(path.to_owned());
+            state.durable.dirs.insert(path.to_owned());
         }
         Ok(())
     }
 
     fn create(&self, path: &Path, _mode: u32) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.0.lock();
-        if !path.parent().is_some_and(|folder| state.now.folders.contains(folder)) {
+        if !path.parent().is_some_and(|dir| state.now.dirs.contains(dir)) {
             return Err(ErrorKind::NotFound.into());
         }
         state.proceed()?;
@@ -369,12 +369,12 @@ impl Disk for SimulatedDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let state = self.0.lock();
-        Ok(state.now.names.contains_key(path) || state.now.folders.contains(path))
+        Ok(state.now.names.contains_key(path) || state.now.dirs.contains(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
-        if !state.now.folders.contains(from) {
+        if !state.now.dirs.contains(from) {
             state.file(from)?;
         }
         state.proceed()?;
@@ -394,13 +394,13 @@ impl Disk for SimulatedDisk {
         Ok(())
     }
 
-    fn remove_folder(&self, folder: &Path) -> io::Result<()> {
+    fn remove_folder(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
         state.proceed()?;
-        if state.faults.full_for_removing && state.now.folders.contains(folder) {
+        if state.faults.full_for_removing && state.now.dirs.contains(dir) {
             return Err(ErrorKind::StorageFull.into());
         }
-        state.apply(&Event::RemoveFolder(folder.to_owned()));
+        state.apply(&Event::RemoveFolder(dir.to_owned()));
         Ok(())
     }
 
@@ -412,21 +412,21 @@ impl Disk for SimulatedDisk {
         Ok(Some(Box::new(Lock { disk: self.clone(), path: path.to_owned(), life: state.life })))
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let state = self.0.lock();
-        if !state.now.folders.contains(folder) {
+        if !state.now.dirs.contains(dir) {
             return Err(ErrorKind::NotFound.into());
         }
-        Ok(state.now.names.keys().filter(|path| path.parent() == Some(folder)).cloned().collect())
+        Ok(state.now.names.keys().filter(|path| path.parent() == Some(dir)).cloned().collect())
     }
 
-    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
+    fn sync_folder(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
         state.proceed()?;
         if state.faults.full_for_names {
             return Err(ErrorKind::QuotaExceeded.into());
         }
-        state.apply(&Event::SyncFolder(folder.to_owned()));
+        state.apply(&Event::SyncFolder(dir.to_owned()));
         Ok(())
     }
 
@@ -505,16 +505,16 @@ mod tests {
     #[test]
     fn unsynced_sectors_and_names_may_be_lost_separately() {
         let disk = SimulatedDisk::new(1);
-        let folder = Path::new("/data");
-        disk.create_folder(folder).unwrap();
-        let path = folder.join("a");
+        let dir = Path::new("/data");
+        disk.create_folder(dir).unwrap();
+        let path = dir.join("a");
         let file = disk.create(&path, 0o600).unwrap();
         file.write_at(&[1; 1024], 0).unwrap();
         file.sync_all().unwrap();
         let unnamed = disk.copy();
         unnamed.lose_power(|_| false);
         assert!(unnamed.read(&path).is_err(), "the directory was not synced");
-        disk.sync_folder(folder).unwrap();
+        disk.sync_folder(dir).unwrap();
         file.write_at(&[2; 1000], 100).unwrap();
         assert_eq!(disk.unsynced(), 3);
         disk.lose_power(|unit| unit == 1);

@@ -42,9 +42,9 @@ impl RotatingFile {
         let given = &settings.path;
         let is_folder = given.is_dir() || given.as_os_str().as_encoded_bytes().ends_with(b"/");
         let path = if is_folder { given.join(NAME_DEFAULT) } else { given.clone() };
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder)
-                .with_context(|| format!("cannot create the directory {}", folder.display()))?;
+        if let Some(dir) = path.parent() {
+            std::fs::create_dir_all(dir)
+                .with_context(|| format!("cannot create the directory {}", dir.display()))?;
         }
         let (file, bytes, since) = open(&path).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(Self { settings, path, file, bytes, since })
@@ -74,8 +74,8 @@ impl RotatingFile {
         let Some(kept) = self.settings.kept_max else { return Ok(()) };
         let (before, after) = self.name_parts();
         let mut replaced: Vec<(u128, PathBuf)> = Vec::new();
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        for entry in std::fs::read_dir(folder.unwrap_or(Path::new(".")))? {
+        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        for entry in std::fs::read_dir(dir.unwrap_or(Path::new(".")))? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let time = name.strip_prefix(&before).and_then(|rest| rest.strip_suffix(&after));
@@ -126,29 +126,28 @@ mod tests {
         FileSettings { path: path.to_owned(), bytes_max: Some(10), age_max, kept_max }
     }
 
-    fn texts(folder: &Path) -> Vec<String> {
-        let mut names: Vec<_> =
-            std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    fn texts(dir: &Path) -> Vec<String> {
+        let mut names: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
         names.sort();
         names.iter().map(|path| std::fs::read_to_string(path).unwrap()).collect()
     }
 
     #[test]
     fn rotates_a_full_file_and_removes_the_oldest_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut file = RotatingFile::open(settings(&folder.path().join("a.log"), Some(2))).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = RotatingFile::open(settings(&dir.path().join("a.log"), Some(2))).unwrap();
         for line in ["first line\n", "second line\n", "third line\n", "fourth\n", "5\n"] {
             file.write_all(line.as_bytes()).unwrap();
         }
-        assert_eq!(texts(folder.path()), ["second line\n", "third line\n", "fourth\n5\n"]);
+        assert_eq!(texts(dir.path()), ["second line\n", "third line\n", "fourth\n5\n"]);
     }
 
     #[test]
     fn directory_path_uses_consul_log_and_appends_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for line in ["one\n", "two\n"] {
-            RotatingFile::open(settings(folder.path(), None)).unwrap().write_all(line.as_bytes()).unwrap();
+            RotatingFile::open(settings(dir.path(), None)).unwrap().write_all(line.as_bytes()).unwrap();
         }
-        assert_eq!(std::fs::read_to_string(folder.path().join("consul.log")).unwrap(), "one\ntwo\n");
+        assert_eq!(std::fs::read_to_string(dir.path().join("consul.log")).unwrap(), "one\ntwo\n");
     }
 }

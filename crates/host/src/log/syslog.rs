@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn message_contains_priority_program_and_text() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
         let daemon = UnixDatagram::bind(&path).unwrap();
         let syslog = Syslog::open_at(&path, "local3".parse().unwrap()).unwrap();
         let layer = tracing_subscriber::fmt::layer().with_ansi(false).without_time().with_writer(syslog);
@@ -144,8 +144,8 @@ mod tests {
 
     #[test]
     fn reconnects_after_the_daemon_restarts() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
         let first = UnixDatagram::bind(&path).unwrap();
         let syslog = Syslog::open_at(&path, Facility::default()).unwrap();
         drop(first);

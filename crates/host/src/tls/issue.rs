@@ -194,8 +194,8 @@ mod tests {
     const SEC1_BYTES: usize = 109;
 
     /// Writes both files; returns their paths.
-    fn write(folder: &Path, name: &str, issued: &Issued) -> (PathBuf, PathBuf) {
-        let (certificate, key) = (folder.join(format!("{name}.pem")), folder.join(format!("{name}-key.pem")));
+    fn write(dir: &Path, name: &str, issued: &Issued) -> (PathBuf, PathBuf) {
+        let (certificate, key) = (dir.join(format!("{name}.pem")), dir.join(format!("{name}-key.pem")));
         write_atomic(&certificate, issued.certificate.as_bytes(), MODE_PRIVATE).unwrap();
         write_atomic(&key, issued.key.as_bytes(), MODE_PRIVATE).unwrap();
         (certificate, key)
@@ -209,27 +209,27 @@ mod tests {
 
     #[test]
     fn issued_certificate_is_valid_only_for_its_names_and_ca() {
-        let folder = tempfile::tempdir().unwrap();
-        let (certificate, key) = write(folder.path(), "ca", &new_authority("Test CA", 30, &[]).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let (certificate, key) = write(dir.path(), "ca", &new_authority("Test CA", 30, &[]).unwrap());
         let signed =
             Authority::read(&certificate, &key).unwrap().sign(&wanted(&["server.dc1.consul"])).unwrap();
-        let (own, own_key) = write(folder.path(), "own", &signed);
+        let (own, own_key) = write(dir.path(), "own", &signed);
         let identity = Identity::read(&own, &own_key).unwrap();
         let authorities = Authorities::read(std::slice::from_ref(&certificate)).unwrap();
         for (name, fits) in [("server.dc1.consul", true), ("127.0.0.1", true), ("server.dc2.consul", false)] {
             let objection = authorities.objection(&identity, Some(&name.try_into().unwrap())).unwrap();
             assert_eq!(objection.is_none(), fits, "{name}: {objection:?}");
         }
-        let other = write(folder.path(), "other", &new_authority("Test CA", 30, &[]).unwrap()).0;
+        let other = write(dir.path(), "other", &new_authority("Test CA", 30, &[]).unwrap()).0;
         assert!(Authorities::read(&[other]).unwrap().objection(&identity, None).unwrap().is_some());
     }
 
     #[test]
     fn ca_does_not_issue_certificates_that_peers_would_reject() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let domains = ["consul".to_owned(), "localhost".to_owned()];
-        let (certificate, key) = write(folder.path(), "ca", &new_authority("A", 30, &domains).unwrap());
-        let (_, other_key) = write(folder.path(), "other", &new_authority("A", 30, &[]).unwrap());
+        let (certificate, key) = write(dir.path(), "ca", &new_authority("A", 30, &domains).unwrap());
+        let (_, other_key) = write(dir.path(), "other", &new_authority("A", 30, &[]).unwrap());
         let authority = Authority::read(&certificate, &key).unwrap();
         authority.sign(&wanted(&["server.dc1.consul", "localhost"])).unwrap();
         let refused = authority.sign(&wanted(&["www.example.org"])).err().unwrap();
@@ -240,8 +240,8 @@ mod tests {
 
     #[test]
     fn ca_with_a_consul_sec1_key_can_sign() {
-        let folder = tempfile::tempdir().unwrap();
-        let (certificate, key) = write(folder.path(), "ca", &new_authority("A", 30, &[]).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let (certificate, key) = write(dir.path(), "ca", &new_authority("A", 30, &[]).unwrap());
         let newer = private_key(&key).unwrap();
         // The SEC1 encoding is a suffix of the PKCS #8 encoding.
         let (_, older) = newer.secret_der().split_last_chunk::<SEC1_BYTES>().unwrap();

@@ -156,16 +156,16 @@ mod tests {
 
     #[test]
     fn errors_for_unusable_files_name_the_problem() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, bytes: &[u8]| {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             write_atomic(&path, bytes, MODE_PRIVATE).unwrap();
             path
         };
         let (certificate, key) = (fixture("server.pem"), fixture("server-key.pem"));
         let encrypted = b"-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
         for (certificate, key, words) in [
-            (&folder.path().join("none"), &key, "cannot read"),
+            (&dir.path().join("none"), &key, "cannot read"),
             (&key, &certificate, "holds no certificate"),
             (&certificate, &certificate, "holds no private key"),
             (&write("a.der", b"\x30\x82\x01\xff\xfe"), &key, "is not a PEM file"),

@@ -73,9 +73,9 @@ impl FromStr for Binary {
 /// there. The command does not overwrite an existing file, and does nothing if the directory is read-only, as
 /// on Flatcar.
 pub(super) fn link_line(path: &str) -> Option<String> {
-    let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
     let (link_folder, _) = LINK_PATH.rsplit_once('/')?;
-    let is_found = [link_folder, "/usr/bin", "/bin"].contains(&folder);
+    let is_found = [link_folder, "/usr/bin", "/bin"].contains(&dir);
     (!is_found)
         .then(|| format!("test -e {LINK_PATH} || test ! -w {link_folder} || ln -sf {path} {LINK_PATH}"))
 }

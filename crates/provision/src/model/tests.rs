@@ -48,9 +48,9 @@ fn documents(format: Format) -> Vec<(&'static str, Vec<OutputFile>)> {
 #[test]
 fn committed_files_match_the_generated_output() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for (folder, files) in Format::ALL.into_iter().flat_map(documents) {
+    for (dir, files) in Format::ALL.into_iter().flat_map(documents) {
         for file in files {
-            let path = root.join(folder).join(&file.path);
+            let path = root.join(dir).join(&file.path);
             if std::env::var_os("UPDATE_EXPECT").is_some() {
                 corediscover_model::testing::regenerate(&path, &file.text);
             }

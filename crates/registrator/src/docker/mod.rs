@@ -161,8 +161,7 @@ impl DockerEngine {
 
 /// Returns the first well-known socket that exists, or Docker's default path if none does.
 fn default_socket() -> PathBuf {
-    let of_user =
-        std::env::var_os("XDG_RUNTIME_DIR").map(|folder| Path::new(&folder).join("podman/podman.sock"));
+    let of_user = std::env::var_os("XDG_RUNTIME_DIR").map(|dir| Path::new(&dir).join("podman/podman.sock"));
     let of_machine = [SOCKET_OF_THE_ORIGINAL, SOCKET_DEFAULT, SOCKET_OF_PODMAN].map(PathBuf::from);
     let found = of_machine.into_iter().chain(of_user).find(|path| path.exists());
     found.unwrap_or_else(|| PathBuf::from(SOCKET_DEFAULT))

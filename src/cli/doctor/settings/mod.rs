@@ -181,8 +181,8 @@ impl Settings {
         let source = match start.with_context(|| format!("{path} has no ExecStart")) {
             Ok(start) => {
                 let words = settings_file::with_flag(start.words, "--settings", file.as_deref());
-                let folder = command_line::variable(&unit.texts(), CONFIG_DIR_VARIABLE);
-                self.read_with_folder(words, folder.as_deref()).map(|unread| {
+                let dir = command_line::variable(&unit.texts(), CONFIG_DIR_VARIABLE);
+                self.read_with_folder(words, dir.as_deref()).map(|unread| {
                     let source = match (file, unit.drop_ins.len()) {
                         (Some(file), _) => format!("from {file}, with the remaining settings from {path}"),
                         (None, 0) => format!("from {path}"),
@@ -226,20 +226,20 @@ impl Settings {
     ///
     /// Returns a note for the report if the directory is unusable, for example because only root and the
     /// agent may read it.
-    fn read_with_folder(&mut self, words: Vec<String>, folder: Option<&str>) -> anyhow::Result<String> {
+    fn read_with_folder(&mut self, words: Vec<String>, dir: Option<&str>) -> anyhow::Result<String> {
         let is_flag = |word: &String| {
             let name = word.split('=').next().unwrap_or_default();
             matches!(name, "-config-dir" | "--config-dir")
         };
-        let Some(folder) = folder.filter(|_| !words.iter().any(is_flag)) else {
+        let Some(dir) = dir.filter(|_| !words.iter().any(is_flag)) else {
             return self.read_command(words).map(|()| String::new());
         };
-        let whole = settings_file::with_flag(words.clone(), "--config-dir", Some(folder));
+        let whole = settings_file::with_flag(words.clone(), "--config-dir", Some(dir));
         let Err(error) = self.read_command(whole) else { return Ok(String::new()) };
         self.read_command(words)?;
         // Configuration errors span several lines; join them into one.
         let reason: Vec<String> = causes(&error).split_whitespace().map(str::to_owned).collect();
-        Ok(format!(", without the agent's configuration in {folder} ({})", reason.join(" ")))
+        Ok(format!(", without the agent's configuration in {dir} ({})", reason.join(" ")))
     }
 
     fn read_command(&mut self, words: Vec<String>) -> anyhow::Result<()> {

@@ -65,8 +65,8 @@ fn resolver_serves_containers_unless_the_agent_does() {
 
 #[test]
 fn settings_file_takes_precedence_over_unit_flags() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("corediscover.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("corediscover.yaml");
     write_atomic(&path, b"dns_port: 5353\nclient: 127.0.0.1,172.17.0.1\n", MODE_PUBLIC).unwrap();
     let drop_in = format!("[Service]\nEnvironment={VARIABLE}={}\n", path.display());
     let gossip = Etcd::Absent { join: vec!["10.0.0.1".parse().unwrap()] };
@@ -88,9 +88,9 @@ fn settings_file_takes_precedence_over_unit_flags() {
 
 #[test]
 fn agent_address_is_read_from_the_units_config_dir() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("https.json");
-    let name = folder.path().display();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("https.json");
+    let name = dir.path().display();
     let drop_in = format!("[Service]\nEnvironment={CONFIG_DIR_VARIABLE}={name}\n");
     let gossip = Etcd::Absent { join: vec!["10.0.0.1".parse().unwrap()] };
     for etcd in [Spec::default().etcd, gossip] {

@@ -67,8 +67,8 @@ fn a_crash_at_any_moment_loses_no_acknowledged_write() {
     play("crashes at any moment", |seed| {
         let run = recorded(seed);
         let disk = SimulatedDisk::new(seed);
-        for folder in [LOG, SNAPSHOTS] {
-            disk.create_folder(Path::new(folder)).unwrap();
+        for dir in [LOG, SNAPSHOTS] {
+            disk.create_folder(Path::new(dir)).unwrap();
         }
         let (mut known, mut random) = (Progress::default(), seed);
         let journal = run.disk.journal();
@@ -183,7 +183,7 @@ fn corruption_is_harmless_or_reported_with_file_and_offset() {
 #[test]
 fn an_unreadable_file_is_named_in_the_error() {
     let run = recorded(1);
-    for path in [LOG, SNAPSHOTS].iter().flat_map(|folder| run.disk.list(Path::new(folder)).unwrap()) {
+    for path in [LOG, SNAPSHOTS].iter().flat_map(|dir| run.disk.list(Path::new(dir)).unwrap()) {
         let disk = run.disk.copy();
         disk.set(|faults| faults.unreadable.extend([path.clone()]));
         let refused = recover(&disk, &run.history, run.known).unwrap().unwrap_err();

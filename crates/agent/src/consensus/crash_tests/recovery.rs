@@ -183,8 +183,8 @@ pub(super) fn damage_everything(run: &Run, what: &str) -> (u32, u32) {
     let (mut refused, mut harmless) = (0, 0);
     let mut random = 1;
     let disk = &run.disk;
-    let folders = [Path::new(LOG), Path::new(SNAPSHOTS)];
-    for path in folders.iter().flat_map(|folder| disk.list(folder).unwrap()) {
+    let dirs = [Path::new(LOG), Path::new(SNAPSHOTS)];
+    for path in dirs.iter().flat_map(|dir| disk.list(dir).unwrap()) {
         let length = disk.read(&path).unwrap().len();
         let mut try_it = |damage: &dyn Fn(&SimulatedDisk), how: String| {
             let damaged = disk.copy();

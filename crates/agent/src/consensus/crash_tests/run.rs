@@ -101,7 +101,7 @@ pub(super) struct Run {
 pub(super) fn settings(disk: &SimulatedDisk) -> LogSettings {
     LogSettings {
         disk: Arc::new(disk.clone()),
-        folder: PathBuf::from(LOG),
+        dir: PathBuf::from(LOG),
         first_bytes: SEGMENT_BYTES,
         max_bytes: 2 * SEGMENT_BYTES,
     }

@@ -64,7 +64,7 @@ impl Files {
             active
         } else {
             let capacity = settings.capacity_of(1);
-            let first = segment::create(&*settings.disk, &settings.folder, 1, capacity)?;
+            let first = segment::create(&*settings.disk, &settings.dir, 1, capacity)?;
             (first, segment::HEADER_BYTES as u64, None)
         };
         Ok(Self {
@@ -211,8 +211,8 @@ impl Files {
         let sequence = self.active.sequence + 1;
         let capacity = self.settings.capacity_of(sequence).max(need);
         let disk = &*self.settings.disk;
-        let made = if may_fit(disk, &self.settings.folder, capacity) {
-            segment::create(disk, &self.settings.folder, sequence, capacity)
+        let made = if may_fit(disk, &self.settings.dir, capacity) {
+            segment::create(disk, &self.settings.dir, sequence, capacity)
         } else {
             Err(io::ErrorKind::StorageFull.into())
         };
@@ -263,15 +263,15 @@ impl Files {
         let sequence = self.active.sequence + 1;
         let capacity = self.settings.capacity_of(sequence);
         let disk = Arc::clone(&self.settings.disk);
-        let folder = self.settings.folder.clone();
+        let dir = self.settings.dir.clone();
         // Check the space first: otherwise every attempt would fill a nearly full disk to the last byte.
-        if !may_fit(&*disk, &folder, capacity) {
+        if !may_fit(&*disk, &dir, capacity) {
             self.next =
                 NextSegment::Missing(Some(io::Error::from(io::ErrorKind::StorageFull).to_string().into()));
             return Ok(());
         }
         let threads = disk.threads();
-        let make = move || segment::create(&*disk, &folder, sequence, capacity);
+        let make = move || segment::create(&*disk, &dir, sequence, capacity);
         if threads {
             let thread = std::thread::Builder::new().name("log segment".to_owned()).spawn(make)?;
             self.next = NextSegment::Making(thread, why);
@@ -319,9 +319,9 @@ impl Files {
         match removed {
             Err(error) if is_full(&error) => {
                 if !std::mem::replace(&mut self.unremoved, true) {
-                    let folder = self.settings.folder.display();
+                    let dir = self.settings.dir.display();
                     tracing::warn!(
-                        "not enough disk space to remove purged Raft log segments in {folder}: {error}"
+                        "not enough disk space to remove purged Raft log segments in {dir}: {error}"
                     );
                 }
                 Ok(())
@@ -341,7 +341,7 @@ impl Files {
         {
             self.settings.disk.remove(&older.path)?;
             // Sync after each one: after a crash, a gap would look like a lost segment.
-            self.settings.disk.sync_folder(&self.settings.folder)?;
+            self.settings.disk.sync_folder(&self.settings.dir)?;
             self.closed.pop_front();
         }
         Ok(())

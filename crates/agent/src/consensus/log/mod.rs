@@ -55,7 +55,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 pub(super) struct LogSettings {
     pub(super) disk: Arc<dyn Disk>,
     /// The directory of the segments. It must contain nothing else.
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     /// Size of the first segment in bytes.
     pub(super) first_bytes: u64,
     /// Maximum size of a segment in bytes.
@@ -64,13 +64,8 @@ pub(super) struct LogSettings {
 
 impl LogSettings {
     /// Settings with the default segment sizes.
-    pub(super) fn in_folder(disk: Arc<dyn Disk>, folder: &Path) -> Self {
-        Self {
-            disk,
-            folder: folder.to_owned(),
-            first_bytes: SEGMENT_BYTES_FIRST,
-            max_bytes: SEGMENT_BYTES_MAX,
-        }
+    pub(super) fn in_folder(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+        Self { disk, dir: dir.to_owned(), first_bytes: SEGMENT_BYTES_FIRST, max_bytes: SEGMENT_BYTES_MAX }
     }
 
     fn capacity_of(&self, sequence: u64) -> u64 {
@@ -101,7 +96,7 @@ impl Log {
     /// # Errors
     /// On an I/O error, or on damage other than a torn tail. The error then names the file and the offset.
     pub(super) fn open(settings: LogSettings) -> anyhow::Result<Self> {
-        let shown = settings.folder.display().to_string();
+        let shown = settings.dir.display().to_string();
         let (content, files) = Self::read(settings)?;
         let writer = Writer::start(files).with_context(|| format!("cannot start the log in {shown}"))?;
         Ok(Self::with(content, Some(writer)))
@@ -117,16 +112,15 @@ impl Log {
     }
 
     fn read(settings: LogSettings) -> anyhow::Result<(Content, Files)> {
-        let (disk, folder) = (Arc::clone(&settings.disk), settings.folder.clone());
-        disk.create_folder(&folder)
-            .with_context(|| format!("cannot create the directory {}", folder.display()))?;
-        if let Some(parent) = folder.parent() {
+        let (disk, dir) = (Arc::clone(&settings.disk), settings.dir.clone());
+        disk.create_folder(&dir).with_context(|| format!("cannot create the directory {}", dir.display()))?;
+        if let Some(parent) = dir.parent() {
             disk.sync_folder(parent).with_context(|| format!("cannot sync {}", parent.display()))?;
         }
-        let mut recovered = recovery::recover(&*disk, &folder)?;
+        let mut recovered = recovery::recover(&*disk, &dir)?;
         let content = std::mem::take(&mut recovered.content);
         let files = Files::new(settings, recovered, content.marks.clone())
-            .with_context(|| format!("cannot start the log in {}", folder.display()))?;
+            .with_context(|| format!("cannot start the log in {}", dir.display()))?;
         Ok((content, files))
     }
 

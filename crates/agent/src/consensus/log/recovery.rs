@@ -108,7 +108,7 @@ pub(super) struct RecoveredLog {
     pub(super) sealed: bool,
 }
 
-/// Reads the log in `folder`, which may be empty.
+/// Reads the log in `dir`, which may be empty.
 ///
 /// After a process was killed, the page cache may hold bytes that are not on the disk, even after a failed
 /// sync. Recovery therefore makes the accepted data durable again: it syncs the directory and rewrites the
@@ -116,7 +116,7 @@ pub(super) struct RecoveredLog {
 ///
 /// # Errors
 /// When a file is damaged. The error names the file and the offset.
-pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<RecoveredLog> {
+pub(super) fn recover(disk: &dyn Disk, dir: &Path) -> anyhow::Result<RecoveredLog> {
     let mut recovered = RecoveredLog {
         content: Content::default(),
         closed: VecDeque::new(),
@@ -128,10 +128,10 @@ pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovere
     let mut last_ordinal: Option<u64> = None;
     let mut torn: Option<(String, usize)> = None;
     let mut last_frame = None;
-    let sequences = segment::list(disk, folder)?;
-    disk.sync_folder(folder).with_context(|| format!("cannot sync {}", folder.display()))?;
+    let sequences = segment::list(disk, dir)?;
+    disk.sync_folder(dir).with_context(|| format!("cannot sync {}", dir.display()))?;
     for sequence in sequences {
-        let (segment, bytes) = segment::open(disk, folder, sequence).hint(ADVICE)?;
+        let (segment, bytes) = segment::open(disk, dir, sequence).hint(ADVICE)?;
         let shown = segment.path.display().to_string();
         let scan = segment::scan(&bytes, segment.salt, last_ordinal);
         if let (Some((file, offset)), false) = (&torn, scan.frames.is_empty()) {
@@ -184,7 +184,7 @@ pub(super) fn recover(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Recovere
     }
     recovered.ordinal = last_ordinal.map_or(0, |last| last + 1);
     finish(&mut recovered.content)
-        .with_context(|| format!("the log in {} cannot be used", folder.display()))
+        .with_context(|| format!("the log in {} cannot be used", dir.display()))
         .hint(ADVICE)?;
     Ok(recovered)
 }

@@ -40,20 +40,20 @@ pub(super) struct Segment {
     pub(super) capacity: u64,
 }
 
-pub(super) fn path_of(folder: &Path, sequence: u64) -> PathBuf {
-    folder.join(format!("{sequence:020}.{EXTENSION}"))
+pub(super) fn path_of(dir: &Path, sequence: u64) -> PathBuf {
+    dir.join(format!("{sequence:020}.{EXTENSION}"))
 }
 
 /// Creates a segment of `capacity` bytes under a temporary name, fills it with zeros, and renames it.
 ///
 /// # Errors
 /// On an I/O error, most often a full disk. The unfinished file is then removed.
-pub(super) fn create(disk: &dyn Disk, folder: &Path, sequence: u64, capacity: u64) -> io::Result<Segment> {
-    let path = path_of(folder, sequence);
+pub(super) fn create(disk: &dyn Disk, dir: &Path, sequence: u64, capacity: u64) -> io::Result<Segment> {
+    let path = path_of(dir, sequence);
     let unfinished = path.with_extension(EXTENSION_UNFINISHED);
     let created = fill(disk, &unfinished, sequence, capacity)
         .and_then(|made| disk.rename(&unfinished, &path).map(|()| made))
-        .and_then(|made| disk.sync_folder(folder).map(|()| made));
+        .and_then(|made| disk.sync_folder(dir).map(|()| made));
     match created {
         Ok((file, salt)) => Ok(Segment { file, path, sequence, salt, capacity }),
         Err(error) => {
@@ -89,13 +89,13 @@ fn header(sequence: u64, salt: u64) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// The sequence numbers of the segments in `folder`, ascending; removes unfinished ones.
+/// The sequence numbers of the segments in `dir`, ascending; removes unfinished ones.
 ///
 /// # Errors
 /// When a segment between two others is missing, or a file has an unexpected name.
-pub(super) fn list(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Vec<u64>> {
+pub(super) fn list(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Vec<u64>> {
     let mut sequences = Vec::new();
-    for path in disk.list(folder).with_context(|| format!("cannot read {}", folder.display()))? {
+    for path in disk.list(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some(EXTENSION_UNFINISHED) => {
                 disk.remove(&path).with_context(|| format!("cannot remove {}", path.display()))?;
@@ -111,7 +111,7 @@ pub(super) fn list(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Vec<u64>> {
     }
     sequences.sort_unstable();
     for pair in sequences.windows(2) {
-        ensure!(pair[0] + 1 == pair[1], "log segment {} is missing", path_of(folder, pair[0] + 1).display());
+        ensure!(pair[0] + 1 == pair[1], "log segment {} is missing", path_of(dir, pair[0] + 1).display());
     }
     Ok(sequences)
 }
@@ -120,8 +120,8 @@ pub(super) fn list(disk: &dyn Disk, folder: &Path) -> anyhow::Result<Vec<u64>> {
 ///
 /// # Errors
 /// When the file is not a segment, has another format version, or has a damaged header.
-pub(super) fn open(disk: &dyn Disk, folder: &Path, sequence: u64) -> anyhow::Result<(Segment, Vec<u8>)> {
-    let path = path_of(folder, sequence);
+pub(super) fn open(disk: &dyn Disk, dir: &Path, sequence: u64) -> anyhow::Result<(Segment, Vec<u8>)> {
+    let path = path_of(dir, sequence);
     let file = disk.open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     let bytes = disk.read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let shown = path.display();

@@ -24,16 +24,16 @@ use crate::handle::Replica;
 
 pub(super) const SMALL: u64 = 4096;
 
-fn settings(folder: &Path) -> LogSettings {
+fn settings(dir: &Path) -> LogSettings {
     LogSettings {
         first_bytes: SMALL,
         max_bytes: 2 * SMALL,
-        ..LogSettings::in_folder(Arc::new(HostDisk), folder)
+        ..LogSettings::in_folder(Arc::new(HostDisk), dir)
     }
 }
 
-fn open(folder: &Path) -> Log {
-    Log::open(settings(folder)).unwrap()
+fn open(dir: &Path) -> Log {
+    Log::open(settings(dir)).unwrap()
 }
 
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
@@ -58,12 +58,12 @@ struct InMemory;
 
 impl StoreBuilder<TypeConfig, Log, StateMachine, tempfile::TempDir> for OnDisk {
     async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError<TypeConfig>> {
-        let folder = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::in_folder(&folder.path().join("snapshots")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let store = SnapshotStore::in_folder(&dir.path().join("snapshots")).unwrap();
         let machine =
             StateMachine::open(store, Arc::new(Replica::default()), Arc::new(Feed::default())).unwrap();
-        let log = open(&folder.path().join("log"));
-        Ok((folder, log, machine))
+        let log = open(&dir.path().join("log"));
+        Ok((dir, log, machine))
     }
 }
 
@@ -84,8 +84,8 @@ async fn the_log_and_the_state_machine_pass_the_test_suite_of_openraft() {
 
 #[tokio::test]
 async fn acknowledged_entries_survive_reopening_over_many_segments() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = open(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path());
     assert!(log.is_empty());
     for index in 0..200 {
         log.blocking_append([entry(1, index, 100)]).await.unwrap();
@@ -93,9 +93,9 @@ async fn acknowledged_entries_survive_reopening_over_many_segments() {
     log.save_vote(&Vote::new(7, 42)).await.unwrap();
     log.save_committed(Some(log_id(1, 150))).await.unwrap();
     log.close();
-    let segments = || std::fs::read_dir(folder.path()).unwrap().count();
+    let segments = || std::fs::read_dir(dir.path()).unwrap().count();
     assert!(segments() > 3, "{}", segments());
-    let mut log = open(folder.path());
+    let mut log = open(dir.path());
     assert_eq!(entries(&log).await, (0..200).map(|index| entry(1, index, 100)).collect::<Vec<_>>());
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(7, 42)));
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(1, 150)));
@@ -104,7 +104,7 @@ async fn acknowledged_entries_survive_reopening_over_many_segments() {
     log.blocking_append([entry(2, 191, 5000), entry(2, 192, 0)]).await.unwrap();
     log.close();
     assert!(segments() <= 4, "purged segments are removed: {}", segments());
-    let mut log = open(folder.path());
+    let mut log = open(dir.path());
     let indexes: Vec<_> = entries(&log).await.iter().map(|entry| entry.log_id).collect();
     let want: Vec<_> = (181..=190).map(|at| log_id(1, at)).chain([log_id(2, 191), log_id(2, 192)]).collect();
     assert_eq!(indexes, want);
@@ -113,7 +113,7 @@ async fn acknowledged_entries_survive_reopening_over_many_segments() {
     log.purge(log_id(3, 1000)).await.unwrap();
     log.blocking_append([entry(3, 1001, 1)]).await.unwrap();
     log.close();
-    let log = open(folder.path());
+    let log = open(dir.path());
     assert_eq!(entries(&log).await, [entry(3, 1001, 1)], "a snapshot was installed ahead of the log");
 }
 
@@ -203,12 +203,12 @@ async fn damage_before_the_last_frame_is_reported_with_file_and_offset() {
 
 #[tokio::test]
 async fn damage_in_the_last_frame_is_detected_once_it_is_sealed() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = open(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path());
     log.blocking_append([entry(1, 0, 40), entry(1, 1, 40)]).await.unwrap();
     log.save_vote(&Vote::new(4, 2)).await.unwrap();
     log.close();
-    let path = path_of(folder.path(), 1);
+    let path = path_of(dir.path(), 1);
     let good = std::fs::read(&path).unwrap();
     let end = good[..SECTOR_BYTES].iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let last_frame = end - 17 - FRAME_HEADER_BYTES - 1;
@@ -218,27 +218,27 @@ async fn damage_in_the_last_frame_is_detected_once_it_is_sealed() {
         let mut bad = good.clone();
         bad[range.clone()].fill(fill);
         write_atomic(&path, &bad, MODE_PRIVATE).unwrap();
-        let Err(error) = Log::open(settings(folder.path())) else { panic!("{range:?} went unnoticed") };
+        let Err(error) = Log::open(settings(dir.path())) else { panic!("{range:?} went unnoticed") };
         assert!(format!("{error:#}").contains("is damaged at offset "), "{error:#}");
     }
     // Damage to the seal alone loses nothing.
     let mut bad = good.clone();
     bad[SECTOR_BYTES..].fill(0xff);
     write_atomic(&path, &bad, MODE_PRIVATE).unwrap();
-    let mut log = open(folder.path());
+    let mut log = open(dir.path());
     assert_eq!(entries(&log).await.len(), 2);
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(4, 2)));
 }
 
 #[tokio::test]
 async fn missing_or_damaged_older_segment_is_an_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = open(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path());
     for index in 0..200 {
         log.blocking_append([entry(1, index, 100)]).await.unwrap();
     }
     log.close();
-    let second = path_of(folder.path(), 2);
+    let second = path_of(dir.path(), 2);
     let good = std::fs::read(&second).unwrap();
     let zeroed: Vec<u8> =
         good[..HEADER_BYTES].iter().copied().chain(std::iter::repeat_n(0, good.len() - 64)).collect();
@@ -250,10 +250,10 @@ async fn missing_or_damaged_older_segment_is_an_error() {
     };
     for bad in [zeroed, last_broken] {
         write_atomic(&second, &bad, MODE_PRIVATE).unwrap();
-        assert!(Log::open(settings(folder.path())).is_err(), "acknowledged entries are never skipped");
+        assert!(Log::open(settings(dir.path())).is_err(), "acknowledged entries are never skipped");
     }
     std::fs::remove_file(&second).unwrap();
-    let Err(error) = Log::open(settings(folder.path())) else { panic!("opened without segment 2") };
+    let Err(error) = Log::open(settings(dir.path())) else { panic!("opened without segment 2") };
     assert!(error.to_string().contains("is missing"), "{error:#}");
 }
 
@@ -286,8 +286,8 @@ async fn frame_embedded_in_a_value_is_not_mistaken_for_a_real_one() {
 
 #[tokio::test]
 async fn nothing_is_acknowledged_after_a_write_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let inner = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let inner = dir.path().join("log");
     let mut log = open(&inner);
     log.blocking_append([entry(1, 0, 100)]).await.unwrap();
     std::fs::remove_dir_all(&inner).unwrap();
@@ -364,8 +364,8 @@ proptest! {
     fn reopened_log_equals_one_that_was_never_closed(steps in steps()) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let folder = tempfile::tempdir().unwrap();
-            let mut log = open(folder.path());
+            let dir = tempfile::tempdir().unwrap();
+            let mut log = open(dir.path());
             let mut twin = Log::in_memory();
             let mut term = 1;
             for step in steps.into_iter().chain([Step::Reopen]) {
@@ -397,7 +397,7 @@ proptest! {
                 match step {
                     Step::Reopen => {
                         log.close();
-                        log = open(folder.path());
+                        log = open(dir.path());
                         assert_eq!(entries(&log).await, entries(&twin).await);
                         assert_eq!(log.get_log_state().await.unwrap(), twin.get_log_state().await.unwrap());
                         assert_eq!(log.read_vote().await.unwrap(), twin.read_vote().await.unwrap());

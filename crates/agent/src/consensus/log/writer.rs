@@ -237,7 +237,7 @@ impl WriterState {
         if !self.queue.set_space(space.clone()) {
             return;
         }
-        let folder = self.files.settings.folder.display();
+        let dir = self.files.settings.dir.display();
         if let Some(why) = space.why {
             let room = match space.room {
                 Room::Enough => "enough",
@@ -245,9 +245,9 @@ impl WriterState {
                 Room::Full => "full",
                 Room::Stuck => "writes blocked",
             };
-            tracing::warn!(room, %why, "not enough disk space for the Raft log in {folder}");
+            tracing::warn!(room, %why, "not enough disk space for the Raft log in {dir}");
         } else {
-            tracing::info!("disk space is available again for the Raft log in {folder}");
+            tracing::info!("disk space is available again for the Raft log in {dir}");
         }
     }
 
@@ -268,8 +268,8 @@ impl WriterState {
     }
 
     fn fail(&mut self, error: &io::Error) -> NextStep {
-        let folder = self.files.settings.folder.display();
-        let failure = Failure(error.kind(), format!("cannot write the log in {folder}: {error}").into());
+        let dir = self.files.settings.dir.display();
+        let failure = Failure(error.kind(), format!("cannot write the log in {dir}: {error}").into());
         tracing::error!("{}", failure.1);
         self.group.extend(self.queue.fail(&failure));
         self.group.drain(..).for_each(|job| job.answer(Err(failure.error())));

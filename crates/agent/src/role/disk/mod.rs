@@ -48,8 +48,8 @@ pub(crate) fn look(
 ) -> anyhow::Result<StartupRole> {
     let Some(data) = data else { return Ok(StartupRole { life: 0, server: flags, by_flags: flags }) };
     let life = load(disk, data)?;
-    let folder = data.join(consensus::FOLDER);
-    if let Some(owner) = consensus::owner_of(disk, &folder)?
+    let dir = data.join(consensus::FOLDER);
+    if let Some(owner) = consensus::owner_of(disk, &dir)?
         && life > 0
         && owner == incarnation.node_id_in_life(life - 1)
     {
@@ -57,13 +57,13 @@ pub(crate) fn look(
         archive(disk, data, life - 1)?;
     }
     let successor = consensus::owner_of(disk, &data.join(consensus::NEXT_FOLDER))?;
-    if life > 0 && successor == Some(incarnation.node_id_in_life(life)) && !is_there(disk, &folder)? {
+    if life > 0 && successor == Some(incarnation.node_id_in_life(life)) && !is_there(disk, &dir)? {
         // A crash interrupted `succeed`; nothing else leaves this state.
         install_successor(disk, data)?;
     } else if let Err(error) = forget_successor(disk, data) {
         // Leftovers of an incomplete recovery. A later generation would mistake them for its own log, so they
         // must be removed. The current generation can run with them, but cannot end until they are removed.
-        if !(is_there(disk, &folder)? && lacks_room(&error)) {
+        if !(is_there(disk, &dir)? && lacks_room(&error)) {
             return Err(error);
         }
         tracing::warn!(
@@ -71,7 +71,7 @@ pub(crate) fn look(
             "cannot remove the files of an incomplete recovery: the disk is full"
         );
     }
-    let there = is_there(disk, &folder)?;
+    let there = is_there(disk, &dir)?;
     let by_flags = flags && life == 0;
     Ok(StartupRole { life, server: there || by_flags, by_flags })
 }
@@ -144,23 +144,23 @@ fn forget_successor(disk: &dyn Disk, data: &Path) -> anyhow::Result<()> {
 
 /// Renames the successor cluster's prepared directory to the Raft directory, which must already be archived.
 fn install_successor(disk: &dyn Disk, data: &Path) -> anyhow::Result<()> {
-    let (next, folder) = (data.join(consensus::NEXT_FOLDER), data.join(consensus::FOLDER));
-    disk.rename(&next, &folder)
-        .with_context(|| format!("cannot move {} to {}", next.display(), folder.display()))?;
+    let (next, dir) = (data.join(consensus::NEXT_FOLDER), data.join(consensus::FOLDER));
+    disk.rename(&next, &dir)
+        .with_context(|| format!("cannot move {} to {}", next.display(), dir.display()))?;
     disk.sync_folder(data).with_context(|| format!("cannot sync {}", data.display()))
 }
 
 fn archive(disk: &dyn Disk, data: &Path, life: u32) -> anyhow::Result<()> {
-    let folder = data.join(consensus::FOLDER);
+    let dir = data.join(consensus::FOLDER);
     let away = data.join(format!("{}.retired-{life}", consensus::FOLDER));
-    match disk.rename(&folder, &away) {
+    match disk.rename(&dir, &away) {
         Ok(()) => {
-            tracing::info!(from = %folder.display(), to = %away.display(), "archived the Raft directory");
+            tracing::info!(from = %dir.display(), to = %away.display(), "archived the Raft directory");
             disk.sync_folder(data).with_context(|| format!("cannot sync {}", data.display()))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error)
-            .with_context(|| format!("cannot move {} to {}", folder.display(), away.display()))
+            .with_context(|| format!("cannot move {} to {}", dir.display(), away.display()))
             .hint("free disk space or repair the disk, then start the agent again; no data is lost"),
     }
 }

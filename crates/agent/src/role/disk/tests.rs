@@ -12,8 +12,8 @@ use crate::consensus::{FOLDER, NEXT_FOLDER, owner_of};
 
 #[test]
 fn the_role_on_disk_takes_precedence_over_the_flags() {
-    let folder = tempfile::tempdir().unwrap();
-    let (data, incarnation) = (folder.path(), Incarnation::from_random(7));
+    let dir = tempfile::tempdir().unwrap();
+    let (data, incarnation) = (dir.path(), Incarnation::from_random(7));
     let look = |flags| look(&HostDisk, Some(data), flags, &incarnation).unwrap();
     assert_eq!(look(false), StartupRole { life: 0, server: false, by_flags: false });
     assert_eq!(look(true), StartupRole { life: 0, server: true, by_flags: true });
@@ -28,8 +28,8 @@ fn the_role_on_disk_takes_precedence_over_the_flags() {
 
 #[test]
 fn interrupted_archiving_is_completed_at_the_next_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let (data, incarnation) = (folder.path(), Incarnation::from_random(7));
+    let dir = tempfile::tempdir().unwrap();
+    let (data, incarnation) = (dir.path(), Incarnation::from_random(7));
     std::fs::create_dir(data.join("raft")).unwrap();
     let owner = format!(r#"{{"format": 1, "node": {}, "cluster": null}}"#, incarnation.node_id());
     write_atomic(&data.join("raft/owner.json"), owner.as_bytes(), MODE_PRIVATE).unwrap();
@@ -50,12 +50,12 @@ fn machine() -> Incarnation {
 /// The disk of a generation 0 server with a prepared successor cluster.
 fn with_successor_at_hand() -> SimulatedDisk {
     let disk = SimulatedDisk::new(3);
-    for (folder, life) in [(FOLDER, 0), (NEXT_FOLDER, 1)] {
-        let folder = Path::new(DATA).join(folder);
-        disk.create_folder(&folder).unwrap();
+    for (dir, life) in [(FOLDER, 0), (NEXT_FOLDER, 1)] {
+        let dir = Path::new(DATA).join(dir);
+        disk.create_folder(&dir).unwrap();
         let owner =
             format!(r#"{{"format": 1, "node": {}, "cluster": null}}"#, machine().node_id_in_life(life));
-        write_atomic_on(&disk, &folder.join("owner.json"), owner.as_bytes(), MODE_PRIVATE).unwrap();
+        write_atomic_on(&disk, &dir.join("owner.json"), owner.as_bytes(), MODE_PRIVATE).unwrap();
     }
     disk.sync_folder(Path::new(DATA)).unwrap();
     disk

@@ -17,9 +17,9 @@ const ROUNDS_MAX: usize = 60;
 
 #[test]
 fn every_scenario_has_the_expected_transcript() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scenarios/election");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scenarios/election");
     let update = std::env::var_os("UPDATE_EXPECT").is_some();
-    let mut files: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     assert!(!files.is_empty());
     for file in files {

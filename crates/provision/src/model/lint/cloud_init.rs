@@ -213,8 +213,8 @@ fn judge_permissions(value: &Node) -> Option<Finding> {
 
 /// The unit that a file or drop-in belongs to: `a.service` for `…/a.service` and for `…/a.service.d/1.conf`.
 fn unit_of(path: &str) -> &str {
-    let (folder, file) = path.rsplit_once('/').unwrap_or(("", path));
-    let unit = folder.rsplit('/').next().and_then(|folder| folder.strip_suffix(".d"));
+    let (dir, file) = path.rsplit_once('/').unwrap_or(("", path));
+    let unit = dir.rsplit('/').next().and_then(|dir| dir.strip_suffix(".d"));
     unit.unwrap_or(file)
 }
 

@@ -163,7 +163,7 @@ fn opens_docker(text: &str) -> bool {
 
 /// Whether `path` is in a temporary directory.
 fn is_temporary(path: &str) -> bool {
-    ["/tmp/", "/var/tmp/"].iter().any(|folder| path.starts_with(folder))
+    ["/tmp/", "/var/tmp/"].iter().any(|dir| path.starts_with(dir))
 }
 
 /// Returns the contents of the units and drop-ins under `path`, each with the unit's name.

@@ -107,18 +107,18 @@ fn by_key(pairs: &Value) -> Value {
     for pair in items(pairs) {
         let Value::Pointer(record) = pair else { continue };
         let key = record.text("Key");
-        let Some((folder, rest)) = split_once(&key).filter(|(_, rest)| !rest.is_empty()) else { continue };
+        let Some((dir, rest)) = split_once(&key).filter(|(_, rest)| !rest.is_empty()) else { continue };
         let shortened = Value::Pointer(KEY_PAIR.fill(|field| match field {
             "Key" => rest.into(),
             field => record.get(field).cloned().unwrap_or_default(),
         }));
-        let folder = Key::Text(folder.into());
-        let group = match groups.get(&folder) {
+        let dir = Key::Text(dir.into());
+        let group = match groups.get(&dir) {
             Some(Value::Map(group)) => group,
             _ => Map::new(INNER, []),
         };
         group.insert(Key::Text(rest.into()), shortened);
-        groups.insert(folder, Value::Map(group));
+        groups.insert(dir, Value::Map(group));
     }
     Value::Map(groups)
 }
@@ -169,18 +169,18 @@ fn explode(map: &Map, path: &[u8], value: Value, whole: &[u8]) -> Result<(), Str
     let mut map = map.clone();
     let (mut rest, mut whole) = (path, whole);
     while let Some(slash) = rest.iter().position(|byte| *byte == b'/') {
-        let folder = Key::Text(rest[..slash].into());
-        let inner = map.get(&folder).unwrap_or_else(|| {
+        let dir = Key::Text(rest[..slash].into());
+        let inner = map.get(&dir).unwrap_or_else(|| {
             let inner = Value::Map(Map::new(MAP, []));
-            map.insert(folder.clone(), inner.clone());
+            map.insert(dir.clone(), inner.clone());
             inner
         });
         let Value::Map(inner) = inner else {
             let mut shown = print::Printer::new(Vec::new());
             shown.print(&inner, 'q');
-            let (whole, folder) = (quote(whole), quote(&rest[..slash]));
+            let (whole, dir) = (quote(whole), quote(&rest[..slash]));
             let held = String::from_utf8_lossy(&shown.out).into_owned();
-            return Err(format!("not a map: {whole}: {folder} already has value {held}"));
+            return Err(format!("not a map: {whole}: {dir} already has value {held}"));
         };
         map = inner;
         whole = rest;

@@ -23,7 +23,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> Self {
-        let answers = fs::read(folder().join("answers.json")).unwrap();
+        let answers = fs::read(dir().join("answers.json")).unwrap();
         Self { answers: serde_json::from_slice(&answers).unwrap(), known: RefCell::default() }
     }
 
@@ -115,7 +115,7 @@ impl Facts for World {
     }
 }
 
-fn folder() -> PathBuf {
+fn dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/templates")
 }
 
@@ -178,8 +178,7 @@ fn difference(path: &Path) -> Option<String> {
 
 #[test]
 fn templates_render_as_consul_template_does() {
-    let mut paths: Vec<PathBuf> =
-        fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut paths: Vec<PathBuf> = fs::read_dir(dir()).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "ctmpl"));
     paths.sort();
     assert!(paths.len() > 80);
