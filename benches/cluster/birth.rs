@@ -39,7 +39,11 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
         goal,
     };
     Ok(vec![
-        row("last claim of 7 machines → all agree on a leader", figure("", after_claim), Some(1000.0)),
+        row(
+            "last of 7 machines registers in etcd → all agree on a leader",
+            figure("", after_claim),
+            Some(1000.0),
+        ),
         row("start of 7 processes → all agree on a leader", figure("", after_start), None),
     ])
 }

@@ -29,9 +29,9 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     let peer = etcd_watch(place).await?;
     let mut rows = Vec::new();
     for (title, from, to, goal) in [
-        ("register → DNS, same machine (client)", client, client, 2.0),
-        ("register → DNS, server → client", follower, client, 5.0),
-        ("register → DNS, client → follower", client, follower, 5.0),
+        ("registration on a client → in its own DNS", client, client, 2.0),
+        ("registration on a follower → in DNS on a client", follower, client, 5.0),
+        ("registration on a client → in DNS on a follower", client, follower, 5.0),
     ] {
         let (from, to) = (cluster.agents[from].address, cluster.agents[to].address);
         let mut registered = Connection::open((from, 8500).into()).await?;

@@ -30,10 +30,10 @@ struct Peer {
     lines: &'static str,
 }
 
-const PLAIN: Peer = Peer { name: "HAProxy with a fixed file", lines: "" };
+const PLAIN: Peer = Peer { name: "HAProxy with a fixed config", lines: "" };
 /// Retries a request on another instance if the first one dies while handling it, as `corediscover proxy` does.
 const RESENDING: Peer = Peer {
-    name: "the fixed file with resending",
+    name: "HAProxy with a fixed config that also retries",
     lines: "    option redispatch 1\n    retry-on conn-failure empty-response\n",
 };
 

@@ -162,7 +162,7 @@ async fn reads_of_many(place: &Sandbox, cluster: &Cluster, time: Duration) -> Re
         Figure::noted(name, 1e6 / load.cpu, format!("{:.0} CPU µs", load.cpu))
     };
     let services = Row {
-        what: "catalog/services?stale with 10,000 names, client agent, per core-second".to_owned(),
+        what: "catalog/services?stale with 10,000 names, client agent: requests per CPU second".to_owned(),
         unit: "request/s",
         better: Better::More,
         ours: figure("", &loads[0]),

@@ -51,7 +51,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     answered(last).await?;
 
     let row = |what: &str, unit, ours, goal| Row {
-        what: format!("10,000 open blocking queries, one other change a second: {what}"),
+        what: format!("10,000 open blocking queries, an unwatched service changes every second: {what}"),
         unit,
         better: Better::Less,
         ours,

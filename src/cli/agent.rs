@@ -164,8 +164,8 @@ pub(crate) struct Args {
     /// Server RPC port.
     #[arg(long)]
     server_port: Option<i64>,
-    /// File in spec format that sets this machine's domain, DNS port and client addresses; overrides the
-    /// other flags. `corediscover fleet apply` writes it.
+    /// File that sets this machine's domain, DNS port and client addresses, overriding the other flags.
+    /// `corediscover fleet apply` writes it.
     #[arg(long, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,
     /// How to handle dead servers: `auto` (replace them), `propose` (suggest a replacement) or `off`.

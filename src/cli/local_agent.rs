@@ -133,7 +133,7 @@ impl AgentRunner for LocalAgent {
     }
 
     async fn archive(&self, cluster_id: &ClusterId) -> anyhow::Result<()> {
-        // The keyring also belongs to the closed cluster.
+        // Move the keyring aside too, because it belongs to the abandoned cluster.
         for name in [RAFT_FOLDER, KEY_RING_FILE] {
             let path = self.raft_folder()?.with_file_name(name);
             let away = path.with_file_name(format!("{name}.closed-{cluster_id}"));

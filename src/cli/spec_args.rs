@@ -29,25 +29,26 @@ pub(super) struct SpecArgs {
     /// URLs of an existing etcd [default: an etcd on each machine, at 127.0.0.1:2379].
     #[arg(long, value_name = "URL,…", value_delimiter = ',')]
     etcd: Vec<Endpoint>,
-    /// Path on the machines of the CA certificate that signed etcd's certificate (PEM); required for https.
+    /// CA certificate that signed etcd's certificate (PEM), as a path on each machine; required for https.
     #[arg(long, value_name = "PATH")]
     etcd_ca: Option<MachineFile>,
-    /// Path on the machines of their client certificate for etcd (PEM).
+    /// Client certificate for etcd (PEM), as a path on each machine.
     #[arg(long, value_name = "PATH")]
     etcd_cert: Option<MachineFile>,
-    /// Path on the machines of the client certificate's private key (PEM).
+    /// Private key of the client certificate (PEM), as a path on each machine.
     #[arg(long, value_name = "PATH")]
     etcd_key: Option<MachineFile>,
-    /// Path on the machines of a file with `USER:PASSWORD` for etcd authentication. Root copies it for the
-    /// agent.
+    /// File with `USER:PASSWORD` for etcd, as a path on each machine. Only root needs to read it, because the
+    /// unit copies it for the agent.
     #[arg(long, value_name = "PATH")]
     etcd_user_file: Option<MachineFile>,
     /// Addresses of machines to join by gossip, without etcd. The first N of them (see --servers) become
     /// servers; all other machines are clients.
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', conflicts_with = "etcd")]
     join: Vec<Peer>,
-    /// Path on the machines of a file with the cluster key from `keygen`. Root copies it for the agent.
-    /// Clusters that bootstrap through etcd get a key automatically.
+    /// File with the cluster key from `keygen`, as a path on each machine. Only root needs to read it,
+    /// because the unit copies it for the agent. Clusters that bootstrap through etcd get a key
+    /// automatically.
     #[arg(long, value_name = "PATH")]
     encrypt_file: Option<MachineFile>,
     /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.

@@ -107,7 +107,7 @@ fn clusters_never_merge_but_a_lone_machine_can_move_with_its_data() {
 }
 
 #[test]
-fn no_hint_to_move_when_other_members_are_only_down() {
+fn join_error_suggests_no_reset_if_other_members_are_down() {
     let pair = |names: [&str; 2]| {
         let first = Machine::agent(names[0], &["-server", "-bootstrap-expect", "2"]).started();
         let join = first.address.to_string();
@@ -126,8 +126,8 @@ fn no_hint_to_move_when_other_members_are_only_down() {
     assert!(text.contains("(2 members") && !text.contains("operator reset"), "{text}");
 }
 
-/// Following the hints in the errors, starting with the first `join`, moves the machine to the other cluster
-/// and gives it that cluster's key. The test performs the ssh and systemctl steps itself.
+/// Runs `join`, then follows the hint in each error. The machine must end up in the other cluster, with that
+/// cluster's key. The test performs the ssh and systemctl steps itself.
 #[test]
 fn machine_with_another_key_moves_by_following_the_hints() {
     let there = Machine::agent("there", &["-server", "-bootstrap", "-encrypt", KEY]).started();

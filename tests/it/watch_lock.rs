@@ -40,8 +40,9 @@ fn lock_serializes_commands_and_issues_increasing_fencing_tokens() {
     let machine = machine(&[]);
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    // A contender waiting for a plain lock cannot be observed, so the sleep gives a broken lock time to admit
-    // it. A slow machine can hide such a bug, but cannot make the test fail.
+    // The test cannot see whether a contender is waiting, so each command sleeps. If the lock were broken,
+    // another command would start meanwhile. A slow machine can hide such a bug, but cannot make the test
+    // fail.
     let script = format!(
         "echo begin $COREDISCOVER_FENCING_TOKEN $CONSUL_LOCK_HELD >> '{0}'; sleep 0.3; echo end >> '{0}'",
         log.display()

@@ -254,7 +254,7 @@ mod tests {
         let several = Locked { own_members: 3, ..locked };
         let unknown = told(&several, true);
         assert!(
-            unknown.starts_with("if that is ") && unknown.contains("Otherwise decide which"),
+            unknown.starts_with("if this machine belongs ") && unknown.contains("Otherwise decide which"),
             "{unknown}"
         );
         let other = Locked { cluster: Some("b0000000".to_owned()), ..several.clone() };

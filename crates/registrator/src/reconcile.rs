@@ -109,8 +109,8 @@ impl Reconciler {
             tracing::debug!("Syncing services on {} containers", listing.containers.len());
             self.last_afresh = Some(now);
         }
-        // Read the registered services after the containers, so that a service is never newer than the container
-        // list.
+        // Read the registered services after the containers, so that the service list is at least as recent
+        // as the container list.
         let registered = self.registry.registered().await?;
         if self.rules.forced_address.is_none() && (afresh || self.rules.machine_address.is_none()) {
             let found = machine_address(&*self.registry, &self.rules.hostname).await?;
@@ -189,7 +189,8 @@ impl Reconciler {
             hostname: self.rules.hostname.clone(),
             machine_address: self.rules.forced_address.clone().or_else(|| self.rules.machine_address.clone()),
             others: self.others.clone(),
-            // An unreadable container's name is unknown, so services without our owner id must not be removed.
+            // Cleanup removes services without our owner id if no running container has their name. Skip it
+            // while a container cannot be inspected or listed, because that name is then unknown.
             cleanup: self.cleanup && listing.unreadable.is_empty() && listing.unanswered.is_none(),
             only_units: listing.unanswered.is_some(),
             kept_containers: failed

@@ -121,7 +121,7 @@ async fn at_most_one_of_two_concurrent_certificates_is_used() {
     for space in [Space::V2, Space::V3] {
         let store = open(&etcd, Api::Only(space));
         let error = store.compare_and_swap_certificate(1, &bound).await.unwrap_err();
-        assert!(hint::report(&error).contains("remove the key"), "{error:?}");
+        assert!(hint::report(&error).contains("remove the old certificate"), "{error:?}");
     }
 }
 

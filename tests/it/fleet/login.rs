@@ -155,7 +155,7 @@ fn keys_beyond_sshds_default_limit_are_reported_as_untried() {
         said(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap());
     assert_eq!((code, stderr.matches("a test (agent)").count()), (1, 5), "{stderr}");
     assert!(
-        stderr.contains("; 2 more were not tried\n") && stderr.contains("choose the key with --identity"),
+        stderr.contains("; 2 more were not tried\n") && stderr.contains("Choose the key with --identity"),
         "{stderr}"
     );
 }

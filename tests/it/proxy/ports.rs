@@ -83,5 +83,5 @@ fn the_proxy_never_connects_to_its_own_listeners() {
     serve(eventually(TIMEOUT, "the port is free", || TcpListener::bind((address, 5432)).ok()), "local");
     proxy.answers("db", "/", "local");
     assert_eq!(proxy.log().matches(message).count(), 1, "{}", proxy.log());
-    logs("use another port in the tag `urlprefix-:5432`");
+    logs("Use another port in the tag `urlprefix-:5432`");
 }

@@ -147,7 +147,8 @@ impl Machine {
         self.run(&["systemctl", "show", "--property=MainPID", "--value", "systemd-resolved"])
     }
 
-    /// The resolver's settings, globally and for each link except ours.
+    /// The resolver's global and per-link settings and the entries of `/run/systemd`, for comparison before
+    /// and after a change.
     pub(super) fn settings(&self) -> String {
         let mut words = Vec::new();
         for verb in ["dns", "domain", "default-route", "llmnr", "mdns", "dnssec", "dnsovertls"] {

@@ -21,7 +21,7 @@ use crate::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, en
 
 /// Hint for a server that does not respond.
 const ADVICE_SILENT: &str =
-    "Try again in a moment. If that machine never responds, stop its agent or use -force";
+    "Wait a moment and try again. If that machine never responds, stop its agent or use -force";
 
 /// A server of our cluster that responds.
 struct Survivor {

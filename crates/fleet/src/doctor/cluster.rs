@@ -486,7 +486,7 @@ mod tests {
         let check =
             judge(&Facts { told: Err(AgentUnavailable::Refused("Permission denied".to_owned())), ..facts });
         assert!(check.findings.is_empty(), "{check:?}");
-        assert!(check.not_checked[0].contains("Permission denied; -token-file"), "{check:?}");
+        assert!(check.not_checked[0].contains("Permission denied. Use -token-file"), "{check:?}");
         let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
         let Ok(told) = &mut facts.told else { panic!() };
         let why = "Permission denied: token with AccessorID 'x' lacks permission 'operator:read'";

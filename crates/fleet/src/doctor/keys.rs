@@ -97,7 +97,8 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
             symptom,
             "etcd was restored from a backup, so the key names an earlier cluster whose servers now belong to this \
              one. New machines would wait for that earlier cluster",
-            // This is safe because the leader rewrites the certificate of its formed cluster.
+            // Removing the key is safe, because the running cluster then writes its own bootstrap certificate
+            // to etcd again.
             facts.removal("cluster"),
         )
     } else {

@@ -129,9 +129,9 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         };
         match signed.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // The certificate itself is trusted. webpki has already checked the validity period when it
-            // rejects a certificate for having no known issuer or for being a CA certificate, like those from
-            // `openssl req -x509`.
+            // Accept a certificate that is itself in the trust list, even if webpki rejects it for an unknown
+            // issuer or for being a CA certificate (as from `openssl req -x509`). webpki checks the validity
+            // period before either of these.
             Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)))
                 if own.contains(certificate) =>
             {

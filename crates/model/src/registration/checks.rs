@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn boolean_keys_accept_false_and_values_ignore_case() {
+    fn false_disables_a_boolean_key_and_values_are_case_insensitive() {
         check("CHECK_TCP=false CHECK_GRPC=no", "null");
         check(
             "CHECK_HTTPS=/ CHECK_TLS_SKIP_VERIFY=false CHECK_HTTPS_METHOD=head CHECK_INITIAL_STATUS=Passing",

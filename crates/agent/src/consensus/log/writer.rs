@@ -20,8 +20,8 @@ use super::queue::{Failure, Job, Queue, Wake};
 use super::room::{Room, Space};
 use crate::consensus::types::LogId;
 
-/// Maximum time that a committed position waits to be batched with another write, and that the last frame
-/// stays unsealed.
+/// How long the writer waits for another job before it writes a pending committed position, or the last
+/// frame's seal, on its own.
 const COMMITTED_WAIT: Duration = Duration::from_millis(100);
 /// Polling interval while the disk is full. The server recovers within this time after space is freed.
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
@@ -256,7 +256,8 @@ impl WriterState {
             return self.fail(error);
         }
         if self.group.is_empty() {
-            // Without jobs there are only marks to write. Nothing waits for them, so they are dropped.
+            // Without jobs, only the committed position and the seal were to be written. Nothing waits for
+            // them, so drop them.
             self.committed = None;
             self.files.skip_seal();
             self.say(self.files.space());

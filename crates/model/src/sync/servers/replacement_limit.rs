@@ -145,7 +145,7 @@ mod tests {
             assert!(pace.hold(now).unwrap().contains("just happened"));
             now += COOL_DOWN;
         }
-        assert!(pace.hold(now).unwrap().contains("within the last hour"));
+        assert!(pace.hold(now).unwrap().contains("in the last hour"));
         assert_eq!(pace.hold(seconds(100) + HOUR), None);
     }
 
@@ -164,7 +164,7 @@ mod tests {
                 pace.observe(began + COOL_DOWN / 2, &table);
             }
             let why = starter.hold(began + COOL_DOWN).unwrap();
-            assert!(why.contains("within the last hour"), "wall clock {wall}: {why}");
+            assert!(why.contains("in the last hour"), "wall clock {wall}: {why}");
             assert!(starter.hold(began + seconds(3599)).is_some(), "wall clock {wall}");
             assert_eq!(starter.hold(began + HOUR), None, "wall clock {wall}");
             assert!(follower.hold(began).is_some(), "wall clock {wall}");

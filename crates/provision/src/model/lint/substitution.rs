@@ -41,7 +41,9 @@ fn check_line(number: usize, line: &str, variable: &str, findings: &mut Vec<Find
                 start,
                 Rule::VariableRunsOn,
                 format!("`{name}` is replaced within a longer word"),
-                format!("put another character after it, or write `\\{name}` to prevent the replacement"),
+                format!(
+                    "follow it with a character other than a letter, digit or `_`, or write `\\{name}` to keep it"
+                ),
             );
         }
     }
