@@ -136,7 +136,8 @@ pub(super) fn explain<T>(result: Result<T, ClientError>, what: &str) -> anyhow::
         }
         if unreachable {
             let advice =
-                "start an agent (`corediscover agent -dev`), or set its address with -http-addr or CONSUL_HTTP_ADDR";
+                "start this machine's agent (`systemctl start corediscover-agent`, or `corediscover agent -dev` \
+                for a trial), or set the address of another agent with -http-addr or CONSUL_HTTP_ADDR";
             return advise(error, advice);
         }
         error

@@ -83,7 +83,9 @@ fn load(path: &Path, dir: &Path, home: Option<&Path>, depth: usize) -> anyhow::R
     let Ok(found) = std::fs::metadata(path) else { return Ok(Vec::new()) };
     if found.mode() & OTHERS_MAY_WRITE != 0 && found.is_file() {
         return Err(fault(
-            format!("{name} is world-writable, which is unsafe because it can specify commands to run"),
+            format!(
+                "{name} is world-writable, which is a security risk because it can specify commands to run"
+            ),
             format!("`chmod go-w {name}`"),
         ));
     }

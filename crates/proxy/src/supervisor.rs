@@ -205,7 +205,7 @@ impl Supervisor {
                     self.retired[0].signal(Signal::TERM);
                 }
                 self.retired.retain_mut(|process| !process.has_ended());
-                tracing::info!("HAProxy serves {} backends (configuration {})", groups.len(), self.number);
+                tracing::info!("HAProxy serves configuration {} (backends: {})", self.number, groups.len());
                 if !self.site.ports().is_subset(&site.ports()) {
                     // Instances at a port that is now closed can be served again.
                     self.renew_at = Some(Instant::now());

@@ -117,7 +117,7 @@ pub(in crate::cli) fn lines(report: &Value) -> Vec<String> {
         ));
     }
     if let Some(reason) = report["Reason"].as_str() {
-        lines.push(format!("No change under way: {reason}"));
+        lines.push(format!("No server change is in progress: {reason}"));
     }
     lines
 }
@@ -143,7 +143,7 @@ mod tests {
                 "Servers: 2 voting, 3 wanted; dead servers are replaced after 30s",
                 "Pending: c becomes a server, in the place of b: it is dead",
                 "Last change: a at 2026-01-01T00:00:00Z, one more server",
-                "No change under way: b is dead, and there is no client that could become a server",
+                "No server change is in progress: b is dead, and there is no client that could become a server",
             ]
         );
     }

@@ -69,7 +69,7 @@ fn purging_all_machines_saves_a_snapshot_first() {
     assert_eq!(code, 0, "{again}");
     let files: Vec<_> = directory.path().read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     let [file] = &files[..] else { panic!("{files:?}") };
-    assert!(stderr.contains(&format!("a snapshot of its cluster in {};", file.display())), "{stderr}");
+    assert!(stderr.contains(&format!("a snapshot of its cluster in {}. ", file.display())), "{stderr}");
     assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
     let inspected = corediscover().args(["snapshot", "inspect", "-kvdetails"]).arg(file).output().unwrap();
     assert!(said(&inspected).1.contains("precious"), "{inspected:?}");

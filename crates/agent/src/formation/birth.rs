@@ -199,7 +199,7 @@ impl Driver {
                 }
                 GossipAction::Send { to, request } => self.send(to, request),
                 GossipAction::Born(certificate) => {
-                    tracing::info!(cluster = %certificate.cluster_id, "all initial servers agree: bootstrapping the cluster");
+                    tracing::info!(cluster = %certificate.cluster_id, "using the cluster that the initial servers agreed on");
                     self.decided.send_replace(Some(Decided::Born(certificate)));
                 }
                 GossipAction::Join(cluster) => {

@@ -477,7 +477,7 @@ fn audit(action: &Action, facts: &DecisionInput) {
                 _ => tracing::info!(node, "audit: a server was added"),
             }
         }
-        Action::Write(command) => tracing::info!(%command, "autopilot updated the server table"),
+        Action::Write(command) => tracing::info!(%command, "autopilot recorded a change to the servers"),
         Action::RaiseProtocol(number) => {
             tracing::info!(
                 number,

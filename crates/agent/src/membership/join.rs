@@ -83,7 +83,7 @@ async fn join_all(gossip: &Gossip, wishes: &Joining) -> JoinReport {
             ));
         }
         if !reasons.is_empty() {
-            warn!("no agent to join yet, trying again: {}", reasons.join("; "));
+            warn!("cannot join through any of the join addresses, retrying: {}", reasons.join("; "));
         }
     } else {
         info!(joined = report.joined, "joined the cluster");

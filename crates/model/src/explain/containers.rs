@@ -152,7 +152,7 @@ fn reason(remark: &Remark) -> (String, String) {
     match remark {
         Remark::NoPorts => (
             "the container publishes no ports, and `EXPOSE` alone is not enough".to_owned(),
-            "start the container with `-P`, or with `-p 80` for port 80".to_owned(),
+            "start the container with `-P` if its image has `EXPOSE`, or with `-p 80` for port 80".to_owned(),
         ),
         Remark::NotPublished(port) => {
             (format!("port {port} is not published"), format!("start the container with `-P` or `-p {port}`"))

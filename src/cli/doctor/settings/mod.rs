@@ -194,7 +194,7 @@ impl Settings {
             Err(error) => Err(error),
         };
         self.sources.push(source.unwrap_or_else(|error| {
-            format!("{path} cannot be parsed ({}): using flags and defaults", causes(&error))
+            format!("cannot load the settings of {path} ({}): using flags and defaults", causes(&error))
         }));
     }
 

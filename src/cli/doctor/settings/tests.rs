@@ -121,5 +121,5 @@ fn unparsable_unit_is_reported_and_defaults_are_used() {
     settings.sources.clear();
     settings.units[0].1.text = "[Service]\nExecStart=/bin/true\n".to_owned();
     settings.read_units();
-    assert!(settings.sources[0].contains("cannot be parsed"), "{:?}", settings.sources);
+    assert!(settings.sources[0].contains("cannot load the settings"), "{:?}", settings.sources);
 }
