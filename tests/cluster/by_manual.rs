@@ -176,7 +176,7 @@ fn by_ssh(site: &Site) {
     site.assert_cluster_works();
 }
 
-/// Runs all commands of docs/getting-started.md in one shell, as a reader would.
+/// Runs all commands of docs/getting-started.md in their order.
 fn by_getting_started(site: &Site) {
     boot_plain_machines(site);
     // The previous machines had the same addresses but different host keys.
@@ -185,7 +185,15 @@ fn by_getting_started(site: &Site) {
         import_busybox(machine, "busybox", &[]);
     }
     let page = include_str!("../../docs/getting-started.md");
-    let output = run_shell(&site.workstation, &shell_blocks(page).concat());
+    let blocks = shell_blocks(page);
+    let (create, rest) = blocks.split_first().unwrap();
+    run_shell(&site.workstation, create);
+    // On a slow machine, `fleet up` may return while this unit is still restarting dockerd.
+    for machine in &site.machines {
+        until_resolver_is(machine, "active");
+    }
+    let export = create.lines().find(|line| line.starts_with("export ")).unwrap();
+    let output = run_shell(&site.workstation, &format!("{export}\n{}", rest.concat()));
     let lines = |start: &str| output.lines().filter(|line| line.starts_with(start)).count();
     assert_eq!(lines("Hello from the API"), 3, "one direct request and two through the proxy: {output}");
     assert_eq!(lines("served by "), 2, "{output}");

@@ -45,6 +45,7 @@ mod provision;
 mod proxy;
 mod public_paths;
 mod reboot;
+mod recovery;
 mod registrator;
 mod reload;
 mod replacement;
