@@ -113,8 +113,9 @@ fn every_documented_command_and_flag_exists() {
                 command = with_part;
             }
             let help = help(&command.iter().map(String::as_str).collect::<Vec<_>>());
-            // After its first argument, cmd:run accepts Docker's flags.
-            let ours = if first == "cmd:run" { 2 } else { call.len() };
+            // After their first argument, `cmd:run` takes Docker's flags and `fleet ssh` takes a remote command.
+            let passes_flags_on = command == ["cmd:run"] || command == ["fleet", "ssh"];
+            let ours = if passes_flags_on { command.len() + 1 } else { call.len() };
             for word in call.iter().take(ours).take_while(|word| *word != "--") {
                 if word.starts_with('-') && word.len() > 2 {
                     let name = word.trim_start_matches('-').split('=').next().unwrap();

@@ -85,6 +85,7 @@ fn matches_pattern(path: &str, pattern: &str) -> bool {
 }
 
 /// Fails if the data directory has a file that is not in [`FILES`] or is not in the listed format.
+/// Stop the agent first, because a running agent creates temporary files for atomic writes.
 #[track_caller]
 fn assert_all_known(machine: &Machine) {
     for path in files(&machine.data()) {
@@ -301,13 +302,14 @@ fn copied_data_directory_detected_by_release_0_1_is_still_rejected() {
 
 #[test]
 fn encryption_keys_are_read_from_the_keyring_file() {
-    let machine = machine("keyed", &["-server", "-bootstrap"], "keyed").started();
+    let mut machine = machine("keyed", &["-server", "-bootstrap"], "keyed").started();
     formed(&[&machine], 1);
     let (code, text, error) = machine.command(&["keyring", "-list-primary"]);
     assert!(
         code == 0 && text.contains("AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE= [1/1]"),
         "{text}{error}"
     );
+    machine.stop();
     assert_all_known(&machine);
 }
 

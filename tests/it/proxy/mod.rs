@@ -209,7 +209,7 @@ fn no_request_fails_while_instances_and_services_come_and_go() {
         }
         changed.expect("the proxy applies all changes");
     });
-    let configurations = proxy.log().matches("(configuration ").count();
+    let configurations = proxy.log().matches("serves configuration ").count();
     assert!((3..=6).contains(&configurations), "only new services need a reload: {}", proxy.log());
 }
 
