@@ -128,7 +128,7 @@ fn reports_when_sshds_limit_of_attempts_is_reached() {
     let (code, _, stderr) = ask(&[]);
     let cut = "the machine closed the connection after 2 keys: a test (agent), a test (agent)\n";
     assert!(code == 1 && stderr.contains(cut), "{stderr}");
-    assert!(stderr.contains("choose the key with --identity") && stderr.contains("MaxAuthTries"), "{stderr}");
+    assert!(stderr.contains("Choose the key with --identity") && stderr.contains("MaxAuthTries"), "{stderr}");
     // The suggested option works, because the ssh-agent has the key.
     let (code, _, stderr) = ask(&["--identity", &owner.key().display().to_string()]);
     assert_eq!(code, 0, "{stderr}");
