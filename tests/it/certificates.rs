@@ -175,6 +175,48 @@ fn checks_accept_underscores_under_a_wildcard_and_a_certificate_with_the_subject
 }
 
 #[test]
+fn checks_accept_unusual_key_usages_and_two_cas_with_one_subject() {
+    let files = Files::new();
+    let create = |name: &str, flags: &str| {
+        files.run(&format!(
+            "openssl req -x509 -newkey {P256} -nodes -addext subjectAltName=DNS:web.test {flags} \
+             -keyout {name}.key -out {name}.pem"
+        ));
+    };
+    for ca in ["old", "new", "impostor"] {
+        create(ca, "-subj /O=acme");
+    }
+    create("any", "-subj /O=any -addext extendedKeyUsage=anyExtendedKeyUsage");
+    create("signer", "-subj /O=signer -addext keyUsage=keyCertSign,cRLSign");
+    files.run("cat old.pem new.pem any.pem signer.pem >trusted.pem");
+    let mut servers = vec![(files.serve("signer", &[]), "passing")];
+    for (ca, extension, status) in [
+        ("old", "authorityKeyIdentifier=none", "passing"),
+        ("new", "authorityKeyIdentifier=none", "passing"),
+        ("impostor", "authorityKeyIdentifier=none", "critical"),
+        ("any", "extendedKeyUsage=serverAuth", "passing"),
+        ("new", "nsCertType=client", "passing"),
+        ("impostor", "nsCertType=client", "critical"),
+        ("new", "extendedKeyUsage=clientAuth", "critical"),
+    ] {
+        create(
+            "leaf",
+            &format!("-subj /CN=web -CA {ca}.pem -CAkey {ca}.key -config /dev/null -addext {extension}"),
+        );
+        servers.push((files.serve("leaf", &[]), status));
+    }
+    let mut checks = Vec::new();
+    for ((_, address), status) in &servers {
+        for (name, status) in [("web.test", *status), ("other.test", "critical")] {
+            let output = if status == "passing" { "200 OK" } else { "tls: failed to verify certificate" };
+            let check = json!({"HTTP": format!("https://{address}/"), "TLSServerName": name});
+            checks.push((check, status, output.to_owned()));
+        }
+    }
+    expect(&agent(loopback(), &[format!("SSL_CERT_FILE={}", files.path("trusted.pem"))], &["-dev"]), &checks);
+}
+
+#[test]
 fn agents_accept_a_self_signed_certificate_only_if_they_trust_it() {
     let files = Files::new();
     files.self_signed("shared", P256);

@@ -29,6 +29,8 @@ use super::http_request::CheckRequest;
 
 /// Maximum number of redirects (Go's limit).
 const REDIRECTS_MAX: usize = 10;
+/// Maximum number of headers in a response.
+const HEADERS_MAX: usize = 1024;
 
 /// Runs HTTP checks.
 pub(super) struct HttpProbes {
@@ -103,17 +105,27 @@ impl Run<'_> {
             let outcome = self.exchange(stream, &request).await?;
             match outcome {
                 Outcome::Final(code, output) => return Ok((code, output)),
-                Outcome::Redirect(code, next) => request.redirect(code, next).map_err(Failure::Other)?,
+                Outcome::Redirect(code, next) => {
+                    // A redirect to another name of the same server must keep the credentials.
+                    if self.host_of(&next) == self.host_of(&request.url) {
+                        request.url.set_host(next.host_str()).map_err(|error| failure(&error))?;
+                    }
+                    request.redirect(code, next).map_err(Failure::Other)?;
+                }
             }
         }
         Err(Failure::Other("too many redirects".to_owned()))
     }
 
-    async fn connect(&self, url: &Url) -> Result<Box<dyn Stream>, Failure> {
-        // `TLSServerName` is another name of the check's host, and may not be in DNS.
+    /// The host to connect to. `TLSServerName` is another name of the check's host, and may not be in DNS.
+    fn host_of<'u>(&'u self, url: &'u Url) -> Option<&'u str> {
         let is_alias = self.first.scheme() == "https"
             && url.host_str().is_some_and(|host| host.eq_ignore_ascii_case(&self.tls.server_name));
-        let host = if is_alias { self.first.host_str() } else { url.host_str() };
+        if is_alias { self.first.host_str() } else { url.host_str() }
+    }
+
+    async fn connect(&self, url: &Url) -> Result<Box<dyn Stream>, Failure> {
+        let host = self.host_of(url);
         let address = format!("{}:{}", host.unwrap_or_default(), port_of(url));
         let uri = format!("http://{address}").parse::<Uri>().map_err(|error| failure(&error))?;
         // Unlike the dialer, this connector tries IPv4 and IPv6 at the same time, as Go's HTTP client does.
@@ -130,8 +142,15 @@ impl Run<'_> {
 
     async fn exchange(&self, stream: Box<dyn Stream>, request: &CheckRequest) -> Result<Outcome, Failure> {
         let message = request.build().map_err(Failure::Other)?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| failure(&error))?;
+        // Go tolerates these malformed headers, which embedded and hand-written servers send.
+        let (mut sender, connection) = http1::Builder::new()
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
+            .max_headers(HEADERS_MAX)
+            .handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| failure(&error))?;
         let response = sender.send_request(message);
         let receive = async {
             let response = timeout_at(self.deadline, response).await.map_err(|_| Failure::TimedOut)?;

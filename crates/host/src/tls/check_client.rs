@@ -13,7 +13,7 @@ use openssl::ssl::{
     self, Ssl, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslVerifyMode, SslVersion,
 };
 use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags};
-use openssl::x509::{X509, X509Ref, X509StoreContextRef, X509VerifyResult};
+use openssl::x509::{X509, X509StoreContextRef, X509VerifyResult};
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -205,22 +205,27 @@ fn session(context: &SslContext, handshake: CheckHandshake<'_>) -> Result<Ssl, E
     Ok(session)
 }
 
-/// Lets rustls decide in the two cases in which OpenSSL rejects a certificate that Go accepts: a wildcard for a
-/// name with an underscore, and a certificate that has its CA's subject and no authority key identifier.
+/// Lets rustls decide where OpenSSL rejects a certificate that Go accepts:
+///
+/// - a wildcard for a name with an underscore
+/// - a certificate without an authority key identifier, whose issuer has the same subject as the certificate
+///   itself or as another CA
+/// - a key usage or Netscape certificate type that does not fit a server
 fn reconsider(store: &mut X509StoreContextRef, authorities: &Authorities, server: &ServerName<'_>) -> bool {
-    let Some(Ok(leaf)) = store.current_cert().filter(|_| store.error_depth() == 0).map(X509Ref::to_der)
-    else {
-        return false;
-    };
-    let leaf = CertificateDer::from(leaf);
+    let chain: Result<Vec<_>, _> =
+        store.chain().into_iter().flatten().map(|link| link.to_der().map(CertificateDer::from)).collect();
+    let Ok([leaf, issuers @ ..]) = chain.as_deref() else { return false };
     let is_valid = match store.error().as_raw() {
         openssl_sys::X509_V_ERR_HOSTNAME_MISMATCH => {
-            ParsedCertificate::try_from(&leaf).and_then(|leaf| verify_server_name(&leaf, server)).is_ok()
+            ParsedCertificate::try_from(leaf).and_then(|leaf| verify_server_name(&leaf, server)).is_ok()
         }
-        openssl_sys::X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT => Verifier::new(authorities.clone(), true)
-            .is_ok_and(|verifier| {
-                verifier.verify_server_cert(&leaf, &[], server, &[], UnixTime::now()).is_ok()
-            }),
+        openssl_sys::X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT
+        | openssl_sys::X509_V_ERR_CERT_SIGNATURE_FAILURE
+        | openssl_sys::X509_V_ERR_INVALID_PURPOSE => {
+            Verifier::new(authorities.clone(), true).is_ok_and(|verifier| {
+                verifier.verify_server_cert(leaf, issuers, server, &[], UnixTime::now()).is_ok()
+            })
+        }
         _ => false,
     };
     if is_valid {

@@ -1,23 +1,20 @@
 //! Runs checks against real sockets on loopback.
 
+mod https;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use corediscover_host::runtime;
 use corediscover_host::tasks::{Spawner, Tasks};
-use corediscover_host::tls::{
-    self, Authorities, Authority, CertificateRequest, Identity, Issued, Requirements,
-};
 use corediscover_model::catalog::Status;
 use corediscover_model::health::{CheckDefinition, CheckKind};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
 
 use super::dial::Dialer;
 use super::http::HttpProbes;
@@ -174,6 +171,16 @@ async fn http_codes_and_bodies_become_statuses_and_outputs() {
 }
 
 #[tokio::test]
+async fn malformed_and_numerous_headers_do_not_fail_a_check() {
+    let tasks = Tasks::default();
+    for headers in ["X-A : b", "X-A: b\r\n c", "Content Type: b", &["X-A: b"; 200].join("\r\n")] {
+        let (address, _) = server(&tasks.spawner(), answer(&format!("200 OK\r\n{headers}"), "")).await;
+        let (status, output) = ask(&http(&format!("http://{address}/"))).await;
+        assert_eq!(status, Status::Passing, "{headers}: {output}");
+    }
+}
+
+#[tokio::test]
 async fn url_without_host_means_localhost() {
     let tasks = Tasks::default();
     let (address, _) = server(&tasks.spawner(), answer("200 OK", "fine")).await;
@@ -273,56 +280,6 @@ async fn redirect_status_determines_the_method_and_a_loop_is_critical() {
         assert_eq!(requests.len(), 11);
         assert!(requests[1].starts_with(&format!("{next} /again ")), "{code}: {}", requests[1]);
     }
-}
-
-#[tokio::test]
-async fn https_check_presents_agent_certificate_when_configured() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = |name: &str| dir.path().join(name);
-    let save = |name: &str, issued: &Issued| {
-        write_atomic(&path(name), issued.certificate.as_bytes(), MODE_PRIVATE).unwrap();
-        write_atomic(&path("key"), issued.key.as_bytes(), MODE_PRIVATE).unwrap();
-    };
-    save("ca", &tls::new_authority("Test", 1, &[]).unwrap());
-    let authority = Authority::read(&path("ca"), &path("key")).unwrap();
-    let wanted = CertificateRequest {
-        name: "web".to_owned(),
-        names: vec!["localhost".to_owned()],
-        addresses: vec!["127.0.0.1".parse().unwrap()],
-        days: 1,
-    };
-    save("own", &authority.sign(&wanted).unwrap());
-    let identity = Identity::read(&path("own"), &path("key")).unwrap();
-    let authorities = Some(Authorities::read(&[path("ca")]).unwrap());
-
-    let requirements = Requirements { authorities: authorities.clone(), ..Requirements::default() };
-    let config = tls::server(identity.clone(), requirements, "http/1.1").unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(config));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let kind = http(&format!("https://{}/", listener.local_addr().unwrap()));
-    let tasks = Tasks::default();
-    tasks.spawner().start_short("server", async move {
-        loop {
-            let (connection, _) = listener.accept().await.unwrap();
-            let Ok(mut connection) = acceptor.accept(connection).await else { continue };
-            let mut request = [0; 4096];
-            drop(connection.read(&mut request).await);
-            drop(connection.write_all(answer("200 OK", "").as_bytes()).await);
-            drop(connection.shutdown().await);
-        }
-    });
-    for (identity, status) in [(None, Status::Critical), (Some(identity.clone()), Status::Passing)] {
-        let own = AgentTls { identity, authorities: authorities.clone() };
-        let (found, output) = probes_with(own).ask(&kind, Duration::from_mins(1), 100).await;
-        assert_eq!(found, status, "{output}");
-    }
-    let board = Board::new();
-    let used = start(&board, &tasks.spawner());
-    board.order("web", 1, definition(kind));
-    until("fails", || board.last().is_some_and(|(status, _)| status == Status::Critical)).await;
-    used.store(connectors(AgentTls { identity: Some(identity), authorities }));
-    until("passes after a reload", || board.last().is_some_and(|(status, _)| status == Status::Passing))
-        .await;
 }
 
 #[tokio::test]
