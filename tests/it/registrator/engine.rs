@@ -151,6 +151,7 @@ impl Engine {
     pub(crate) fn kill(&self, id: &str) {
         self.change(|state| {
             state.containers.remove(id);
+            state.prepared.remove(id);
             state.emit(id, "die", &json!({}));
         });
     }

@@ -34,12 +34,12 @@ fn container(name: &str) -> Value {
     })
 }
 
-/// Adds the infra container of a pod with the label `SERVICE_TAGS=pod`.
-fn put_pod(engine: &Engine) {
+/// Adds the infra container of a pod with these labels.
+fn put_pod(engine: &Engine, labels: Value) {
     let mut infra = container("podman-pause");
     infra["Path"] = json!("/catatonit");
     infra["Args"] = json!(["-P"]);
-    infra["Config"]["Labels"] = json!({ "SERVICE_TAGS": "pod" });
+    infra["Config"]["Labels"] = labels;
     engine.put(&infra);
 }
 
@@ -64,7 +64,7 @@ fn until_reconciled(agent: &Agent, engine: &Engine) {
 #[test]
 fn port_of_a_pod_is_registered_only_for_the_member_that_exposes_it() {
     let (agent, engine) = (Agent::start(), Engine::podman());
-    put_pod(&engine);
+    put_pod(&engine, json!({ "SERVICE_TAGS": "pod", "SERVICE_80_NAME": "shop" }));
     let mut front = member("front", &json!({ "80/tcp": {} }));
     engine.put(&front);
     engine.put(&member("cache", &json!({ "6379/tcp": {} })));
@@ -74,6 +74,7 @@ fn port_of_a_pod_is_registered_only_for_the_member_that_exposes_it() {
     let service = agent.wait_for(&id);
     assert_eq!(service["Address"], MACHINE);
     assert_eq!(service["Port"], 8080);
+    assert_eq!(service["Name"], "shop");
     assert_eq!(service["Tags"], json!(["pod"]));
     until_reconciled(&agent, &engine);
     assert_eq!(agent.ids_with(HOSTNAME), [id.as_str()]);
@@ -83,12 +84,44 @@ fn port_of_a_pod_is_registered_only_for_the_member_that_exposes_it() {
     engine.send_event("container", "front", "died");
     until_reconciled(&agent, &engine);
     assert_eq!(agent.ids_with(HOSTNAME), Vec::<String>::new());
+
+    engine.kill("front");
+    until_reconciled(&agent, &engine);
+    assert_eq!(agent.ids_with(HOSTNAME), Vec::<String>::new());
+}
+
+#[test]
+fn named_member_gets_the_unclaimed_port_although_its_image_exposes_another() {
+    let (agent, engine) = (Agent::start(), Engine::podman());
+    put_pod(&engine, json!({}));
+    let mut app = member("app", &json!({ "8000/tcp": {} }));
+    app["Config"]["Env"] = json!(["SERVICE_NAME=shop"]);
+    engine.put(&app);
+    engine.put(&member("cache", &json!({ "6379/tcp": {} })));
+    let _registrator = start(&agent, &engine, &[]);
+    let service = agent.wait_for(&service_id("app", 80));
+    assert_eq!((&service["Name"], &service["Port"]), (&json!("shop"), &json!(8080)));
+    until_reconciled(&agent, &engine);
+    assert_eq!(agent.ids_with(HOSTNAME), [service_id("app", 80)]);
+}
+
+#[test]
+fn exit_and_start_without_an_event_are_noticed_in_the_next_round() {
+    let (agent, engine) = (Agent::start(), Engine::podman());
+    let _registrator = start(&agent, &engine, &[]);
+    let mut web = container("web");
+    for status in ["running", "exited", "running"] {
+        web["State"] = json!({ "Status": status, "Running": status == "running" });
+        engine.put(&web);
+        until_reconciled(&agent, &engine);
+        assert_eq!(agent.service(&service_id("web", 80)).is_some(), status == "running");
+    }
 }
 
 #[test]
 fn member_without_exposed_ports_gets_the_unclaimed_port_of_its_pod() {
     let (agent, engine) = (Agent::start(), Engine::podman());
-    put_pod(&engine);
+    put_pod(&engine, json!({}));
     engine.put(&member("app", &Value::Null));
     let _registrator = start(&agent, &engine, &[]);
     let service = agent.wait_for(&service_id("app", 80));

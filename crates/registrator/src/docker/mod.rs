@@ -12,7 +12,7 @@ mod questions;
 mod stopping;
 mod swarm;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::facts::{facts_of, is_id_of, names_of};
-use self::pods::{Inspected, Role};
+use self::pods::{Inspected, PortAssignment, Role};
 pub use self::questions::{EngineVersion, a_container, bridge_address, version};
 use self::stopping::Signals;
 use super::engine::{Engine, Identity, Listing};
@@ -67,6 +67,9 @@ pub struct DockerEngine {
 #[derive(Default)]
 struct Cache {
     facts: HashMap<String, Inspected>,
+    /// The state of each container in the last list.
+    states: HashMap<String, Option<ContainerSummaryStateEnum>>,
+    pod_ports: PortAssignment,
     /// Count of events so far, used to detect an event that arrives while a container is being inspected.
     events: u64,
     last_event_nanoseconds: Option<i64>,
@@ -115,7 +118,7 @@ impl DockerEngine {
 
     async fn facts(&self, container: ContainerInspectResponse) -> Result<Inspected, Error> {
         if pods::is_infra(&container) {
-            return Ok(Inspected { facts: facts_of(container), role: Role::Infra });
+            return Ok(Inspected::new(facts_of(container), Role::Infra));
         }
         let mode =
             container.host_config.as_ref().and_then(|host| host.network_mode.clone()).unwrap_or_default();
@@ -137,44 +140,44 @@ impl DockerEngine {
                 facts.image_tags = tags;
             }
         }
-        let role = match mode.strip_prefix(CONTAINER_MODE_PREFIX) {
-            Some(owner) => self.share_network(&mut facts, owner).await?,
-            None => Role::Standalone,
+        let mut inspected = match mode.strip_prefix(CONTAINER_MODE_PREFIX) {
+            Some(owner) => self.share_network(facts, owner).await?,
+            None => Inspected::new(facts, Role::Standalone),
         };
-        if matches!(role, Role::Member(_)) && !self.reports_exposed_ports {
+        if matches!(inspected.role, Role::Member(_)) && !self.reports_exposed_ports {
             let ports = self.image(&image_id).await?.and_then(|image| image.config?.exposed_ports);
-            facts.exposed = ports.iter().flatten().filter_map(|port| port.parse().ok()).collect();
+            inspected.facts.exposed = ports.iter().flatten().filter_map(|port| port.parse().ok()).collect();
         }
-        Ok(Inspected { facts, role })
+        Ok(inspected)
     }
 
     /// Completes the facts of a container that uses the network of the container `owner`.
-    async fn share_network(&self, facts: &mut Facts, owner: &str) -> Result<Role, Error> {
+    async fn share_network(&self, mut facts: Facts, owner: &str) -> Result<Inspected, Error> {
         let owner = match inspect_container(&self.docker, owner).await {
             Ok(owner) => owner,
             // The other container is gone, so this one has no network and offers no services.
             Err(Error::DockerResponseServerError { status_code: 404, .. }) => {
                 facts.network = NetworkMode::None;
-                return Ok(Role::Standalone);
+                return Ok(Inspected::new(facts, Role::Standalone));
             }
             Err(error) => return Err(error),
         };
         let is_infra = pods::is_infra(&owner);
         let owner = facts_of(owner);
-        if is_infra {
-            pods::inherit_labels(facts, &owner);
-        }
-        if pods::shares_ports(facts, &owner, is_infra) {
+        let pod_labels = if is_infra { owner.labels.clone() } else { BTreeMap::new() };
+        // Docker reports no ports for such a container, which is then registered at the owner's address.
+        let has_ports = facts.published.values().any(|bindings| !bindings.is_empty());
+        if has_ports || (is_infra && !pods::has_routable_address(&self.docker, &owner).await?) {
             facts.network = owner.network;
             facts.addresses = owner.addresses;
-            return Ok(Role::Member(owner.id));
+            return Ok(Inspected { facts, role: Role::Member(owner.id), pod_labels });
         }
         let address = owner.addresses.get("bridge").or_else(|| owner.addresses.values().next());
         facts.network = match owner.network {
             NetworkMode::None => NetworkMode::None,
             _ => NetworkMode::Container(address.cloned()),
         };
-        Ok(Role::Standalone)
+        Ok(Inspected { facts, role: Role::Standalone, pod_labels })
     }
 
     /// Returns `None` if the image is gone.
@@ -249,23 +252,17 @@ impl Engine for DockerEngine {
         };
         let listed = lenient::list(self.docker.list_containers(Some(options)).await)
             .context("cannot list the containers")?;
-        let ids: HashSet<String> = listed.iter().filter_map(|container| container.id.clone()).collect();
-        // Podman sends no event when a container begins to stop.
-        let stopping: Vec<String> = listed
-            .into_iter()
-            .filter(|container| container.state == Some(ContainerSummaryStateEnum::STOPPING))
-            .filter_map(|container| container.id)
-            .collect();
+        let states: HashMap<_, _> =
+            listed.into_iter().filter_map(|container| Some((container.id?, container.state))).collect();
         let mut containers = Vec::new();
         let mut listing = Listing::default();
         let mut unknown = Vec::new();
         {
             let mut known = self.known.lock();
-            known.facts.retain(|id, _| ids.contains(id));
-            for id in &stopping {
-                known.facts.remove(id);
-            }
-            for id in ids {
+            // Podman sends no event when a container begins to stop, and none at all if journald drops them.
+            let earlier = std::mem::replace(&mut known.states, states.clone());
+            known.facts.retain(|id, _| states.contains_key(id) && states.get(id) == earlier.get(id));
+            for id in states.into_keys() {
                 match known.facts.get(&id) {
                     Some(container) => containers.push(container.clone()),
                     None => unknown.push(id),
@@ -289,7 +286,7 @@ impl Engine for DockerEngine {
                 }
             }
         }
-        listing.containers = pods::assign_ports(containers);
+        listing.containers = self.known.lock().pod_ports.assign(containers);
         listing.containers.retain(|facts| with_exited || facts.state.offers_services());
         listing.containers.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(listing)

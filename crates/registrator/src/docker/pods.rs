@@ -1,7 +1,12 @@
 //! Podman's pods. An infra container holds a pod's network, and Podman reports all of the pod's published
 //! ports for the infra container and for every member.
 
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use bollard::Docker;
+use bollard::errors::Error;
 use bollard::models::ContainerInspectResponse;
+use bollard::query_parameters::InspectNetworkOptions;
 use corediscover_model::registration::metadata::Metadata;
 use corediscover_model::registration::{Facts, Port};
 
@@ -24,6 +29,14 @@ pub(super) enum Role {
 pub(super) struct Inspected {
     pub(super) facts: Facts,
     pub(super) role: Role,
+    /// The labels of the container's pod, which Podman puts on the infra container.
+    pub(super) pod_labels: BTreeMap<String, String>,
+}
+
+impl Inspected {
+    pub(super) fn new(facts: Facts, role: Role) -> Self {
+        Self { facts, role, pod_labels: BTreeMap::new() }
+    }
 }
 
 /// Whether this is a pod's infra container. Podman's Docker-compatible API has no field for that, so it is
@@ -43,16 +56,53 @@ pub(super) fn reports_exposed_ports(version: &str) -> bool {
     (numbers.next().flatten(), numbers.next().flatten()) >= (Some(5), Some(3))
 }
 
-/// Whether a container that uses the network of `owner` is reached through published ports. Docker reports
-/// no ports for such a container, which is then registered at the owner's address.
-pub(super) fn shares_ports(facts: &Facts, owner: &Facts, owner_is_infra: bool) -> bool {
-    facts.published.values().any(|bindings| !bindings.is_empty())
-        || (owner_is_infra && owner.addresses.contains_key(DEFAULT_NETWORK))
+/// Whether other machines reach a pod at its own address, which they do not in a bridge network.
+pub(super) async fn has_routable_address(docker: &Docker, infra: &Facts) -> Result<bool, Error> {
+    let Some(name) = infra.addresses.keys().next().filter(|name| *name != DEFAULT_NETWORK) else {
+        return Ok(false);
+    };
+    let network = docker.inspect_network(name, None::<InspectNetworkOptions>).await?;
+    Ok(network.driver.is_some_and(|driver| driver != "bridge"))
 }
 
-/// Adds the pod's labels, which its infra container has, unless the member sets the same key.
-pub(super) fn inherit_labels(member: &mut Facts, infra: &Facts) {
-    for (key, value) in &infra.labels {
+/// Decides which members of a pod serve its published ports.
+#[derive(Default)]
+pub(super) struct PortAssignment {
+    /// For each container ID, the ports that a member of its pod has ever claimed. Quadlet removes a container
+    /// when it exits, and a sidecar must not take over the port of a server that has crashed.
+    claimed: HashMap<String, BTreeSet<Port>>,
+}
+
+impl PortAssignment {
+    /// Drops infra containers, and gives each member the pod's labels and only the ports that it serves.
+    pub(super) fn assign(&mut self, mut containers: Vec<Inspected>) -> Vec<Facts> {
+        containers.retain(|container| container.role != Role::Infra);
+        let mut earlier = std::mem::take(&mut self.claimed);
+        let own_ports = |container: &Inspected| {
+            let mut facts = container.facts.clone();
+            inherit_labels(&mut facts, &container.pod_labels);
+            let Role::Member(owner) = &container.role else { return facts };
+            let mut taken = earlier.remove(&facts.id).unwrap_or_default();
+            for other in
+                containers.iter().filter(|other| other.role == container.role || other.facts.id == *owner)
+            {
+                taken.extend(facts.published.keys().filter(|port| claims(other, **port)));
+            }
+            let mut published = std::mem::take(&mut facts.published);
+            published.retain(|port, _| {
+                let is_candidate = may_serve_unclaimed(&container.facts, *port) || names_port(&facts, *port);
+                claims(container, *port) || (is_candidate && !taken.contains(port))
+            });
+            self.claimed.insert(facts.id.clone(), taken);
+            Facts { published, ..facts }
+        };
+        containers.iter().map(own_ports).collect()
+    }
+}
+
+/// Adds the pod's labels, unless the member sets the same key.
+fn inherit_labels(member: &mut Facts, pod_labels: &BTreeMap<String, String>) {
+    for (key, value) in pod_labels {
         let assignment = format!("{key}=");
         if !member.environment.iter().any(|entry| entry.starts_with(&assignment)) {
             member.labels.entry(key.clone()).or_insert_with(|| value.clone());
@@ -60,32 +110,21 @@ pub(super) fn inherit_labels(member: &mut Facts, infra: &Facts) {
     }
 }
 
-/// Drops infra containers, and leaves each member only the published ports that it serves. Stopped members
-/// keep their claims, so that a sidecar does not take over the port of a server that has crashed.
-pub(super) fn assign_ports(mut containers: Vec<Inspected>) -> Vec<Facts> {
-    containers.retain(|container| container.role != Role::Infra);
-    let own_ports = |container: &Inspected| {
-        let mut facts = container.facts.clone();
-        if let Role::Member(owner) = &container.role {
-            let is_taken = |port: Port| {
-                containers.iter().any(|other| {
-                    (other.role == container.role || other.facts.id == *owner) && claims(other, port)
-                })
-            };
-            // An image without `EXPOSE` may serve any port that no other member claims.
-            let exposes_nothing = container.facts.exposed.is_empty();
-            facts
-                .published
-                .retain(|port, _| claims(container, *port) || (exposes_nothing && !is_taken(*port)));
-        }
-        facts
-    };
-    containers.iter().map(own_ports).collect()
-}
-
-/// Whether the container published the port itself, exposes it, or names a service for it.
+/// Whether the container itself published the port, exposes it, or names a service for it.
 fn claims(container: &Inspected, port: Port) -> bool {
     container.role == Role::Standalone
         || container.facts.exposed.contains(&port)
-        || Metadata::of(&container.facts, port).is_port_specific("name")
+        || names_port(&container.facts, port)
+}
+
+fn names_port(facts: &Facts, port: Port) -> bool {
+    Metadata::of(facts, port).is_port_specific("name")
+}
+
+/// Whether a member may listen on a port that it does not expose: it exposes none, or it has a service name
+/// although none of its exposed ports is published.
+fn may_serve_unclaimed(member: &Facts, port: Port) -> bool {
+    let is_published = |port| member.published.get(port).is_some_and(|bindings| !bindings.is_empty());
+    member.exposed.is_empty()
+        || (Metadata::of(member, port).get("name").is_some() && !member.exposed.iter().any(is_published))
 }
