@@ -34,7 +34,9 @@ BUILD_TOOLS := cc:gcc make:make protoc:protobuf-compiler pkg-config:pkg-config /
 # These are the libraries of Debian's port, because the cross-compiler's own glibc gets no security updates.
 CROSS_TOOLS := $(ARCH)-linux-gnu-gcc:gcc-$(subst _,-,$(ARCH))-linux-gnu $(ARCH)-linux-gnu-pkg-config:pkgconf:$(DEBIAN_ARCH) \
   /usr/lib/$(ARCH)-linux-gnu/libc.a:libc6-dev:$(DEBIAN_ARCH) /usr/lib/$(ARCH)-linux-gnu/libssl.a:libssl-dev:$(DEBIAN_ARCH) \
-  /usr/lib/$(ARCH)-linux-gnu/libzstd.a:libzstd-dev:$(DEBIAN_ARCH) qemu-$(ARCH)-static:qemu-user-static
+  /usr/lib/$(ARCH)-linux-gnu/libzstd.a:libzstd-dev:$(DEBIAN_ARCH)
+# Since Debian 13, qemu-user is linked statically. Later releases have no qemu-user-static.
+EMULATOR = /usr/bin/qemu-$(ARCH)*:$(or $(shell apt-cache pkgnames qemu-user-static 2>/dev/null),qemu-user)
 TEST_TOOLS  := etcd:etcd-server etcdctl:etcd-client dig:dnsutils busybox:busybox-static systemd-analyze:systemd bash:bash dash:dash ip:iproute2 faketime:faketime mkfs.ext4:e2fsprogs \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose unshare:util-linux sshd:openssh-server ssh-keygen:openssh-client script:bsdutils \
   git:git hostname:hostname curl:curl xz:xz-utils dbus-daemon:dbus-daemon nsenter:util-linux setpriv:util-linux groff:groff-base haproxy:haproxy prometheus:prometheus chromium:chromium \
@@ -309,7 +311,7 @@ cross-tools:
 	    echo 'hint: add that mirror to apt, and run dpkg --add-architecture $(DEBIAN_ARCH)' >&2; exit 1; }
 	@! command -v dpkg >/dev/null || dpkg --print-foreign-architectures | grep -qx $(DEBIAN_ARCH) || \
 	  { echo 'adding the architecture $(DEBIAN_ARCH) to dpkg'; $(SUDO) dpkg --add-architecture $(DEBIAN_ARCH); }
-	$(call need,$(CROSS_TOOLS),--no-install-recommends)
+	$(call need,$(CROSS_TOOLS) $(EMULATOR),--no-install-recommends)
 
 # Without this file, installing Debian's PostgreSQL package creates a database cluster and starts it.
 NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
