@@ -111,7 +111,7 @@ systemd:
         [Unit]
         Description=corediscover: sets up DNS for containers before Docker starts
         After=systemd-resolved.service systemd-networkd.service
-        Before=docker.service
+        Before=docker.service podman-restart.service
         ConditionPathIsDirectory=/run/systemd/resolve
         ConditionFileIsExecutable=/opt/bin/corediscover
 

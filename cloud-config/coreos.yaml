@@ -120,7 +120,7 @@ coreos:
         [Unit]
         Description=corediscover: sets up DNS for containers before Docker starts
         After=systemd-resolved.service systemd-networkd.service
-        Before=docker.service
+        Before=docker.service podman-restart.service
         ConditionPathIsDirectory=/run/systemd/resolve
         ConditionFileIsExecutable=/opt/bin/corediscover
 

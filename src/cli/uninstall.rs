@@ -90,7 +90,8 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if is_given {
         output.note(&format!(
             "running containers keep using the resolver at {LINK_ADDRESS}, which works until the next reboot; \
-             containers started after `systemctl restart docker` use the machine's own DNS servers"
+             containers use the machine's own DNS servers once they are restarted (with Docker, run `systemctl \
+             restart docker` first)"
         ));
     }
     let (mut purge, has_stopped) = (args.purge, leaving.is_none());

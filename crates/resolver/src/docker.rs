@@ -22,7 +22,7 @@ const DOCKER: &str = "docker.service";
 /// The interface of Docker's default bridge.
 pub(super) const BRIDGE: &str = "docker0";
 /// Timeout for listing containers, which never completes while dockerd is hung.
-const LIST_WAIT: Duration = Duration::from_secs(20);
+pub(super) const LIST_WAIT: Duration = Duration::from_secs(20);
 /// Hint for a settings file that dockerd could not read.
 const FILE_ADVICE: &str =
     "correct the file and check it with `dockerd --validate`; dockerd cannot start with it either";

@@ -11,6 +11,7 @@ mod inside;
 mod link;
 pub mod model;
 mod network;
+mod podman;
 mod probe;
 mod state;
 mod system;
@@ -27,6 +28,7 @@ pub use self::docker::{Restart, check_bridge};
 pub use self::firewall::firewall;
 pub use self::inside::{Asked, ContainerQuery, ask_inside};
 pub use self::state::{Lookup, Status, status};
+use crate::model::docker::TOLD;
 use crate::model::{
     CONTAINERS, CONTAINERS_SINCE, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, Target, containers,
 };
@@ -164,10 +166,18 @@ pub fn restore() -> anyhow::Result<(Vec<String>, Vec<String>)> {
 pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<String>)> {
     system::must_be_root("resolved remove")?;
     let mut changes = if wait { Changes::default() } else { Changes::without_waiting() };
+    let podman_needs_it = containers && podman::remove(&mut changes)?;
+    undo(containers, podman_needs_it, &mut changes)?;
+    Ok(changes.into_parts())
+}
+
+/// Removes the settings of the resolver, and with `containers` those of Docker. The resolver keeps serving
+/// containers while Docker or Podman needs it.
+fn undo(containers: bool, podman_needs_it: bool, changes: &mut Changes) -> anyhow::Result<()> {
     let mut docker = Ok(());
     if containers {
         // Docker first, so that no new container gets an address at which nothing answers.
-        let giving = docker::take(&mut changes).unwrap_or_else(|error| {
+        let giving = docker::take(changes).unwrap_or_else(|error| {
             docker = Err(error);
             false
         });
@@ -178,7 +188,7 @@ pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<
                  --docker` again. The restart stops containers unless live-restore is on. Containers that keep \
                  running use {LINK_ADDRESS} until you restart them"
             ));
-        } else {
+        } else if !podman_needs_it {
             changes.file(CONTAINERS, None)?;
         }
     }
@@ -186,7 +196,7 @@ pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<
     changes.file(DELEGATE, None)?;
     changes.settle()?;
     let serves = read_if_there(Path::new(CONTAINERS))?.is_some();
-    link::unset(serves, &mut changes)?;
+    link::unset(serves, changes)?;
     if serves && !containers {
         changes.note(format!(
             "containers still use the resolver at {LINK_ADDRESS}. To undo that too, run `corediscover resolved \
@@ -194,28 +204,26 @@ pub fn remove(containers: bool, wait: bool) -> anyhow::Result<(Vec<String>, Vec<
         ));
     }
     // Report this last, so that an invalid `daemon.json` does not prevent the rest from being undone.
-    docker?;
-    Ok(changes.into_parts())
+    docker
 }
 
 /// Like [`remove`] for the machine and its containers, but for uninstalling, after which this program cannot
-/// run again. Returns the changes, and whether dockerd still gives our address to containers. If it does, the
+/// run again. Returns the changes, and whether containers still use our address. If they do, the
 /// resolver keeps answering there until the next boot, since all of that configuration is in `/run`.
 ///
 /// # Errors
-/// As [`remove`].
+/// As [`remove`], and before any change if one of the operator's files makes Podman use the resolver.
 pub fn withdraw() -> anyhow::Result<(Vec<String>, bool)> {
     let serves = || Ok::<_, anyhow::Error>(read_if_there(Path::new(CONTAINERS))?.is_some());
-    let (mut made, _) = remove(true, true)?;
-    if !serves()? {
-        return Ok((made, false));
-    }
+    system::must_be_root("uninstall")?;
+    podman::check_removable()?;
     let mut changes = Changes::default();
-    if docker::restart_if_idle(&mut changes)? {
-        made.extend(changes.into_parts().0);
-        made.extend(remove(true, true)?.0);
+    let podman_needs_it = podman::remove(&mut changes)?;
+    undo(true, podman_needs_it, &mut changes)?;
+    if serves()? && Path::new(TOLD).exists() && docker::restart_if_idle(&mut changes)? {
+        undo(true, podman_needs_it, &mut changes)?;
     }
-    Ok((made, serves()?))
+    Ok((changes.into_parts().0, serves()?))
 }
 
 /// Tests that programs can resolve a name in the domain. The name encodes its own address, so the agent can

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use corediscover_resolver::model::docker::DAEMON_FILE;
 use corediscover_resolver::model::firewall::Firewall;
-use corediscover_resolver::model::{KEEP_SERVERS, LINK_ADDRESS, PACKAGES, RESOLVER};
+use corediscover_resolver::model::{KEEP_SERVERS, LINK_ADDRESS, PACKAGES, RESOLVER, podman};
 
 use super::{Check, Finding};
 
@@ -13,8 +13,6 @@ pub const NAME: &str = "resolved";
 const APPLY_BY_UNIT: &str = "systemctl restart corediscover-resolved.service";
 /// The `resolv.conf` that makes the C library use systemd-resolved.
 const STUB: &str = "/run/systemd/resolve/stub-resolv.conf";
-/// The directory for additions to Podman's `containers.conf`.
-const PODMAN_SETTINGS: &str = "/etc/containers/containers.conf.d";
 
 /// Outcome of a DNS query.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -228,10 +226,7 @@ fn judge_inside(facts: &Facts, inside: &ContainerLookup) -> Option<Finding> {
                 "the container queries {server}; Podman gives containers {LINK_ADDRESS} only if `dns_servers` in \
                  containers.conf names it"
             ),
-            format!(
-                "mkdir -p {PODMAN_SETTINGS} && printf '[containers]\\ndns_servers = [\"{LINK_ADDRESS}\"]\\n' \
-                 >{PODMAN_SETTINGS}/dns.conf # then create {container} again"
-            ),
+            format!("{} && podman restart {container}", podman::setup_command()),
         ));
     }
     Some(Finding::error(

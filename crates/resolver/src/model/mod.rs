@@ -1,11 +1,13 @@
 //! The systemd-resolved configuration that forwards queries to the agent: the modes for different versions,
 //! and the content of the files.
 //!
-//! All files except Docker's are under `/run`, so that after a reboot the machine first uses its own DNS servers again.
+//! All files except Docker's and Podman's are under `/run`, so that after a reboot the machine first uses its own
+//! DNS servers again.
 
 pub mod bridge;
 pub mod docker;
 pub mod firewall;
+pub mod podman;
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,0 +1,67 @@
+//! Keeps Podman's containers from losing their only DNS server when the resolver stops serving containers.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use corediscover_host::files::read_if_there;
+use corediscover_host::hint::fault;
+
+use super::changes::{self, Changes};
+use super::docker::LIST_WAIT;
+use super::system;
+use crate::model::LINK_ADDRESS;
+use crate::model::podman::{DROP_IN, DROP_INS, SETTINGS, names_resolver};
+
+/// Returns the first of the operator's own configuration files that names the resolver. We never edit those.
+fn operators_file() -> anyhow::Result<Option<PathBuf>> {
+    let listed = std::fs::read_dir(DROP_INS)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, _>>());
+    let mut drop_ins = match listed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        listed => listed.with_context(|| format!("cannot list {DROP_INS}"))?,
+    };
+    drop_ins.retain(|path| path.extension() == Some("conf".as_ref()) && path != DROP_IN && path.is_file());
+    drop_ins.sort();
+    for path in std::iter::once(PathBuf::from(SETTINGS)).chain(drop_ins) {
+        if read_if_there(&path)?.is_some_and(|content| names_resolver(&String::from_utf8_lossy(&content))) {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
+}
+
+/// Fails if Podman would still give the resolver's address to containers after [`remove`].
+pub(super) fn check_removable() -> anyhow::Result<()> {
+    let Some(path) = operators_file()? else { return Ok(()) };
+    Err(fault(
+        format!(
+            "{} gives Podman's containers the DNS server {LINK_ADDRESS}, which would stop answering",
+            path.display()
+        ),
+        "remove that address from `dns_servers` in the file, restart the containers, and run this again",
+    ))
+}
+
+/// Removes our drop-in. Returns whether Podman's containers still need the resolver.
+pub(super) fn remove(changes: &mut Changes) -> anyhow::Result<bool> {
+    let removed = changes::set(DROP_IN, None)?;
+    if removed {
+        changes.made(format!("removed {DROP_IN}"));
+    }
+    let remaining_steps = match operators_file()? {
+        Some(path) => format!("remove that address from {}, restart the containers", path.display()),
+        None if removed && !is_idle() => "restart the containers".to_owned(),
+        None => return Ok(false),
+    };
+    changes.note(format!(
+        "the resolver still answers at {LINK_ADDRESS} until the next reboot, because Podman's containers use it. To \
+         finish, {remaining_steps} and run `corediscover resolved remove --docker` again"
+    ));
+    Ok(true)
+}
+
+/// Whether none of root's containers is running; false if that cannot be determined.
+fn is_idle() -> bool {
+    system::run_within(LIST_WAIT, "podman", &["ps", "--quiet"]).is_ok_and(|ids| ids.trim().is_empty())
+}
