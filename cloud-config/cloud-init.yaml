@@ -22,7 +22,7 @@ write_files:
           command -v resolvectl >/dev/null || { ( umask 022; if grep -s "^nameserver" /etc/resolv.conf | grep -q -v "[[:space:]]127[.]"; then mkdir -p /etc/systemd/resolved.conf.d && { echo "[Resolve]"; sed -n -e "/^nameserver[[:space:]]*127[.]/d" -e "s/^nameserver[[:space:]]*/DNS=/p" -e "s/^search[[:space:]]*/Domains=/p" /etc/resolv.conf; } >/etc/systemd/resolved.conf.d/50-kept.conf; fi ); missing="$$missing systemd-resolved libnss-resolve"; }; \
           test -z "$$missing"; do \
           apt-get update && apt-get install -y $$missing && installed=1 && continue; \
-          echo "cannot install packages: retrying in $$pause s" >&2; \
+          echo "cannot install packages: retrying in $$pause s; without apt-get, install these yourself:$$missing" >&2; \
           sleep $$pause; \
           pause=$$((pause * 2)); \
           test $$pause -le 60 || pause=60; \
@@ -138,7 +138,7 @@ write_files:
       [Unit]
       Description=corediscover: sets up DNS for containers before Docker starts
       After=systemd-resolved.service systemd-networkd.service
-      Before=docker.service
+      Before=docker.service podman-restart.service
       ConditionPathIsDirectory=/run/systemd/resolve
       ConditionFileIsExecutable=/opt/bin/corediscover
 

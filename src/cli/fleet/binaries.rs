@@ -95,7 +95,7 @@ impl Binaries {
                     "add `--binary FILE` with the release binary for {architecture}, which `make release \
                      ARCH={architecture}` builds"
                 ),
-                Err(_) => format!("leave out {names}, because only x86_64 and aarch64 are supported"),
+                Err(_) => format!("leave out {names}, because only x86_64 and aarch64 are supported, with a 64-bit operating system"),
             });
         }
         Err(fault(format!("nothing was changed: {}", problems.join("; ")), fixes.join("; ")))

@@ -46,6 +46,14 @@ fn missing_or_unfit_binary_is_named_before_any_change() {
     is_refused(&["up"], &[0, 2], "leave out 10.77.0.3, because only x86_64 and aarch64 are supported");
     is_refused(&["up", "--binary", &one], &[0], &format!("{one} is for {other}, but no machine has"));
     is_refused(&["up", "--binary", &one, "--binary", &two], &[0, 1], &format!("{one} and {two} are both"));
+
+    site.machines[1].put("lib/getconf", "#!/bin/sh\necho 32\n", 0o755);
+    site.ssh(1, &["cp", "/var/lib/getconf", "/usr/local/bin/getconf"]);
+    is_refused(
+        &["up"],
+        &[0, 1],
+        &format!("there is no binary for 32-bit {other}, the architecture of 10.77.0.2"),
+    );
 }
 
 #[test]

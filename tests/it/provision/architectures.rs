@@ -69,7 +69,8 @@ fn the_extension_has_the_given_binary_and_names_its_architecture() {
         );
         assert_eq!(fs::read(out.join("usr/bin/corediscover")).unwrap(), elf(machine, name));
         let release = out.join("usr/lib/extension-release.d/extension-release.corediscover");
-        let expected = format!("ID=flatcar\nSYSEXT_LEVEL=1.0\nARCHITECTURE={name}\n");
+        let expected =
+            format!("ID=flatcar\nSYSEXT_LEVEL=1.0\nARCHITECTURE={name}\nEXTENSION_RELOAD_MANAGER=1\n");
         assert_eq!(fs::read_to_string(release).unwrap(), expected);
     }
 }

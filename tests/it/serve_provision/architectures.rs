@@ -110,11 +110,25 @@ fn a_missing_binary_is_named_before_anything_is_installed() {
 
     let machine = Machine::new(other);
     let packages = unit_in(&server, "/cloud-init/user-data", "corediscover-packages.service");
-    for result in [machine.install(&server.install_unit()), machine.run(&packages, &["ExecStartPre"])] {
+    let agent = unit_in(&server, "/ignition", "corediscover-agent.service");
+    for result in [
+        machine.install(&server.install_unit()),
+        machine.run(&packages, &["ExecStartPre"]),
+        machine.run(&agent, &["ExecStartPre"]),
+    ] {
         let stderr = result.unwrap_err();
         assert!(stderr.contains(&format!("there is no corediscover binary for {other},")), "{stderr}");
     }
     assert!(!machine.program().exists());
+}
+
+#[test]
+fn a_32_bit_system_on_a_64_bit_kernel_gets_no_binary() {
+    let server = server_for_both();
+    let machine = Machine::new("aarch64");
+    write_atomic(&machine.0.path().join("getconf"), b"#!/bin/sh\necho 32\n", 0o755).unwrap();
+    let stderr = machine.install(&server.install_unit()).unwrap_err();
+    assert!(stderr.contains("needs a 64-bit operating system") && !machine.program().exists(), "{stderr}");
 }
 
 #[test]

@@ -30,7 +30,8 @@ pub const SCRIPT: &str = r#"export LC_ALL=C
 printf 'machine-id %s\n' "$(cat /etc/machine-id 2>/dev/null)"
 printf 'user %s\n' "$(id -u)"
 printf 'hostname %s\n' "$(uname -n)"
-printf 'architecture %s\n' "$(uname -m)"
+# A 32-bit systemd kills our sandboxed units even on a 64-bit kernel, which the 32-bit Raspberry Pi OS has.
+printf 'architecture %s%s\n' "$([ "$(getconf LONG_BIT 2>/dev/null)" = 32 ] && echo '32-bit ')" "$(uname -m)"
 printf 'connection %s\n' "$SSH_CONNECTION"
 [ -d /run/systemd/system ] && echo 'systemd yes'
 describe() {

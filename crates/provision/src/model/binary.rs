@@ -81,13 +81,29 @@ impl Binary {
         }
     }
 
+    /// The URL and the digest of the binary, if all machines download the same file.
+    pub(super) fn only_download(&self) -> Option<(&Url, &str)> {
+        match self {
+            Self::Download { url, sha512 } => Some((url, sha512)),
+            Self::PerArchitecture(downloads) if downloads.len() == 1 => {
+                downloads.values().next().map(|download| (&download.url, download.sha512.as_str()))
+            }
+            Self::Path(_) | Self::Image(_) | Self::PerArchitecture(_) => None,
+        }
+    }
+
     /// Returns a line for a unit that makes the unit fail if there is no binary for the machine's architecture,
     /// or `None` if the architectures are not known.
+    ///
+    /// The 32-bit Raspberry Pi OS boots a 64-bit kernel. The binary runs there, but `SystemCallArchitectures=native`
+    /// makes the 32-bit systemd kill it.
     pub(super) fn architecture_check(&self) -> Option<String> {
         let Self::PerArchitecture(downloads) = self else { return None };
         let names: Vec<&str> = downloads.keys().copied().map(Architecture::name).collect();
         Some(format!(
-            "ExecStartPre=/bin/sh -c 'arch=$$(uname -m); case $$arch in {}) exit 0;; esac; \\\n  \
+            "ExecStartPre=/bin/sh -c 'if test \"$$(getconf LONG_BIT 2>/dev/null)\" = 32; then \\\n    \
+             echo \"corediscover needs a 64-bit operating system, and this one is 32-bit\" >&2; exit 1; fi; \\\n  \
+             arch=$$(uname -m); case $$arch in {}) exit 0;; esac; \\\n  \
              echo \"there is no corediscover binary for $$arch, only for {}: add one with --binary arch=$$arch,url=URL,sha512=DIGEST \
              or with serve-provision --program FILE, and provision this machine again\" >&2; \\\n  \
              exit 1'",

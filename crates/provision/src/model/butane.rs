@@ -5,7 +5,6 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use super::binary::Binary;
 use super::ignition::{MODE_PROGRAM, units_after_fetch};
 use super::render::{RenderError, indented, render};
 use super::spec::{Spec, SpecError};
@@ -88,12 +87,12 @@ struct UnitValues {
 /// Only if a built-in template is broken.
 pub fn butane(spec: &Spec, variant: Variant) -> Result<String, RenderError> {
     let (name, version) = variant.words();
-    let file = match &spec.binary {
-        Binary::Download { url, sha512 } => {
-            Some(FileValues { path: spec.binary_path(), mode: MODE_PROGRAM, url: url.as_str(), sha512 })
-        }
-        Binary::Path(_) | Binary::Image(_) | Binary::PerArchitecture(_) => None,
-    };
+    let file = spec.binary.only_download().map(|(url, sha512)| FileValues {
+        path: spec.binary_path(),
+        mode: MODE_PROGRAM,
+        url: url.as_str(),
+        sha512,
+    });
     render(
         "butane",
         &Values {

@@ -48,7 +48,7 @@ const REASONS: &[(&str, &str)] = &[
         "without an address, other machines could not reach the agent, so it must not start",
     ),
     (
-        "ExecStartPre=/bin/sh -c 'arch=",
+        "ExecStartPre=/bin/sh -c 'if test",
         "if there is no binary for this machine's architecture, the unit fails before it changes anything",
     ),
     (

@@ -8,10 +8,9 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use super::binary::Binary;
 use super::render::RenderError;
 use super::spec::{Spec, SpecError};
-use super::units::{Manager, UnitFile, unit_files};
+use super::units::{Manager, UnitFile, unit_files, unit_files_after_download};
 
 /// File mode of executables. Butane files contain it in decimal, because YAML versions parse octal numbers
 /// differently.
@@ -102,12 +101,10 @@ struct Unit<'a> {
 /// # Errors
 /// Only if a built-in template is broken.
 pub(super) fn units_after_fetch(spec: &Spec) -> Result<Vec<UnitFile>, RenderError> {
-    match spec.binary {
-        Binary::Download { .. } => {
-            let there = Spec { binary: Binary::Path(spec.binary_path().to_owned()), ..spec.clone() };
-            unit_files(&there, Manager::Systemd)
-        }
-        Binary::Path(_) | Binary::Image(_) | Binary::PerArchitecture(_) => unit_files(spec, Manager::Systemd),
+    if spec.binary.only_download().is_some() {
+        unit_files_after_download(spec)
+    } else {
+        unit_files(spec, Manager::Systemd)
     }
 }
 
@@ -117,20 +114,17 @@ pub(super) fn units_after_fetch(spec: &Spec) -> Result<Vec<UnitFile>, RenderErro
 /// Only if a built-in template is broken.
 pub fn ignition(spec: &Spec, version: Version) -> Result<String, RenderError> {
     let files = units_after_fetch(spec)?;
-    let storage = match &spec.binary {
-        Binary::Download { url, sha512 } => Some(Storage {
-            files: [File {
-                path: spec.binary_path(),
-                overwrite: true,
-                mode: MODE_PROGRAM,
-                contents: Contents {
-                    source: url.as_str(),
-                    verification: Verification { hash: format!("sha512-{sha512}") },
-                },
-            }],
-        }),
-        Binary::Path(_) | Binary::Image(_) | Binary::PerArchitecture(_) => None,
-    };
+    let storage = spec.binary.only_download().map(|(url, sha512)| Storage {
+        files: [File {
+            path: spec.binary_path(),
+            overwrite: true,
+            mode: MODE_PROGRAM,
+            contents: Contents {
+                source: url.as_str(),
+                verification: Verification { hash: format!("sha512-{sha512}") },
+            },
+        }],
+    });
     let config = Config {
         ignition: Header { version: version.as_str() },
         storage,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use corediscover_model::architecture::Architecture;
 
-use super::binary::{Binary, Download};
+use super::binary::Binary;
 use super::draft::Draft;
 use super::format::Format;
 use super::render::RenderError;
@@ -54,7 +54,7 @@ const YAML: &str = "text/yaml; charset=utf-8";
 pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<Document>, RenderError> {
     let mut documents = Vec::new();
     for (format, path) in DOCUMENTS {
-        let binary = Some(draft.binary.clone().unwrap_or_else(|| served_binary(binary, format)));
+        let binary = Some(draft.binary.clone().unwrap_or_else(|| binary.clone()));
         let system = if path == FEDORA_COREOS { System::FedoraCoreos } else { System::default() };
         let spec = Draft { binary, system: Some(system), ..draft.clone() }.into_spec(format);
         let text = |text: String| if explained { explain::explain(&text) } else { text };
@@ -98,18 +98,6 @@ pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<
         }
     }
     Ok(documents)
-}
-
-/// Lets Ignition download the binary itself if only one is served, so that the machine needs the server only
-/// before its first boot.
-fn served_binary(binary: &Binary, format: Format) -> Binary {
-    if let (Binary::PerArchitecture(downloads), Format::Ignition | Format::Butane) = (binary, format)
-        && downloads.len() == 1
-        && let Some(Download { url, sha512 }) = downloads.values().next().cloned()
-    {
-        return Binary::Download { url, sha512 };
-    }
-    binary.clone()
 }
 
 /// The reason why machines of `architecture` get no binary, and the fix.

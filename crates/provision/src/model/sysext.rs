@@ -90,6 +90,8 @@ pub fn sysext_for(
     if let Some(architecture) = architecture {
         release.extend(["ARCHITECTURE=", architecture.systemd_name(), "\n"]);
     }
+    // systemd 255 and later then load the units after merging the image. Otherwise nothing would start them.
+    release.push_str("EXTENSION_RELOAD_MANAGER=1\n");
     let names: Vec<&str> = units.iter().map(|unit| unit.name).collect();
     let mut files = vec![
         OutputFile::new(format!("usr/lib/extension-release.d/extension-release.{NAME}"), release),
@@ -112,9 +114,12 @@ mod tests {
     #[test]
     fn extension_release_identifies_the_target_system() {
         let release = |host: &Host| sysext(&Spec::default(), host).unwrap().remove(0).text;
-        assert_eq!(release(&Host::default()), "ID=flatcar\nSYSEXT_LEVEL=1.0\n");
-        assert_eq!(release(&"fedora=2.0".parse().unwrap()), "ID=fedora\nSYSEXT_LEVEL=2.0\n");
-        assert_eq!(release(&"_any".parse().unwrap()), "ID=_any\n");
+        assert_eq!(release(&Host::default()), "ID=flatcar\nSYSEXT_LEVEL=1.0\nEXTENSION_RELOAD_MANAGER=1\n");
+        assert_eq!(
+            release(&"fedora=2.0".parse().unwrap()),
+            "ID=fedora\nSYSEXT_LEVEL=2.0\nEXTENSION_RELOAD_MANAGER=1\n"
+        );
+        assert_eq!(release(&"_any".parse().unwrap()), "ID=_any\nEXTENSION_RELOAD_MANAGER=1\n");
         for wrong in ["", "debian", "a b=1", "_any=1", "a="] {
             assert!(wrong.parse::<Host>().is_err(), "{wrong}");
         }

@@ -129,6 +129,7 @@ struct AgentValues<'a> {
     directives: Directives,
     binary: &'a str,
     installs: bool,
+    architecture_check: Option<String>,
     advertise: String,
     etcd: Option<String>,
     etcd_files: Vec<EtcdFile>,
@@ -204,6 +205,14 @@ pub fn unit_files_at(spec: &Spec, place: Place<'_>) -> Result<Vec<UnitFile>, Ren
     all_files(spec, Manager::Systemd, Agent { place: Some(place), ..Agent::default() })
 }
 
+/// Like [`unit_files`], for a machine that downloads the binary before its first boot. There is no install unit,
+/// so the agent's unit checks the architecture.
+pub(super) fn unit_files_after_download(spec: &Spec) -> Result<Vec<UnitFile>, RenderError> {
+    let agent = Agent { architecture_check: spec.binary.architecture_check(), ..Agent::default() };
+    let installed = Spec { binary: Binary::Path(spec.binary_path().to_owned()), ..spec.clone() };
+    all_files(&installed, Manager::Systemd, agent)
+}
+
 /// Generates the units of the Debian package. The agent reads all settings from files, so the same units work
 /// for every cluster.
 ///
@@ -225,6 +234,7 @@ pub fn packaged_unit_files() -> Result<Vec<UnitFile>, RenderError> {
 struct Agent<'a> {
     place: Option<Place<'a>>,
     config_dir: &'a str,
+    architecture_check: Option<String>,
 }
 
 fn all_files(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<Vec<UnitFile>, RenderError> {
@@ -245,7 +255,7 @@ fn all_files(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<Vec<U
 }
 
 fn agent(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<String, RenderError> {
-    let Agent { place, config_dir } = settings;
+    let Agent { place, config_dir, architecture_check } = settings;
     let directives = Directives::new(spec, manager);
     let head = directives.head();
     let source = || unit_word(&spec.address.to_string());
@@ -258,6 +268,7 @@ fn agent(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<String, R
             directives,
             binary: spec.binary_path(),
             installs: !matches!(spec.binary, Binary::Path(_)),
+            architecture_check,
             advertise: place.map_or_else(source, |place| place.advertise.to_string()),
             etcd: spec.etcd.endpoints(),
             etcd_files: copied_files(spec),
