@@ -128,6 +128,24 @@ fn debian_13_does_the_main_job() {
 }
 
 #[test]
+#[ignore = "`make test-matrix` runs it"]
+fn merging_the_system_extension_starts_the_agent_on_debian_13() {
+    tell_failures_at_once();
+    let network = Network::new(74);
+    let machine = Machine::of_image(DEBIAN_13, &network, 1);
+    machine.write("/root/corediscover", &std::fs::read(binary()).unwrap());
+    machine.etcd(&[&machine]);
+    machine.power_on();
+    machine.until_running();
+    machine.shell(
+        "/root/corediscover sysext --system _any --servers 1 --etcd http://127.0.0.1:2379 \
+         --out /run/extensions/corediscover && systemd-sysext refresh",
+    );
+    machine
+        .shell_until("getent ahostsv4 consul.service.consul", &|answer| answer.starts_with(&machine.address));
+}
+
+#[test]
 #[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn debian_unstable_does_the_main_job_with_dns_delegation() {
     tell_failures_at_once();

@@ -10,10 +10,11 @@ use super::host::Host;
 use crate::fleet::INSTALLED;
 
 const SERVICE: &str = "web.service.consul";
-/// Creates the image `web`, whose HTTP server responds with the machine's name in `$NAME`.
+/// Creates the image `web`, whose HTTP server responds with the machine's name in `$NAME`. `$ENGINE` is
+/// `docker` or `podman`.
 const IMPORT: &str = r#"set -e; root=$(mktemp -d); cd "$root"; mkdir bin www; cp /root/busybox bin
     echo "$NAME" >www/index.html
-    tar -c . | docker import --change 'EXPOSE 80' --change 'CMD ["/bin/busybox","httpd","-f","-h","/www"]' - web"#;
+    tar -c . | $ENGINE import --change 'EXPOSE 80' --change 'CMD ["/bin/busybox","httpd","-f","-h","/www"]' - web"#;
 const TEMPLATE: &str = r#"{{ key "greeting" }}{{ range service "web" }} {{ .Address }}{{ end }}"#;
 /// Prints everything that `uninstall --purge` must remove, so the output is empty afterwards.
 const LEFTOVERS: &str = "
@@ -46,12 +47,12 @@ pub(super) fn main_job_with_proxies(hosts: &[&dyn Host], proxies: &[&dyn Host]) 
         host.reboot();
         until_formed(hosts);
     }
-    // Docker has restarted the containers, on new ports.
+    // The engine has restarted the containers, and Docker gives them new ports.
     until_discovered(hosts, proxies);
     for host in hosts {
         host.shell_until(&format!("{INSTALLED} kv get greeting"), &|value| value == "goodbye");
         // This container started before the agent did.
-        let lookup = format!("docker exec web /bin/busybox nslookup -type=a {SERVICE}");
+        let lookup = format!("{} exec web /bin/busybox nslookup -type=a {SERVICE}", engine(*host));
         host.shell_until(&lookup, &|answer| lists_all(answer, hosts));
     }
 
@@ -61,6 +62,11 @@ pub(super) fn main_job_with_proxies(hosts: &[&dyn Host], proxies: &[&dyn Host]) 
         until_formed(remaining);
         until_resolved(remaining);
     }
+}
+
+/// Returns the command of the machine's container engine.
+fn engine(host: &dyn Host) -> String {
+    host.shell("command -v docker || command -v podman")
 }
 
 fn addresses<'a>(hosts: &[&'a dyn Host]) -> BTreeSet<&'a str> {
@@ -99,8 +105,9 @@ fn start_container(host: &dyn Host) {
     host.shell_until("systemctl is-active corediscover-resolved.service", &|_| true);
     let busybox = fs::read("/bin/busybox").expect("the Debian package busybox-static is installed");
     host.write("/root/busybox", &busybox);
-    host.shell(&format!("NAME={}; {IMPORT}", host.name()));
-    host.shell("docker run --detach --publish-all --restart always --stop-signal KILL --name web web");
+    let engine = engine(host);
+    host.shell(&format!("NAME={} ENGINE={engine}; {IMPORT}", host.name()));
+    host.shell(&format!("{engine} run -dP --restart always --stop-signal KILL --name web web"));
 }
 
 /// Waits until each machine's system resolver returns exactly the addresses of `hosts`.
@@ -117,11 +124,12 @@ fn until_resolved(hosts: &[&dyn Host]) {
 fn until_discovered(hosts: &[&dyn Host], proxies: &[&dyn Host]) {
     until_resolved(hosts);
     for host in hosts {
-        // On a network that the user creates, Docker's embedded DNS server forwards the queries.
-        host.shell("docker network inspect own || docker network create own");
+        // On a network that the user creates, the engine's own DNS server forwards the queries.
+        let engine = engine(*host);
+        host.shell(&format!("{engine} network inspect own || {engine} network create own"));
         for network in ["bridge", "own"] {
             let lookup =
-                format!("docker run --rm --network {network} web /bin/busybox nslookup -type=a {SERVICE}");
+                format!("{engine} run --rm --network {network} web /bin/busybox nslookup -type=a {SERVICE}");
             host.shell_until(&lookup, &|answer| lists_all(answer, hosts));
         }
     }
@@ -154,9 +162,10 @@ fn template_follows_changes(hosts: &[&dyn Host]) {
 
 fn uninstall(host: &dyn Host) {
     // Without a running container, `uninstall` can restart dockerd and remove the address for containers.
-    host.shell("docker rm --force web");
+    let engine = engine(host);
+    host.shell(&format!("{engine} rm --force web"));
     host.shell(&format!("{INSTALLED} uninstall --purge"));
     assert_eq!(host.shell(LEFTOVERS), "", "{}: `uninstall` left these behind", host.name());
-    let servers = host.shell("docker run --rm web /bin/busybox cat /etc/resolv.conf");
+    let servers = host.shell(&format!("{engine} run --rm web /bin/busybox cat /etc/resolv.conf"));
     assert!(!servers.contains("169.254.53.1"), "{}: {servers}", host.name());
 }

@@ -1,6 +1,7 @@
-//! Registers the containers and pods of a real Podman.
+//! Registers the containers and pods of a real Podman, and runs the main job on it.
 
 use super::host::Host;
+use super::job::main_job;
 use super::swarm::{fleet_up, until_ports};
 use crate::fleet::INSTALLED;
 use crate::machines::{Machine, Network};
@@ -10,19 +11,21 @@ use crate::wait::tell_failures_at_once;
 /// The images that `make test-matrix` builds: Debian 13 with Podman 5, and Debian 12 with Podman 4.
 const PODMAN_5: &str = "corediscover-node-podman";
 const PODMAN_4: &str = "corediscover-node-podman4";
-/// Replaces Docker with Podman, as the package podman-docker and the fix from `doctor` do. Podman's storage is
-/// on the machine's volume, where overlayfs works. A machine in a container may lack the `pids` controller.
-const USE_PODMAN: &str = r#"set -e
-systemctl mask --now docker.socket docker.service containerd.service
-printf '[containers]\ndns_servers = ["169.254.53.1"]\npids_limit = 0\n' >/etc/containers/containers.conf
-printf '[storage]\ndriver = "overlay"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/docker/podman"\n' \
-  >/etc/containers/storage.conf
-mkdir -p /etc/systemd/system/podman.socket.d
-printf '[Socket]\nSocketGroup=docker\nExecStartPost=/bin/chmod 0711 /run/podman\n' \
-  >/etc/systemd/system/podman.socket.d/10-group.conf
-systemctl daemon-reload
-systemctl enable --now podman.socket
-ln -sf /run/podman/podman.sock /var/run/docker.sock"#;
+/// Podman's storage is on the machine's volume, where overlayfs works.
+const STORAGE: &str = r#"[storage]
+driver = "overlay"
+runroot = "/run/containers/storage"
+graphroot = "/var/lib/docker/podman"
+"#;
+/// A machine in a container may lack the `pids` controller.
+const SETTINGS: &str = "[containers]\npids_limit = 0\n";
+/// Leaves Podman as the machine's only engine.
+const USE_PODMAN: &str = "set -e
+systemctl disable --now docker.socket docker.service containerd.service podman.socket podman.service
+rm -rf /usr/bin/docker /usr/sbin/dockerd /lib/systemd/system/docker.* /etc/init.d/docker /etc/docker /run/docker.sock
+ip link delete docker0
+groupdel docker
+systemctl enable podman-restart.service";
 /// Creates the image `web`, which serves its files on port 80, and the image `side`, which exposes no port.
 const IMPORT_IMAGES: &str = r#"set -e
 cd /root/image
@@ -45,37 +48,78 @@ fn until_registered(machine: &Machine, services: &[&str]) {
 
 #[test]
 #[ignore = "needs the machine image with Podman; `make test-matrix` runs it"]
-fn containers_and_pods_are_registered_at_the_address_of_the_machine() {
+fn podman_5_has_its_pods_registered_and_does_the_main_job() {
     tell_failures_at_once();
     let network = Network::new(80);
     let machine = &Machine::of_image(PODMAN_5, &network, 1);
     provision(machine);
     pods(machine);
     states(machine);
+    machine.shell("podman kill plain; podman rm -f -t 0 plain");
+    main_job(&[machine]);
 }
 
 #[test]
 #[ignore = "needs the machine image with Podman; `make test-matrix` runs it"]
-fn ports_of_a_pod_go_to_the_right_members_with_podman_4() {
+fn podman_4_has_its_pods_registered_and_keeps_dns_after_uninstall() {
     tell_failures_at_once();
     let network = Network::new(82);
     let machine = &Machine::of_image(PODMAN_4, &network, 1);
     provision(machine);
     pods(machine);
+    uninstall_with_a_running_container(machine);
 }
 
+/// Returns the part of a line of `output` that follows `start`, up to a backtick or the end of the line.
+#[track_caller]
+fn command_after<'a>(output: &'a str, start: &str) -> &'a str {
+    output.split_once(start).and_then(|(_, rest)| rest.split(['`', '\n']).next()).expect(output)
+}
+
+/// Sets up the machine with the commands that `fleet up` and `doctor` print.
 fn provision(machine: &Machine) {
     let busybox = std::fs::read("/bin/busybox").expect("the Debian package busybox-static is installed");
     machine.write("/root/image/bin/busybox", &busybox);
+    // Debian 12 starts Podman at boot.
+    machine.write("/etc/containers/storage.conf", STORAGE.as_bytes());
+    machine.write("/etc/containers/containers.conf", SETTINGS.as_bytes());
     machine.power_on();
     machine.until_running();
     machine.shell(USE_PODMAN);
     machine.shell(IMPORT_IMAGES);
+    for advice in ["provide it with `", "then repeat this command: "] {
+        machine.shell(command_after(&fleet_up(machine, &[machine]), advice));
+    }
     fleet_up(machine, &[machine]);
     until_resolver_is(machine, "active");
+
+    machine.shell("podman run -d --stop-signal KILL --name early side");
+    let doctor = format!("{INSTALLED} doctor");
+    let findings = machine.shell_until(&format!("! {doctor}"), &|findings| findings.contains("dns_servers"));
+    machine.shell(&format!("mkdir {}", command_after(&findings, "mkdir ")));
+    machine.shell_until(&doctor, &|_| true);
+    machine.shell("podman rm -f early");
+}
+
+fn uninstall_with_a_running_container(machine: &Machine) {
+    let file = "/etc/containers/containers.conf.d/site.conf";
+    machine.shell("podman run -d --stop-signal KILL --name late side");
+    machine.shell(&format!("cp /etc/containers/containers.conf.d/corediscover.conf {file}"));
+    let refusal = machine.shell(&format!("! {INSTALLED} uninstall 2>&1"));
+    assert!(refusal.contains("nothing was uninstalled") && refusal.contains(file), "{refusal}");
+    machine.shell_until("podman exec late nslookup -type=a consul.service.consul", &|_| true);
+
+    machine.shell(&format!("rm {file} && {INSTALLED} uninstall"));
+    machine
+        .shell_until("podman exec late nslookup -type=a localhost", &|answer| answer.contains("127.0.0.1"));
+    let servers = machine.shell("podman restart late && podman exec late busybox cat /etc/resolv.conf");
+    assert!(!servers.contains("169.254.53.1"), "{servers}");
 }
 
 fn pods(machine: &Machine) {
+    // No other machine can reach this pod, so it is never registered.
+    machine.shell("podman network create app && podman pod create --name private --network app");
+    machine.shell("podman run -d --pod private --name hidden web");
     machine.shell("podman pod create --name shop -p 8080:80 -p 8081:81 -l SERVICE_TAGS=pod");
     machine.shell("podman run -d --pod shop --name front web");
     machine.shell("podman run -d --pod shop --name admin -l SERVICE_81_NAME=admin side /bin/httpd -f -p 81");
@@ -96,7 +140,9 @@ fn pods(machine: &Machine) {
     until_registered(machine, &[]);
     machine.shell("podman pod start shop");
     until_registered(machine, &["admin:81", "front:80"]);
-    machine.shell("podman pod rm -f -t 0 shop");
+    let explanation = machine.shell(&format!("{INSTALLED} explain hidden 2>&1 || true"));
+    assert!(explanation.contains("publish"), "{explanation}");
+    machine.shell("podman pod rm -f -t 0 shop private");
     until_registered(machine, &[]);
 }
 

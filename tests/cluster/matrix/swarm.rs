@@ -1,8 +1,9 @@
-//! Registers the tasks of a Docker Swarm with one manager and one worker.
+//! Registers the tasks of a Docker Swarm with one manager and one worker, and runs the main job on it.
 
 use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 
 use super::host::Host;
+use super::job::main_job;
 use crate::machines::{Machine, Network};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;
@@ -12,8 +13,8 @@ use crate::wait::tell_failures_at_once;
 /// There is no registry, so each machine uses its own copy of the image.
 const CREATE: &str = "docker service create --detach --no-resolve-image --mode global --stop-grace-period 1s";
 
-/// Runs `fleet up` on `workstation` for `machines`, which are all running.
-pub(super) fn fleet_up(workstation: &Machine, machines: &[&Machine]) {
+/// Runs `fleet up --proxy` on `workstation` for `machines`, which are all running. Returns its output.
+pub(super) fn fleet_up(workstation: &Machine, machines: &[&Machine]) -> String {
     let files = tempfile::tempdir().unwrap();
     let home = files.path().join("root");
     std::fs::create_dir(&home).unwrap();
@@ -22,7 +23,7 @@ pub(super) fn fleet_up(workstation: &Machine, machines: &[&Machine]) {
     workstation.copy_in(files.path());
     let addresses: Vec<&str> = machines.iter().map(|machine| machine.address.as_str()).collect();
     let fleet = "/root/corediscover fleet --accept-new --user core --identity /root/key";
-    workstation.shell(&format!("{fleet} up {}", addresses.join(" ")));
+    workstation.shell(&format!("{fleet} up --proxy {} 2>&1", addresses.join(" ")))
 }
 
 /// Waits until the SRV records of a service have exactly these ports, in ascending order.
@@ -35,7 +36,7 @@ pub(super) fn until_ports(machine: &Machine, service: &str, ports: &[&str]) {
 
 #[test]
 #[ignore = "runs a Swarm; `make test-matrix` runs it"]
-fn tasks_are_registered_on_the_manager_and_the_worker() {
+fn swarm_has_its_tasks_registered_and_does_the_main_job() {
     tell_failures_at_once();
     let network = Network::new(81);
     let machines = [1, 2].map(|number| Machine::blank(&network, number));
@@ -74,4 +75,6 @@ fn tasks_are_registered_on_the_manager_and_the_worker() {
     for name in ["shop.service.consul", "mesh.service.consul"] {
         until_resolved(worker, name, &[]);
     }
+
+    main_job(&[manager, worker]);
 }
