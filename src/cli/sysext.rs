@@ -43,12 +43,13 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let request = args.spec.request(Format::Sysext, Draft::default(), output)?;
     if let (Request::Make(made), Some(out)) = (request, args.out) {
         let architecture = match &args.program {
-            Some(path) => Some(
-                Program::open(path.clone())
-                    .and_then(|program| program.architecture())
-                    .hint("pass a release binary to --program")?,
-            ),
-            None if args.no_binary => None,
+            Some(path) => {
+                Some(Program::open(path.clone())?.architecture().hint("pass a release binary to --program")?)
+            }
+            // An earlier run may have left a binary in the tree.
+            None if args.no_binary => {
+                fs::read(out.join(BINARY_FILE)).ok().and_then(|binary| Architecture::of_elf(&binary).ok())
+            }
             None => std::env::consts::ARCH.parse::<Architecture>().ok(),
         };
         write_files(&out, &made, sysext_for(&made.spec, &args.system, architecture)?, output)?;

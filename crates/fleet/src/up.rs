@@ -228,8 +228,8 @@ impl Machine {
         let tried = self
             .run_as_root(&[NEW_BINARY_PATH, "version"], &[])?
             .expect_success("running the binary")
-            .context("the new binary does not run there; the old one was kept")
-            .hint("pass a release binary, which is statically linked, with --binary");
+            .context("the new binary does not run there, so it was not installed")
+            .hint("pass a release binary, which is statically linked, with --binary; if it is one, check that the file is complete");
         if let Err(error) = tried {
             self.run_as_root(&["rm", "-f", "--", NEW_BINARY_PATH], &[])?
                 .expect_success("removing the new binary")?;

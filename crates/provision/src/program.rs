@@ -91,7 +91,7 @@ impl Program {
             && !known.last.content.starts_with(b"#!")
         {
             return Err(hint::fault(
-                format!("cannot serve {}: {reason}", path.display()),
+                format!("cannot use {}: {reason}", path.display()),
                 "pass the static binary, such as corediscover-VERSION-linux-ARCH from a release",
             ));
         }

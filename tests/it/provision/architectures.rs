@@ -42,6 +42,7 @@ fn invalid_or_ambiguous_entries_are_usage_errors() {
         ("cloud-init", vec![entry("amd64", "1"), entry("x86_64", "2")], "two binaries for x86_64"),
         ("cloud-init", vec![entry("x86_64", "1"), entry("aarch64", "1")], "the same sha512"),
         ("cloud-init", vec![entry("x86_64", "1"), plain], "several sources of the binary"),
+        ("ignition", vec![[entry("x86_64", "1"), entry("arm64", "2")].join(",")], "in its own --binary flag"),
         ("compose", vec![entry("x86_64", "1")], "use image=NAME"),
     ] {
         let flags = entries.iter().flat_map(|entry| ["--binary", entry.as_str()]);
@@ -71,7 +72,11 @@ fn the_extension_has_the_given_binary_and_names_its_architecture() {
         let release = out.join("usr/lib/extension-release.d/extension-release.corediscover");
         let expected =
             format!("ID=flatcar\nSYSEXT_LEVEL=1.0\nARCHITECTURE={name}\nEXTENSION_RELOAD_MANAGER=1\n");
-        assert_eq!(fs::read_to_string(release).unwrap(), expected);
+        assert_eq!(fs::read_to_string(&release).unwrap(), expected);
+
+        // The binary of the first run stays in the tree.
+        succeeded(corediscover().args(["sysext", "--no-binary", "--out"]).arg(&out).output().unwrap());
+        assert_eq!(fs::read_to_string(&release).unwrap(), expected);
     }
 }
 

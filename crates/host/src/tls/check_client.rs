@@ -241,7 +241,10 @@ fn rejection(result: X509VerifyResult, name: &str) -> String {
             "certificate has expired or is not yet valid".to_owned()
         }
         openssl_sys::X509_V_ERR_HOSTNAME_MISMATCH | openssl_sys::X509_V_ERR_IP_ADDRESS_MISMATCH => {
-            format!("certificate is not valid for {name}; set TLSServerName to a name in its subjectAltName")
+            format!(
+                "certificate is not valid for {name}; set TLSServerName to a name in its subjectAltName, or reissue \
+                 it if it has none"
+            )
         }
         _ => result.error_string().to_owned(),
     }

@@ -167,6 +167,10 @@ fn parse_source(text: &str) -> Result<Binary, SpecError> {
             if !is_digest(digest, SHA512_DIGITS) {
                 return Err(SpecError::Digest);
             }
+            // These are several entries that were joined with a comma.
+            if url.contains(",sha512=") && url.contains("url=") {
+                return Err(SpecError::SeveralBinaries);
+            }
             Ok(Binary::Download { url: url.parse()?, sha512: digest.to_ascii_lowercase() })
         }
         _ => Err(SpecError::Binary(text.to_owned())),

@@ -128,7 +128,8 @@ pub enum SpecError {
     BoxName(String),
     /// Not a valid source of the binary.
     #[error(
-        "`{0}` is not a valid source of the binary: use url=URL,sha512=DIGEST or image=NAME or path=/PATH"
+        "`{0}` is not a valid source of the binary: use url=URL,sha512=DIGEST or image=NAME or path=/PATH; \
+         serve-provision and sysext take a local file with --program"
     )]
     Binary(String),
     /// `arch=` names no supported architecture.
@@ -136,13 +137,14 @@ pub enum SpecError {
     Architecture(#[from] UnknownArchitecture),
     /// Only downloads are selected by architecture.
     #[error(
-        "arch= only applies to downloads: use arch=ARCH,url=URL,sha512=DIGEST; a path or a multi-platform image \
-         works on every architecture without arch="
+        "arch= only applies to downloads: use arch=ARCH,url=URL,sha512=DIGEST, in quotes inside a YAML list; a path \
+         or a multi-platform image works on every architecture without arch="
     )]
     ArchitectureWithoutUrl,
     /// A machine could not choose between the sources.
     #[error(
-        "there are several sources of the binary: use only one, or write each as arch=ARCH,url=URL,sha512=DIGEST"
+        "there are several sources of the binary: use only one, or write each as arch=ARCH,url=URL,sha512=DIGEST \
+         in its own --binary flag or list item"
     )]
     SeveralBinaries,
     /// Two entries have the same architecture.
