@@ -1,7 +1,7 @@
 //! Keeps Podman's containers from losing their only DNS server when the resolver stops serving containers.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use corediscover_host::files::read_if_there;
@@ -12,6 +12,9 @@ use super::docker::LIST_WAIT;
 use super::system;
 use crate::model::LINK_ADDRESS;
 use crate::model::podman::{DROP_IN, DROP_INS, SETTINGS, names_resolver};
+
+/// Exists if root has used Podman since the machine booted.
+const RUNTIME_DIR: &str = "/run/libpod";
 
 /// Returns the first of the operator's own configuration files that names the resolver. We never edit those.
 fn operators_file() -> anyhow::Result<Option<PathBuf>> {
@@ -51,7 +54,7 @@ pub(super) fn remove(changes: &mut Changes) -> anyhow::Result<bool> {
     }
     let remaining_steps = match operators_file()? {
         Some(path) => format!("remove that address from {}, restart the containers", path.display()),
-        None if removed && !is_idle() => "restart the containers".to_owned(),
+        None if is_in_use(removed).unwrap_or(removed) => "restart the containers".to_owned(),
         None => return Ok(false),
     };
     changes.note(format!(
@@ -61,7 +64,21 @@ pub(super) fn remove(changes: &mut Changes) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Whether none of root's containers is running; false if that cannot be determined.
-fn is_idle() -> bool {
-    system::run_within(LIST_WAIT, "podman", &["ps", "--quiet"]).is_ok_and(|ids| ids.trim().is_empty())
+/// Whether one of root's running containers may query the resolver. While Podman had the setting, all of them may,
+/// because in a custom network they query Podman's own DNS server, which forwards to the resolver.
+fn is_in_use(had_setting: bool) -> anyhow::Result<bool> {
+    if !Path::new(RUNTIME_DIR).exists() {
+        return Ok(false);
+    }
+    let ids = system::run_within(LIST_WAIT, "podman", &["ps", "--quiet"])?;
+    let ids: Vec<&str> = ids.split_whitespace().collect();
+    if had_setting || ids.is_empty() {
+        return Ok(!ids.is_empty());
+    }
+    let inspect = [&["inspect", "--format", "{{.ResolvConfPath}}"][..], &ids].concat();
+    let line = format!("nameserver {LINK_ADDRESS}");
+    Ok(system::run_within(LIST_WAIT, "podman", &inspect)?
+        .lines()
+        .filter_map(|path| std::fs::read_to_string(path).ok())
+        .any(|content| content.lines().any(|found| found == line)))
 }

@@ -2,7 +2,7 @@
 
 use super::host::Host;
 use super::job::main_job;
-use super::swarm::{fleet_up, until_ports};
+use super::swarm::{FLEET, fleet_up, until_ports};
 use crate::fleet::INSTALLED;
 use crate::machines::{Machine, Network};
 use crate::story::{until_resolved, until_resolver_is};
@@ -17,8 +17,9 @@ driver = "overlay"
 runroot = "/run/containers/storage"
 graphroot = "/var/lib/docker/podman"
 "#;
-/// A machine in a container may lack the `pids` controller.
-const SETTINGS: &str = "[containers]\npids_limit = 0\n";
+/// A machine in a container may lack the `pids` controller. Without `dns_servers`, Podman would fall back to
+/// public DNS servers, so this names its own bridge, where nothing answers.
+const SETTINGS: &str = "[containers]\npids_limit = 0\ndns_servers = [\"10.88.0.1\"]\n";
 /// Leaves Podman as the machine's only engine.
 const USE_PODMAN: &str = "set -e
 systemctl disable --now docker.socket docker.service containerd.service podman.socket podman.service
@@ -87,8 +88,9 @@ fn provision(machine: &Machine) {
     machine.until_running();
     machine.shell(USE_PODMAN);
     machine.shell(IMPORT_IMAGES);
+    let notes = fleet_up(machine, &[machine]);
     for advice in ["provide it with `", "then repeat this command: "] {
-        machine.shell(command_after(&fleet_up(machine, &[machine]), advice));
+        machine.shell(command_after(&notes, advice));
     }
     fleet_up(machine, &[machine]);
     until_resolver_is(machine, "active");
@@ -98,6 +100,8 @@ fn provision(machine: &Machine) {
     let findings = machine.shell_until(&format!("! {doctor}"), &|findings| findings.contains("dns_servers"));
     machine.shell(&format!("mkdir {}", command_after(&findings, "mkdir ")));
     machine.shell_until(&doctor, &|_| true);
+    assert!(findings.contains(command_after(&notes, "restart them: ")), "{notes}");
+    assert!(!fleet_up(machine, &[machine]).contains("dns_servers"));
     machine.shell("podman rm -f early");
 }
 
@@ -109,7 +113,7 @@ fn uninstall_with_a_running_container(machine: &Machine) {
     assert!(refusal.contains("nothing was uninstalled") && refusal.contains(file), "{refusal}");
     machine.shell_until("podman exec late nslookup -type=a consul.service.consul", &|_| true);
 
-    machine.shell(&format!("rm {file} && {INSTALLED} uninstall"));
+    machine.shell(&format!("rm {file} && {INSTALLED} resolved remove --docker && {INSTALLED} uninstall"));
     machine
         .shell_until("podman exec late nslookup -type=a localhost", &|answer| answer.contains("127.0.0.1"));
     let servers = machine.shell("podman restart late && podman exec late busybox cat /etc/resolv.conf");
@@ -131,6 +135,8 @@ fn pods(machine: &Machine) {
         let request = format!("curl -fsS -o /dev/null http://{service}.service.consul:{port}/bin/httpd");
         machine.shell_until(&request, &|_| true);
     }
+    let status = machine.shell(&format!("{FLEET} --machines {} status", machine.address));
+    assert!(status.lines().any(|line| line.contains(" front ") && line.contains(" 20")), "{status}");
     let lookup = "podman exec sidecar nslookup web.service.consul || true";
     machine.shell_until(lookup, &|answer| answer.contains(&machine.address));
 

@@ -12,6 +12,8 @@ use crate::wait::tell_failures_at_once;
 
 /// There is no registry, so each machine uses its own copy of the image.
 const CREATE: &str = "docker service create --detach --no-resolve-image --mode global --stop-grace-period 1s";
+/// The `fleet` command on a workstation on which [`fleet_up`] has run.
+pub(super) const FLEET: &str = "/root/corediscover fleet --accept-new --user core --identity /root/key";
 
 /// Runs `fleet up --proxy` on `workstation` for `machines`, which are all running. Returns its output.
 pub(super) fn fleet_up(workstation: &Machine, machines: &[&Machine]) -> String {
@@ -22,8 +24,7 @@ pub(super) fn fleet_up(workstation: &Machine, machines: &[&Machine]) -> String {
     write_atomic(&home.join("key"), &vagrant_key(), MODE_PRIVATE).unwrap();
     workstation.copy_in(files.path());
     let addresses: Vec<&str> = machines.iter().map(|machine| machine.address.as_str()).collect();
-    let fleet = "/root/corediscover fleet --accept-new --user core --identity /root/key";
-    workstation.shell(&format!("{fleet} up --proxy {} 2>&1", addresses.join(" ")))
+    workstation.shell(&format!("{FLEET} up --proxy {} 2>&1", addresses.join(" ")))
 }
 
 /// Waits until the SRV records of a service have exactly these ports, in ascending order.

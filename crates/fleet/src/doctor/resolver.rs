@@ -226,7 +226,10 @@ fn judge_inside(facts: &Facts, inside: &ContainerLookup) -> Option<Finding> {
                 "the container queries {server}; Podman gives containers {LINK_ADDRESS} only if `dns_servers` in \
                  containers.conf names it"
             ),
-            format!("{} && podman restart {container}", podman::setup_command()),
+            format!(
+                "{} && podman restart {container} # in a pod, stop and start the pod",
+                podman::setup_command()
+            ),
         ));
     }
     Some(Finding::error(

@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Prints when each running container was started, and its name. Without Docker it prints nothing.
-pub const CONTAINERS_SCRIPT: &str = r#"running=$(docker ps --quiet 2>/dev/null)
-[ -n "$running" ] || exit 0
-docker inspect --format '{{.State.StartedAt}} {{.Name}}' $running 2>/dev/null
+/// Prints when each running container was started, and its name. Without Docker or Podman it prints nothing.
+/// Podman's lines are given Docker's format: the time in UTC, and a slash before the name.
+pub const CONTAINERS_SCRIPT: &str = r#"list() {
+  running=$($1 ps --quiet 2>/dev/null)
+  [ -z "$running" ] || $1 inspect --format "$2" $running 2>/dev/null
+}
+list docker '{{.State.StartedAt}} {{.Name}}'
+[ -d /run/libpod ] && list podman '{{.State.StartedAt.UTC.Format "2006-01-02T15:04:05Z"}} /{{.Name}}'
 exit 0"#;
 /// Length of a date with hours and minutes: `2026-12-21T08:00`.
 const MINUTES_LENGTH: usize = 16;

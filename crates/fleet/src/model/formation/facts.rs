@@ -10,6 +10,7 @@ use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::spec_file;
 use corediscover_provision::model::units::{self, REGISTRATOR, RESOLVED};
+use corediscover_resolver::model::podman;
 use corediscover_resolver::model::version;
 
 use super::settings::flag_in_unit;
@@ -44,12 +45,17 @@ echo; echo 'file members'; /opt/bin/corediscover members --json 2>/dev/null
 echo; echo 'file version'; /opt/bin/corediscover version 2>/dev/null
 echo 'file systemd'; systemctl --version 2>/dev/null
 echo 'file parts'
+engine=
+command -v podman >/dev/null && echo has-podman && engine=podman
 if [ -S /var/run/docker.sock ]; then
   echo docker
-  command -v getent >/dev/null && { getent group docker >/dev/null || echo no-group; }
-  case $(readlink -f /var/run/docker.sock) in */podman/*) echo podman;; esac
+  case $(readlink -f /var/run/docker.sock) in */podman/*) engine=podman;; *) engine=docker;; esac
 fi
-command -v podman >/dev/null && echo has-podman
+[ -n "$engine" ] && command -v getent >/dev/null && { getent group docker >/dev/null || echo no-group; }
+if [ "$engine" = podman ]; then
+  echo podman
+  grep -Rqs '^[^#]*169\.254\.53\.1' /etc/containers/containers.conf /etc/containers/containers.conf.d || echo no-podman-dns
+fi
 [ -e /sys/fs/selinux/enforce ] && echo selinux
 { [ -x /usr/sbin/haproxy ] || command -v haproxy >/dev/null; } && echo haproxy
 systemctl is-active --quiet systemd-resolved.service && echo resolved
@@ -150,6 +156,8 @@ pub struct Facts {
     pub docker: bool,
     /// Whether Podman is installed.
     pub podman: bool,
+    /// Whether Podman is the container engine, and does not give containers the resolver's address.
+    pub podman_lacks_dns: bool,
     /// Whether HAProxy is installed.
     pub haproxy: bool,
     /// The command that creates the group `docker`, if it is missing. Without it the registrator's unit cannot start.
@@ -191,6 +199,7 @@ impl Facts {
         let has = |part: &str| text("parts").lines().any(|line| line == part);
         self.docker = has("docker");
         self.podman = has("has-podman");
+        self.podman_lacks_dns = has("no-podman-dns");
         self.haproxy = has("haproxy");
         self.group_fix = has("no-group").then(|| make_group(DOCKER_SOCKET, has("podman")));
         self.systemd = version(text("systemd"));
@@ -234,7 +243,7 @@ impl Facts {
         without.clone().under(&self.settings).pairs() != without.pairs()
     }
 
-    /// Returns a note for each unit that is skipped because the machine lacks a prerequisite.
+    /// Returns a note for each unit that is skipped or has no effect because the machine lacks a prerequisite.
     pub fn left_out(&self) -> Vec<String> {
         let has = |unit: &str| self.units.contains(&unit);
         let mut notes = Vec::new();
@@ -252,6 +261,13 @@ impl Facts {
             notes.push(format!(
                 "containers are not registered, because the registrator needs the group `docker`, which is missing. \
                  Run the following there as root, then repeat this command: {fix}"
+            ));
+        }
+        if self.podman_lacks_dns && self.resolved {
+            notes.push(format!(
+                "Podman's containers cannot resolve names in the cluster's domain. Once the registrator is installed, \
+                 set their DNS server as root and restart them: {}",
+                podman::setup_command()
             ));
         }
         if !self.resolved && !has(RESOLVED) {
