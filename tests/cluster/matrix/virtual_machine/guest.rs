@@ -54,7 +54,8 @@ impl VirtualMachine {
         write_atomic(&ssh_dir.path().join("key"), &vagrant_key(), 0o600).unwrap();
         let parameters = format!("{KERNEL_PARAMETERS} {parameter}");
         let nic = format!("tap,ifname={TAP},script=no,downscript=no,model=virtio-net-pci,mac={MAC}");
-        let mut arguments = vec!["-machine", "q35", "-accel", accelerator(), "-m", "1536", "-smp", "2"];
+        // With two emulated CPUs, QEMU 7.2 can crash early in the boot.
+        let mut arguments = vec!["-machine", "q35", "-accel", accelerator(), "-m", "1536", "-smp", "1"];
         arguments.extend(["-nodefaults", "-display", "none", "-serial", "stdio"]);
         arguments.extend(["-kernel", "kernel", "-initrd", "initrd", "-append", &parameters]);
         arguments.extend(["-drive", "file=disk,format=raw,if=virtio,snapshot=on"]);
