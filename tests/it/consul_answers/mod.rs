@@ -49,8 +49,9 @@ fn play_one(file: &Path) -> Vec<String> {
     let node = own("-node").unwrap();
     // The test machine has its own address and data directory.
     let _replaced = (own("-bind"), own("-data-dir"));
+    let gate = target::Gate::default();
     if scenario.target {
-        target::serve(address);
+        target::serve_behind(gate.clone(), address);
     }
     let machine = Machine::agent_at(node, address, Vec::new(), &flags).started();
     if scenario.has_acls() {
@@ -66,8 +67,11 @@ fn play_one(file: &Path) -> Vec<String> {
 
     let mut missing: Vec<&Difference> = INTENTIONAL.iter().filter(|(of, ..)| *of == name).collect();
     let (mut seen, mut wrong) = (Bindings::default(), Vec::new());
+    let mut closed = None;
     for (position, step) in scenario.steps.iter().enumerate() {
         let number = position + 1;
+        // A step that does not wait expects the state before a new check's first results, however slow the machine is.
+        closed = (!step.waits()).then(|| closed.take().unwrap_or_else(|| gate.close()));
         if position > 0 && scenario.steps[position - 1].registers() {
             until_synced(machine.socket(8500));
         }

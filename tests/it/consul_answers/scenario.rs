@@ -191,6 +191,11 @@ impl Step {
         self.request.method == "PUT" && self.request.path.starts_with("/v1/agent/")
     }
 
+    /// Whether the recording let time pass before or during the step.
+    pub(super) fn waits(&self) -> bool {
+        self.sleep_s > 0.0 || self.within_s > 0.0
+    }
+
     /// Replays the step, and retries it until it matches or its `within_s` has passed.
     pub(super) fn play(&self, address: SocketAddr, seen: &mut Bindings) -> Played {
         // Only `make soak` treats the recorded time as a bound.

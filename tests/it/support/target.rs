@@ -3,17 +3,37 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::sync::Arc;
+
+use parking_lot::{RwLock, RwLockWriteGuard};
 
 use super::TIMEOUT;
 
 /// The port of the server in recorded scenarios.
 pub(crate) const PORT: u16 = 18080;
 
+/// Controls when a server responds.
+#[derive(Clone, Default)]
+pub(crate) struct Gate(Arc<RwLock<()>>);
+
+impl Gate {
+    /// Holds back the responses to new connections until the guard is dropped.
+    pub(crate) fn close(&self) -> RwLockWriteGuard<'_, ()> {
+        self.0.write()
+    }
+}
+
 /// Serves at this address until the tests end.
 pub(crate) fn serve(address: Ipv4Addr) {
+    serve_behind(Gate::default(), address);
+}
+
+/// Like [`serve`], but responds only while `gate` is open.
+pub(crate) fn serve_behind(gate: Gate, address: Ipv4Addr) {
     let listener = TcpListener::bind((address, PORT)).unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
+            drop(gate.0.read());
             // Each connection has a thread, because a TCP check connects and sends nothing. Errors are ignored, because
             // a client may disconnect before it has the response.
             std::thread::spawn(move || drop(stream.and_then(answer)));
