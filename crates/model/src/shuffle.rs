@@ -1,25 +1,41 @@
-//! A deterministic, seeded shuffle.
+//! Deterministic, seeded shuffling and sampling.
 
-/// Fisher–Yates shuffle with `SplitMix64`. All orders are equally likely; the seed determines the result.
-pub fn shuffle<T>(items: &mut [T], seed: u64) {
-    let mut state = seed;
+use std::collections::BTreeMap;
+
+/// Fisher–Yates shuffle. All orders are equally likely; the seed determines the result.
+pub fn shuffle<T>(items: &mut [T], mut seed: u64) {
     for last in (1..items.len()).rev() {
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = state;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^= bits >> 31;
-        // The high half of bits × (last + 1) is uniform below last + 1.
-        let pick = (u128::from(bits) * (last as u128 + 1)) >> 64;
-        items.swap(last, usize::try_from(pick).unwrap_or(last));
+        items.swap(last, pick(&mut seed, last));
     }
+}
+
+/// Yields the items in random order. Unlike with [`shuffle`], the cost depends only on how many are taken.
+pub(crate) fn sample<T>(items: &[T], mut seed: u64) -> impl Iterator<Item = &T> {
+    // The positions whose item a Fisher–Yates shuffle would have replaced so far.
+    let mut moved = BTreeMap::new();
+    (0..items.len()).rev().map(move |last| {
+        let picked = pick(&mut seed, last);
+        let replacement = moved.get(&last).copied().unwrap_or(last);
+        &items[moved.insert(picked, replacement).unwrap_or(picked)]
+    })
+}
+
+/// A uniform number in `0..=last`, from the generator `SplitMix64`.
+fn pick(state: &mut u64, last: usize) -> usize {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mut bits = *state;
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^= bits >> 31;
+    // The high half of bits × (last + 1) is uniform below last + 1.
+    usize::try_from((u128::from(bits) * (last as u128 + 1)) >> 64).unwrap_or(last)
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::shuffle;
+    use super::{sample, shuffle};
 
     #[test]
     fn every_order_is_possible() {
@@ -27,6 +43,7 @@ mod tests {
             .map(|seed| {
                 let mut items = [1, 2, 3];
                 shuffle(&mut items, seed);
+                assert!(sample(&[1, 2, 3], seed).eq(items.iter().rev()));
                 items
             })
             .collect();

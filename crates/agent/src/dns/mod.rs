@@ -11,6 +11,7 @@ mod forward;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod responder;
+mod searches;
 mod shares;
 mod slow;
 mod tcp;
@@ -133,6 +134,7 @@ pub fn start(
     let recursion = !recursors.is_empty();
     let forwarder = forward::Forwarder::new(recursors, settings.strategy, settings.recursor_timeout);
     let responder = Arc::new(Responder {
+        searches: searches::Searches::default(),
         replica: agent.replica.clone(),
         dead_nodes: agent.dead_nodes.clone(),
         zones,

@@ -9,10 +9,11 @@ use arc_swap::ArcSwap;
 use corediscover_model::catalog::Catalog;
 use corediscover_model::dns::wire::{Edns, Head};
 use corediscover_model::dns::{
-    Name, Policy, Queries, Question, Rcode, RecordType, RecursorQuery, Target, Transport, View, Zones,
-    answer, depends_on_client, fit,
+    LargeService, Name, Policy, Queries, Question, Rcode, RecordType, RecursorQuery, Target, Transport, View,
+    Zones, answer, depends_on_client, fit, records_needed,
 };
 
+use super::searches::{Conditions, Searches};
 use crate::acl::{DnsFilter, DnsView};
 use crate::handle::Replica;
 
@@ -28,6 +29,7 @@ pub(super) struct Responder {
     pub(super) agent: String,
     /// The part of the catalog that DNS may expose, if ACLs are enabled.
     pub(super) sight: Option<Arc<DnsFilter>>,
+    pub(super) searches: Searches,
 }
 
 /// The data that an answer depends on, which determines when a cached answer expires.
@@ -92,30 +94,45 @@ impl Responder {
             Target::Query(_) => head.edns.as_mut().and_then(Edns::answer_for_subnet),
             _ => None,
         };
+        // Read the number before the view, so that a change in between invalidates the kept searches.
+        let sight = self.sight_number();
         let restricted = self.restricted();
         let is_restricted = restricted.is_some();
         let seen = restricted.unwrap_or_else(|| DnsView::all(self.replica.snapshot()));
         let catalog = &seen.visible.part;
         let queries =
             is_restricted.then(|| Queries { all: seen.visible.whole.table(), by_token: &seen.by_token });
-        let hidden = self.dead_nodes.load();
+        let conditions =
+            Conditions { epoch: catalog.servers().epoch, sight, dead_nodes: self.dead_nodes.load_full() };
         let view = View {
             catalog,
             zones: &self.zones,
             policy: &self.policy,
-            hidden: &hidden,
+            hidden: &conditions.dead_nodes,
             agent: &self.agent,
             client: subnet.or(client),
             seed,
             time: unix_time(),
             queries,
         };
-        let mut found = answer(&view, question);
+        let (mut found, candidates) = if let Some(service) = LargeService::of(&view, question) {
+            let candidates = self.searches.candidates(&service, question, &conditions);
+            (service.answer(&candidates, records_needed(&head, transport, &self.policy)), Some(candidates))
+        } else if let Target::Reverse(network) = question.target {
+            (self.searches.addresses(catalog, &conditions).answer(&view, question, network), None)
+        } else {
+            (answer(&view, question), None)
+        };
+        let is_self_contained = |name: &str| {
+            candidates
+                .as_ref()
+                .map_or_else(|| has_addresses_only(catalog, name), |all| all.has_addresses_only)
+        };
         // An SOA answer also lists the zone's name servers, so it depends on more than one service.
         let has_servers = question.kind == RecordType::SOA;
         let basis = match &question.target {
             _ if found.rcode == Rcode::ServFail => Dependency::Catalog,
-            Target::Service { name, .. } if !has_servers && has_addresses_only(catalog, name) => {
+            Target::Service { name, .. } if !has_servers && is_self_contained(name) => {
                 Dependency::Service { name: Arc::from(name.as_str()), index: catalog.service_index(name) }
             }
             _ => Dependency::Catalog,

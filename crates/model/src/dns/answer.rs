@@ -8,9 +8,10 @@ use std::sync::Arc;
 use super::name::Name;
 use super::policy::{Policy, seconds};
 use super::prepared_query::prepared_query;
-use super::question::{Network, Question, Target, Zones};
+use super::question::{Question, Target, Zones};
 use super::record::{Record, RecordData, RecordType, Soa};
 use super::resolve::{Resolved, address_record, answers, host_of, host_records, node_name, node_text};
+use super::reverse::AddressIndex;
 use crate::catalog::tables::prepared_queries::{PreparedQueries, PreparedQuery};
 use crate::catalog::{CONSUL_SERVICE, Catalog, Instance, Status, key_of};
 use crate::names::is_dns_label;
@@ -148,7 +149,7 @@ pub fn answer(view: &View<'_>, question: &Question) -> Answer {
 pub(super) fn answer_at_depth(view: &View<'_>, question: &Question, depth: usize) -> Answer {
     match (&question.target, question.kind) {
         (Target::Outside, _) => not_ours(),
-        (Target::Reverse(network), _) => reverse(view, question, *network),
+        (Target::Reverse(network), _) => AddressIndex::of(view.catalog).answer(view, question, *network),
         (_, RecordType::AXFR | RecordType::IXFR) => Answer::empty(Rcode::NotImp),
         (_, RecordType::SOA) => {
             let (servers, glue) = name_servers(view, question);
@@ -172,7 +173,7 @@ pub(super) fn answer_at_depth(view: &View<'_>, question: &Question, depth: usize
     }
 }
 
-fn not_ours() -> Answer {
+pub(super) fn not_ours() -> Answer {
     Answer { authoritative: false, outside: RecursorQuery::Question, ..Answer::empty(Rcode::Refused) }
 }
 
@@ -232,35 +233,6 @@ fn literal(view: &View<'_>, question: &Question, address: IpAddr, kind: RecordTy
     answer
 }
 
-fn reverse(view: &View<'_>, question: &Question, network: Option<Network>) -> Answer {
-    let is_pointer = matches!(question.kind, RecordType::PTR | RecordType::ANY);
-    let found = network.and_then(|network| Some((network, pointer(view, network)?)));
-    match found {
-        Some((network, (ttl, name))) if is_pointer && network.is_address() => {
-            let record = Record { name: question.name.clone(), ttl, data: RecordData::Ptr(name) };
-            Answer { answers: vec![record], ..Answer::empty(Rcode::NoError) }
-        }
-        None if !is_pointer => not_ours(),
-        // Reverse zones are not exclusively ours, so a recursor may have the answer.
-        _ => Answer { outside: RecursorQuery::Question, ..nothing(view, question, found.is_some()) },
-    }
-}
-
-/// The name of the first node or service with an address in `network`, and its TTL.
-fn pointer(view: &View<'_>, network: Network) -> Option<(u32, Name)> {
-    let fits = |text: &str| text.parse().is_ok_and(|address| network.contains(address));
-    let zone = &view.zones.primary;
-    let mut nodes = view.catalog.nodes().filter(|row| fits(&row.node.address));
-    if let Some(name) = nodes.find_map(|row| node_name(view, zone, &row.node.node)) {
-        return Some((seconds(view.policy.node_ttl), name));
-    }
-    let services = view.catalog.nodes().flat_map(|row| row.services.values());
-    services.filter(|service| fits(&service.address)).find_map(|service| {
-        let name = zone.under(&format!("{}.service.{}", service.name, view.zones.datacenter))?;
-        Some((view.policy.ttl_of_service(&service.name), name))
-    })
-}
-
 fn node(view: &View<'_>, question: &Question, name: &str, kind: RecordType, depth: usize) -> Answer {
     let Some(row) = view.catalog.node(name) else {
         return nothing(view, question, view.catalog.has_node_below(name));
@@ -288,7 +260,7 @@ pub fn is_healthy(view: &View<'_>, instance: &Instance<'_>) -> bool {
 }
 
 /// The healthy instances, in random order.
-fn healthy<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'a>> {
+pub(super) fn healthy<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'a>> {
     let mut instances: Vec<_> = view
         .catalog
         .instances(name)
@@ -328,7 +300,7 @@ pub(super) fn of_instances(
 
 /// Whether a name below this one resolves to a service. For example, `_web._tcp` is below `_tcp`, and
 /// `v1.2.web` (tag `v1.2`) is below `2.web`.
-fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
+pub(super) fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
     let Some(tag) = tag else { return name.starts_with('_') };
     let is_below = |own: &String| {
         let own = own.to_ascii_lowercase();

@@ -19,6 +19,8 @@ const TCP_BYTES_MAX: usize = 65_523;
 const TCP_ANSWERS_MAX: usize = 4096;
 /// Maximum number of SRV records that fit in a TCP answer.
 const TCP_SRV_ANSWERS_MAX: usize = 1024;
+/// Size of an A record with a compressed name, the smallest record of a service.
+const RECORD_BYTES_MIN: usize = 16;
 
 /// The transport over which a query arrived. The client's announced UDP size is in [`Head`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +34,16 @@ pub fn bytes_max(transport: Transport, edns: Option<u16>) -> usize {
     match transport {
         Transport::Udp => edns.map_or(UDP_BYTES, |size| usize::from(size).clamp(UDP_BYTES, UDP_BYTES_MAX)),
         Transport::Tcp => TCP_BYTES_MAX,
+    }
+}
+
+/// An upper bound for the number of records that [`fit`] keeps, plus one, so that it notices the truncation.
+pub fn records_needed(head: &Head, transport: Transport, policy: &Policy) -> usize {
+    let bytes = bytes_max(transport, head.edns.as_ref().map(|edns| edns.size));
+    1 + match transport {
+        Transport::Udp if bytes == UDP_BYTES => policy.udp_answer_limit.min(UDP_ANSWERS_MAX),
+        Transport::Tcp if head.kind == RecordType::SRV => TCP_SRV_ANSWERS_MAX,
+        _ => bytes / RECORD_BYTES_MIN,
     }
 }
 

@@ -3,6 +3,7 @@
 //! Sockets, recursors and caches are in `agent::dns`. Names and answers are compatible with Consul.
 
 mod answer;
+mod large_service;
 mod limit;
 mod name;
 mod policy;
@@ -10,14 +11,17 @@ mod prepared_query;
 mod question;
 mod record;
 mod resolve;
+mod reverse;
 #[cfg(test)]
 mod tests;
 pub mod wire;
 
 pub use self::answer::{Answer, Outside, Queries, Rcode, RecursorQuery, View, answer, is_healthy};
-pub use self::limit::{Transport, bytes_max, fit};
+pub use self::large_service::{Candidates, LargeService};
+pub use self::limit::{Transport, bytes_max, fit, records_needed};
 pub use self::name::{Name, NameError};
 pub use self::policy::{Policy, SoaPolicy};
 pub use self::prepared_query::depends_on_client;
 pub use self::question::{Network, Question, Target, Zones};
 pub use self::record::{Record, RecordData, RecordType, Soa};
+pub use self::reverse::AddressIndex;
