@@ -95,7 +95,8 @@ fn offer(service: &Service) -> (&str, &[String], &str, u16) {
 }
 
 fn compare_instances(before: &NodeRow, after: &NodeRow, changes: &mut Vec<Change>) {
-    for (id, service) in &after.services {
+    let changed = || after.services_changed_since(before);
+    for (id, service) in changed().filter_map(|id| after.services.get_key_value(id)) {
         match before.services.get(id) {
             None => changes.push(of_instance(after, service, ADDED)),
             Some(known) if offer(known) != offer(service) => {
@@ -104,15 +105,17 @@ fn compare_instances(before: &NodeRow, after: &NodeRow, changes: &mut Vec<Change
             Some(_) => {}
         }
     }
-    let gone = before.services.iter().filter(|(id, _)| !after.services.contains_key(*id));
-    changes.extend(gone.map(|(_, service)| of_instance(before, service, REMOVED)));
+    let gone =
+        changed().filter(|id| !after.services.contains_key(*id)).filter_map(|id| before.services.get(id));
+    changes.extend(gone.map(|service| of_instance(before, service, REMOVED)));
 }
 
 /// Reports the checks whose status changed. A new check is reported only if it is not passing, because added
 /// nodes and instances are assumed to be healthy.
 fn compare_checks(before: Option<&NodeRow>, after: &NodeRow, changes: &mut Vec<Change>) {
-    for check in after.checks.iter() {
-        let known = before.and_then(|before| before.checks.get(&check.check_id)).map(|known| known.status);
+    let before = before.map(|row| row.checks.clone()).unwrap_or_default();
+    for check in after.checks.changed_since(&before).filter_map(|id| after.checks.get(id)) {
+        let known = before.get(&check.check_id).map(|known| known.status);
         if known.unwrap_or(Status::Passing) != check.status {
             changes.push(Change {
                 kind: Subject::Check,

@@ -4,9 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use corediscover_model::acl::{ANONYMOUS, Access, Permissions, Resource, Secret};
-use corediscover_model::catalog::{Extent, Visible};
+use corediscover_model::catalog::{Catalog, Extent, Visible};
 
 use super::known::ResolvedToken;
+use super::readable::{Reading, Subject};
 use crate::handle::Replica;
 
 /// The caller of a request. The default value has no permissions.
@@ -74,10 +75,23 @@ impl Caller {
         }
     }
 
-    /// Returns the current catalog, filtered by the caller's permissions.
+    /// Reads one subject of the current catalog. `index` returns the subject's index in the unfiltered catalog.
+    pub(crate) fn read(
+        &self,
+        replica: &Replica,
+        subject: &Subject,
+        index: impl Fn(&Catalog) -> u64,
+    ) -> Reading {
+        match &self.known {
+            Some(known) => known.sights.stamps.read(replica, &known.identity.permissions, subject, index),
+            None => Reading::in_full(replica, None, subject, index),
+        }
+    }
+
+    /// Returns the current catalog, filtered by the caller's permissions. This may visit every row.
     pub fn look(&self, replica: &Replica, extent: Extent) -> Visible {
         match &self.known {
-            Some(known) => known.sights.look(replica, extent),
+            Some(known) => Visible::new(replica.snapshot(), &known.identity.permissions, extent),
             None => Visible::all(replica.snapshot()),
         }
     }

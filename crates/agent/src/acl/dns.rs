@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use corediscover_model::catalog::{Catalog, Extent, Visible};
+use corediscover_model::catalog::{Catalog, Visible};
 
 use super::known::FilteredViews;
 use crate::handle::Replica;
@@ -91,7 +91,7 @@ impl DnsFilter {
             Scope::Everything => return None,
             Scope::Readable(tokens) => tokens,
         };
-        let look = |sights: &FilteredViews| sights.look(&self.replica, Extent::ReadableNodes);
+        let look = |sights: &FilteredViews| sights.look(&self.replica);
         let queries = tokens.queries.iter();
         Some(DnsView {
             visible: look(&tokens.own),

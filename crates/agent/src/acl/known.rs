@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::caller::Denied;
+use super::readable::Stamps;
 use crate::handle::Replica;
 
 /// Maximum number of tokens in one cache generation. The cache has two generations.
@@ -84,27 +85,31 @@ impl ResolvedToken {
     }
 }
 
-/// The catalog filtered by a set of permissions, updated incrementally on each access.
+/// The state for filtering the catalog by a set of permissions.
 pub(super) struct FilteredViews {
     may: Permissions,
-    /// One view per [`Extent`]: readable nodes, and all nodes.
-    seen: [Mutex<Option<Visible>>; 2],
+    /// For HTTP requests.
+    pub(super) stamps: Stamps,
+    /// For the few tokens that DNS uses: a view of the whole catalog, updated incrementally on each access.
+    seen: Mutex<Option<Visible>>,
     is_used: AtomicBool,
 }
 
 impl FilteredViews {
     pub(super) fn new(may: &Permissions) -> Self {
-        Self { may: may.clone(), seen: Default::default(), is_used: AtomicBool::new(false) }
+        Self {
+            may: may.clone(),
+            stamps: Stamps::default(),
+            seen: Mutex::default(),
+            is_used: AtomicBool::new(false),
+        }
     }
 
     /// Returns the current catalog and its visible part.
-    pub(super) fn look(&self, replica: &Replica, extent: Extent) -> Visible {
+    pub(super) fn look(&self, replica: &Replica) -> Visible {
         self.is_used.store(true, Ordering::Relaxed);
-        let place = match extent {
-            Extent::ReadableNodes => &self.seen[0],
-            Extent::AllNodes => &self.seen[1],
-        };
-        let mut seen = place.lock();
+        let extent = Extent::ReadableNodes;
+        let mut seen = self.seen.lock();
         // Take the snapshot under the lock, so that the view never moves back to an earlier state.
         let whole = replica.snapshot();
         let visible = seen.get_or_insert_with(|| Visible::new(whole.clone(), &self.may, extent));
@@ -117,10 +122,10 @@ impl FilteredViews {
         self.may == other.may
     }
 
-    /// Drops the views if they were not used since the last call, to free the old catalog snapshot.
+    /// Drops the view if it was not used since the last call, to free the old catalog snapshot.
     fn rest(&self) {
         if !self.is_used.swap(false, Ordering::Relaxed) {
-            self.seen.iter().for_each(|seen| *seen.lock() = None);
+            *self.seen.lock() = None;
         }
     }
 }

@@ -10,6 +10,7 @@ mod cluster_policy;
 mod dns;
 mod known;
 mod policy_file;
+mod readable;
 mod resolve;
 mod store;
 #[cfg(test)]
@@ -32,6 +33,7 @@ use self::cluster_policy::State;
 pub use self::dns::{DnsFilter, DnsSight, DnsView, Seen};
 use self::known::{Cache, ResolvedToken};
 pub use self::policy_file::PolicyFile;
+pub(crate) use self::readable::{Readable, Reading, Subject};
 use self::store::Store;
 use self::tokens::OwnTokens;
 pub use self::tokens::TokenKind;

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::timers::next_tick;
 use corediscover_model::catalog::Command;
+use corediscover_model::catalog::tables::restoring::Restoring;
 use corediscover_model::names::ClusterId;
 use openraft::Instant as _;
 use openraft::ServerState as RaftRole;
@@ -161,7 +162,9 @@ impl ServerState {
 
     /// Compacts a log of few but large entries, because Raft's own snapshot policy only counts entries.
     async fn compact(&self, last: &mut Option<LogId>) {
-        if self.log.bytes() <= LOG_BYTES_MAX {
+        // A snapshot in the middle of a restore would only copy its parts again.
+        let restoring = self.replica.load().table::<Restoring>().received_bytes();
+        if self.log.bytes() <= LOG_BYTES_MAX + restoring {
             return;
         }
         let (snapshot, applied) = {

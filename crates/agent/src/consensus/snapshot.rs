@@ -157,20 +157,21 @@ impl SnapshotStore {
             return Ok(());
         };
         let meta = rmp_serde::to_vec_named(meta).map_err(io::Error::other)?;
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + meta.len() + catalog.len());
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + meta.len());
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
         bytes.extend_from_slice(&[0; 4]);
         let length = u32::try_from(meta.len()).map_err(io::Error::other)?;
         bytes.extend_from_slice(&length.to_le_bytes());
         bytes.extend_from_slice(&meta);
-        bytes.extend_from_slice(catalog);
-        let checksum = crc32fast::hash(&bytes[16..]);
-        bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
+        let mut checksum = crc32fast::Hasher::new();
+        checksum.update(&bytes[16..]);
+        checksum.update(catalog);
+        bytes[12..16].copy_from_slice(&checksum.finalize().to_le_bytes());
         let (path, unfinished) = (place.dir.join(FILE), place.dir.join(FILE_UNFINISHED));
-        disk::replace(&*place.disk, &path, &unfinished, &bytes, MODE_PRIVATE).map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
-        })
+        disk::replace_with_parts(&*place.disk, &path, &unfinished, &[&bytes, catalog], MODE_PRIVATE).map_err(
+            |error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display())),
+        )
     }
 
     /// The snapshot, if there is one. Blocks.

@@ -51,6 +51,26 @@ pub trait Local: Send + Sync {
     /// Registered checks by id, without the built-in `serfHealth`.
     fn checks(&self) -> BTreeMap<String, Arc<Check>>;
 
+    /// The service with this id.
+    fn service(&self, service_id: &str) -> Option<Arc<Service>> {
+        self.services().remove(service_id)
+    }
+
+    /// The services with exactly this name, sorted by id.
+    fn services_named(&self, name: &str) -> Vec<Arc<Service>> {
+        self.services().into_values().filter(|service| service.name == name).collect()
+    }
+
+    /// The check with this id.
+    fn check(&self, check_id: &str) -> Option<Arc<Check>> {
+        self.checks().remove(check_id)
+    }
+
+    /// The checks of a service, or of the node if `service_id` is empty, sorted by id.
+    fn checks_of(&self, service_id: &str) -> Vec<Arc<Check>> {
+        self.checks().into_values().filter(|check| check.service_id == service_id).collect()
+    }
+
     /// Whether a change of these services and checks still has to be written to the catalog.
     fn is_sync_pending(&self) -> bool {
         false

@@ -3,6 +3,7 @@
 //! Readers take the current snapshot without a lock. A change only wakes readers of the changed resource (invariant I7).
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -65,6 +66,25 @@ struct Waiting {
     /// Ordered, so that a simulation always wakes watchers in the same order.
     exact: BTreeMap<Topic, watch::Sender<()>>,
     prefixes: BTreeMap<Arc<str>, watch::Sender<()>>,
+}
+
+impl Waiting {
+    /// The watchers of every prefix of `key`, found without visiting the other watchers.
+    fn watching_prefix_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a watch::Sender<()>> {
+        let mut end = Bound::Included(key);
+        std::iter::from_fn(move || {
+            loop {
+                let (prefix, sender) = self.prefixes.range::<str, _>((Bound::Unbounded, end)).next_back()?;
+                if key.starts_with(&**prefix) {
+                    end = Bound::Excluded(&**prefix);
+                    return Some(sender);
+                }
+                // An earlier prefix of `key` cannot be longer than the start that these two share.
+                let shared = key.bytes().zip(prefix.bytes()).take_while(|(one, other)| one == other).count();
+                end = Bound::Included(&key[..key.floor_char_boundary(shared)]);
+            }
+        })
+    }
 }
 
 impl Default for Replica {
@@ -199,14 +219,12 @@ impl Replica {
         changes.services.iter().for_each(|key| wake(&Topic::Service(key.clone())));
         for key in &changes.keys {
             wake(&Topic::Key(key.clone()));
-            for (prefix, sender) in &waiting.prefixes {
+            for sender in waiting.watching_prefix_of(key) {
                 #[cfg(test)]
                 if histories::mutants::is(histories::mutants::Mutant::WatcherNotWoken) {
                     continue;
                 }
-                if key.starts_with(&**prefix) {
-                    sender.send_replace(());
-                }
+                sender.send_replace(());
             }
         }
     }
@@ -264,18 +282,20 @@ pub async fn blocking<T>(
     let _waiting = BLOCKING_QUERIES.enter();
     let deadline = Instant::now() + wait;
     let mut watch = replica.watch(topic);
-    let first = replica.snapshot();
+    let first = replica.load().cluster().cloned();
     let mut index_before = 0;
     loop {
         let catalog = replica.snapshot();
         let answer = read(&catalog);
-        let replaced = first.cluster().is_some_and(|cluster| catalog.cluster() != Some(cluster));
+        let replaced = first.as_ref().is_some_and(|cluster| catalog.cluster() != Some(cluster));
         let is_of_predecessor = catalog.servers().epoch > 0 && catalog.index() < min_index;
         // The index of a resource only decreases after a restore.
         let restored = answer.0 < std::mem::replace(&mut index_before, answer.0);
         if answer.0 > min_index || replaced || is_of_predecessor || restored {
             return answer;
         }
+        // A waiting query must not keep an old state of the catalog in memory.
+        drop((catalog, answer));
         if tokio::time::timeout_at(deadline, watch.changed()).await.is_err() {
             return read(&replica.snapshot());
         }
@@ -303,6 +323,18 @@ mod tests {
         });
         let outcome = catalog.apply(catalog.index() + 1, &command);
         replica.publish(Arc::new(catalog), &outcome.changes);
+    }
+
+    #[test]
+    fn a_key_wakes_exactly_the_watchers_of_its_prefixes() {
+        let prefixes = ["", "a", "a/", "a/a", "a/b", "a/b/", "a/bb", "a/è", "a/é", "b"];
+        for key in ["", "a", "a/b/c", "a/bc", "a/c", "a/é/", "a/ê", "c"] {
+            let replica = Arc::new(Replica::default());
+            let watches = prefixes.map(|prefix| replica.watch(Topic::KeyPrefix(prefix.into())));
+            replica.wake(&super::Changes { keys: [key.into()].into(), ..Default::default() });
+            let woken = watches.map(|watch| watch.receiver.has_changed().unwrap());
+            assert_eq!(woken, prefixes.map(|prefix| key.starts_with(prefix)), "{key}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -77,7 +77,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
     let options = request.read_options(identity)?;
     let known = request.query.text("hash");
     let read = || {
-        let service = api.agent.local.services().remove(id)?;
+        let service = api.agent.local.service(id)?;
         let mut out = Vec::new();
         rows::service(&mut out, &service, &identity.datacenter, None);
         Some((content_hash(&out), service))
@@ -111,8 +111,7 @@ fn content_hash(bytes: &[u8]) -> String {
 
 pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing serviceID")?;
-    let services = api.agent.local.services();
-    let Some(service) = services.get(id) else {
+    let Some(service) = &api.agent.local.service(id) else {
         let reason = format!("ServiceId {id} not found");
         if wants_text(request) {
             return Ok(ApiResponse::word(StatusCode::NOT_FOUND, reason.clone()).reason(&reason));
@@ -121,7 +120,7 @@ pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, 
         return Ok(ApiResponse::json(body).status(StatusCode::NOT_FOUND).reason(&reason));
     };
     request.caller.check(Resource::Service(&service.name), Access::Read)?;
-    let checks = ChecksByService::of(api);
+    let checks = ChecksByService::of(api, &[service]);
     let status = checks.status(&[service]);
     if wants_text(request) {
         return Ok(ApiResponse::word(status_code(status), status).reason(status));
@@ -135,8 +134,8 @@ pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, 
 pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service Name")?;
     request.caller.check(Resource::Service(name), Access::Read)?;
-    let services = api.agent.local.services();
-    let found: Vec<_> = services.values().filter(|service| service.name == name).collect();
+    let services = api.agent.local.services_named(name);
+    let found: Vec<_> = services.iter().collect();
     if found.is_empty() {
         let reason = format!("ServiceName {name} Not Found");
         let answer = if wants_text(request) {
@@ -146,7 +145,7 @@ pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<ApiResponse
         };
         return Ok(answer.reason(&reason));
     }
-    let checks = ChecksByService::of(api);
+    let checks = ChecksByService::of(api, &found);
     let status = checks.status(&found);
     if wants_text(request) {
         return Ok(ApiResponse::word(status_code(status), status).reason(status));
@@ -161,16 +160,13 @@ fn wants_text(request: &Request) -> bool {
     request.query.text("format") == "text"
 }
 
-/// This agent's checks by service id. Node checks are under the empty id.
+/// The checks of some local services by service id. Node checks are under the empty id.
 struct ChecksByService(BTreeMap<String, Vec<Arc<Check>>>);
 
 impl ChecksByService {
-    fn of(api: &Api) -> Self {
-        let mut groups: BTreeMap<String, Vec<Arc<Check>>> = BTreeMap::new();
-        for check in api.agent.local.checks().into_values() {
-            groups.entry(check.service_id.clone()).or_default().push(check);
-        }
-        Self(groups)
+    fn of(api: &Api, services: &[&Arc<Service>]) -> Self {
+        let ids = services.iter().map(|service| service.id.as_str()).chain([""]);
+        Self(ids.map(|id| (id.to_owned(), api.agent.local.checks_of(id))).collect())
     }
 
     fn get(&self, service_id: &str) -> &[Arc<Check>] {

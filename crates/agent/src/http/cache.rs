@@ -1,71 +1,113 @@
-//! A cache of the encoded bodies of large listings, valid until their index changes.
-//!
-//! It has one entry for each listing, so nothing needs to be evicted.
+//! A cache of the encoded bodies of listings. A body is valid until a table that it was built from changes.
 
-use std::sync::Arc;
+use std::collections::HashMap;
 
-use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use corediscover_model::catalog::{Catalog, Key, Status};
+use parking_lot::Mutex;
 
-/// A listing of a whole table.
-#[derive(Debug, Clone, Copy)]
+/// The cache is emptied when it has grown to this size, so it exceeds the size by at most one body.
+const BYTES_MAX: usize = 16 << 20;
+/// Estimated memory overhead per cached body.
+const OVERHEAD_BYTES: usize = 256;
+
+/// A response that many clients request.
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) enum Listing {
-    Services = 0,
-    Nodes = 1,
-    Checks = 2,
+    Services,
+    Nodes,
+    /// The checks with one status, or all checks.
+    Checks(Option<Status>),
+    Instances(Key),
+    Health {
+        service: Key,
+        only_passing: bool,
+    },
+    ServiceChecks(Key),
 }
 
-/// The number of [`Listing`] variants.
-const LISTINGS: usize = 3;
+/// The number of recoveries, after which a cluster may use indexes again, and the index of the last change.
+type Version = (u64, u64);
 
-#[derive(Debug)]
-struct Body {
-    index: u64,
-    bytes: Bytes,
+impl Listing {
+    /// The service that the listing is restricted to.
+    pub(super) fn service(&self) -> Option<&str> {
+        match self {
+            Self::Services | Self::Nodes | Self::Checks(_) => None,
+            Self::Instances(service) | Self::Health { service, .. } | Self::ServiceChecks(service) => {
+                Some(service)
+            }
+        }
+    }
+
+    fn version(&self, catalog: &Catalog) -> Version {
+        let index = match self {
+            Self::Services => catalog.services_index(),
+            Self::Nodes => catalog.nodes_index(),
+            Self::Checks(_) => catalog.checks_index(),
+            Self::Instances(service) => catalog.service_index(service),
+            // Before protocol 4, a service's index does not rise when one of its checks moves to another service.
+            Self::Health { .. } | Self::ServiceChecks(_) => catalog.discovery_index(),
+        };
+        (catalog.servers().epoch, index)
+    }
 }
 
 /// The cached bodies.
 #[derive(Debug, Default)]
-pub(super) struct Listings {
-    bodies: [ArcSwapOption<Body>; LISTINGS],
+pub(super) struct Listings(Mutex<Bodies>);
+
+#[derive(Debug, Default)]
+struct Bodies {
+    by_listing: HashMap<Listing, (Version, Bytes)>,
+    bytes: usize,
 }
 
 impl Listings {
-    /// The cached body of a listing, if it has this index.
-    pub(super) fn kept(&self, listing: Listing, index: u64) -> Option<Bytes> {
-        let body = self.bodies[listing as usize].load();
-        body.as_ref().filter(|body| body.index == index).map(|body| body.bytes.clone())
+    /// The cached body of a listing, if it is valid for this catalog.
+    pub(super) fn get(&self, listing: &Listing, catalog: &Catalog) -> Option<Bytes> {
+        let wanted = listing.version(catalog);
+        let bodies = self.0.lock();
+        bodies.by_listing.get(listing).filter(|(version, _)| *version == wanted).map(|(_, body)| body.clone())
     }
 
-    /// Returns the body of a listing at `index`, encoding it on a cache miss.
-    pub(super) fn get(&self, listing: Listing, index: u64, encode: impl FnOnce(&mut Vec<u8>)) -> Bytes {
-        if let Some(bytes) = self.kept(listing, index) {
-            return bytes;
+    /// Caches and returns a body that was encoded from this catalog.
+    pub(super) fn insert(&self, listing: Listing, catalog: &Catalog, mut body: Vec<u8>) -> Bytes {
+        // Requests for arbitrary names must not fill the cache.
+        if listing.service().is_some_and(|name| catalog.service(name).is_none()) {
+            return body.into();
         }
-        let mut out = Vec::new();
-        encode(&mut out);
-        let bytes = Bytes::from(out);
-        self.bodies[listing as usize].store(Some(Arc::new(Body { index, bytes: bytes.clone() })));
-        bytes
+        body.shrink_to_fit();
+        let (version, body) = (listing.version(catalog), Bytes::from(body));
+        let mut bodies = self.0.lock();
+        if let Some((_, old)) = bodies.by_listing.remove(&listing) {
+            bodies.bytes -= old.len() + OVERHEAD_BYTES;
+        }
+        if bodies.bytes >= BYTES_MAX {
+            *bodies = Bodies::default();
+        }
+        bodies.bytes += body.len() + OVERHEAD_BYTES;
+        bodies.by_listing.insert(listing, (version, body.clone()));
+        body
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Listing, Listings};
+    use corediscover_model::catalog::{Catalog, Command};
+
+    use super::{BYTES_MAX, Listing, Listings};
 
     #[test]
-    fn a_body_is_encoded_once_per_index() {
-        let listings = Listings::default();
-        let mut count = 0;
-        for (index, want) in [(5, 1), (5, 1), (6, 2), (5, 3)] {
-            let body = listings.get(Listing::Nodes, index, |out| {
-                count += 1;
-                out.push(b'0' + u8::try_from(index).unwrap());
-            });
-            assert_eq!(body, index.to_string().as_bytes());
-            assert_eq!(count, want);
-        }
-        assert_eq!(listings.get(Listing::Services, 6, |out| out.push(b'x')), "x");
+    fn a_body_is_kept_until_its_table_changes_or_the_cache_is_full() {
+        let (listings, mut catalog) = (Listings::default(), Catalog::default());
+        listings.insert(Listing::Nodes, &catalog, b"nodes".to_vec());
+        listings.insert(Listing::Services, &catalog, b"services".to_vec());
+        catalog.apply(5, &Command::Register(Box::default()));
+        assert_eq!(listings.get(&Listing::Nodes, &catalog), None);
+        assert_eq!(listings.get(&Listing::Services, &catalog).unwrap(), "services");
+        listings.insert(Listing::Nodes, &catalog, vec![0; BYTES_MAX]);
+        listings.insert(Listing::Checks(None), &catalog, Vec::new());
+        assert_eq!(listings.get(&Listing::Nodes, &catalog), None);
     }
 }

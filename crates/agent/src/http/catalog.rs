@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corediscover_model::api::{catalog as rows, filter, json};
-use corediscover_model::catalog::{Catalog, Command, NodeRow, key_of};
+use corediscover_model::catalog::{Catalog, Command, NodeRow, Selection, key_of};
 use corediscover_model::limits::{self, Repeats};
 
 use super::Api;
@@ -14,6 +14,7 @@ use super::read::{fits, list};
 use super::request::{Request, same_datacenter};
 use super::response::ApiResponse;
 use super::vet::{CatalogAuthorizer, has};
+use crate::acl::Subject;
 use crate::handle::Topic;
 use crate::telemetry::CATALOG_SERVICE;
 
@@ -23,31 +24,18 @@ const NODE_ID_PREFIX_MIN: usize = 8;
 pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::NODE)?;
     let read = api.read(request, Topic::Nodes, Catalog::nodes_index).await?;
-    let selects = ["node-meta", "near", "peer"].iter().any(|name| request.query.has(name));
-    if filter.is_none() && !selects {
-        let answer = api.listing(request, Listing::Nodes, &read, |out, catalog| {
-            json::list(out, catalog.nodes(), |out, row| rows::node(out, &row.node));
-        });
-        return Ok(answer.await);
-    }
     let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let wanted = catalog.nodes().filter(|row| request.wants_node(&row.node));
         let wanted = api.nearest_first(request, wanted, |row| &row.node.node);
         list(out, filter.as_ref(), wanted, |out, row| rows::node(out, &row.node));
+        Ok(())
     };
-    Ok(read.json_of_all(encode).await)
+    api.listing(request, Listing::Nodes, &read, encode).await
 }
 
 pub(super) async fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::SERVICE_NODE)?;
     let read = api.read_cached(request, Topic::Services, Catalog::services_index).await?;
-    let selects = ["node-meta", "peer"].iter().any(|name| request.query.has(name));
-    if filter.is_none() && !selects {
-        let answer = api.listing(request, Listing::Services, &read, |out, catalog| {
-            rows::service_names(out, catalog, |_| true);
-        });
-        return Ok(answer.await);
-    }
     if filter.is_some() {
         // The filter reads each instance with its node.
         let all = read.catalog.services().flat_map(|row| read.catalog.instances_of(row));
@@ -58,24 +46,27 @@ pub(super) async fn services(api: &Api, request: &Request) -> Result<ApiResponse
             request.wants_node(instance.node())
                 && fits(filter.as_ref(), |row| rows::service_node(row, *instance))
         });
+        Ok(())
     };
-    Ok(read.json_of_all(encode).await)
+    api.listing(request, Listing::Services, &read, encode).await
 }
 
 pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     CATALOG_SERVICE.count();
     let filter = request.filter(filter::SERVICE_NODE)?;
-    let topic = Topic::Service(key_of(name));
+    let service = key_of(name);
+    let topic = Topic::Service(service.clone());
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
-    let wanted: Vec<_> =
-        read.catalog.instances(name).filter(|instance| request.wants_instance(instance)).collect();
-    Repeats::default().instances(wanted.iter().copied())?;
-    let encode = |out: &mut Vec<u8>, _: &Catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
+        let wanted: Vec<_> =
+            catalog.instances(name).filter(|instance| request.wants_instance(instance)).collect();
+        Repeats::default().instances(wanted.iter().copied())?;
         let wanted = api.nearest_first(request, wanted.into_iter(), |instance| &instance.node().node);
         list(out, filter.as_ref(), wanted, rows::service_node);
+        Ok(())
     };
-    Ok(read.json_of_service(name, encode).await)
+    api.listing(request, Listing::Instances(service), &read, encode).await
 }
 
 pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
@@ -137,7 +128,8 @@ pub(super) async fn connect(api: &Api, request: &Request) -> Result<ApiResponse,
 /// Lists the services behind a gateway. Gateways are not supported, so the response never changes.
 pub(super) async fn gateway(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.name("Missing service name")?;
-    let read = api.read_cached(request, Topic::Services, |_| 1).await?;
+    let subject = Subject { topic: Topic::Services, selection: Selection::Nothing };
+    let read = api.read_cached(request, subject, |_| 1).await?;
     Ok(read.json(|out, _| json::raw(out, "[]")))
 }
 

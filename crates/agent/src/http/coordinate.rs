@@ -5,7 +5,7 @@ use corediscover_model::api::fields::Table;
 use corediscover_model::api::{ApiError, DecodeError};
 use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, DIMENSIONS};
 use corediscover_model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
-use corediscover_model::catalog::{CONSUL_SERVICE, Catalog, Command, Extent, Listed, TableCommand};
+use corediscover_model::catalog::{CONSUL_SERVICE, Catalog, Command, Listed, Selection, TableCommand};
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
@@ -16,6 +16,7 @@ use super::read::Read;
 use super::request::{Request, same_datacenter};
 use super::response::{ApiResponse, ReadMeta};
 use super::vet::names_of;
+use crate::acl::Readable;
 use crate::handle::{Identity, Topic};
 
 const UPDATE: Table = Table {
@@ -71,7 +72,8 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
 pub(super) fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let Identity { datacenter, node_name, .. } = &*api.agent.identity;
     request.write_options(&api.agent.identity)?;
-    let catalog = request.caller.look(&api.agent.replica, Extent::ReadableNodes).part;
+    let servers = Selection::Service(CONSUL_SERVICE.into());
+    let catalog = Readable::new(api.agent.replica.snapshot(), request.caller.permissions(), &servers);
     let origin = Coordinate::default();
     let servers = catalog.instances(CONSUL_SERVICE).filter_map(|server| {
         let node = &server.node().node;
@@ -98,11 +100,7 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, 
 
 async fn read(api: &Api, request: &Request) -> Result<Read, HttpError> {
     let topic = Topic::Table(Coordinates::NAME);
-    // A caller who may read no node must not learn that coordinates exist.
-    let index = |catalog: &Catalog| {
-        if catalog.node_count() == 0 { 0 } else { catalog.table_index::<Coordinates>() }
-    };
-    let read = api.read(request, topic, index).await?;
+    let read = api.read(request, topic, Catalog::table_index::<Coordinates>).await?;
     Ok(Read { meta: ReadMeta { consistency: None, ..read.meta }, ..read })
 }
 

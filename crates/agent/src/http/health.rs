@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use corediscover_model::api::{filter, health};
-use corediscover_model::catalog::{Catalog, Check, Status, key_of};
+use corediscover_model::catalog::{Catalog, Check, NodeRow, Selection, Status, key_of};
 use corediscover_model::limits::Repeats;
 
 use super::Api;
 use super::cache::Listing;
 use super::error::HttpError;
+use super::filter::RowFilter;
 use super::read::list;
 use super::request::Request;
 use super::response::ApiResponse;
+use crate::acl::Subject;
 use crate::handle::Topic;
 use crate::telemetry::HEALTH_SERVICE;
 
@@ -20,24 +22,27 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
     HEALTH_SERVICE.count();
     let only_passing = request.truth("passing")?;
     let filter = request.filter(filter::HEALTH)?;
-    let topic = Topic::Service(key_of(name));
+    let service = key_of(name);
+    let topic = Topic::Service(service.clone());
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
-    let instances = read.catalog.instances(name).filter(|instance| {
-        request.wants_instance(instance) && (!only_passing || instance.status() == Status::Passing)
-    });
-    let instances: Vec<_> = instances.collect();
-    Repeats::default().health(&instances)?;
-    let encode = |out: &mut Vec<u8>, _: &Catalog| {
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
+        let instances = catalog.instances(name).filter(|instance| {
+            request.wants_instance(instance) && (!only_passing || instance.status() == Status::Passing)
+        });
+        let instances: Vec<_> = instances.collect();
+        Repeats::default().health(&instances)?;
         let instances = api.nearest_first(request, instances.into_iter(), |instance| &instance.node().node);
         list(out, filter.as_ref(), instances, health::service_row);
+        Ok(())
     };
-    Ok(read.json_of_service(name, encode).await)
+    api.listing(request, Listing::Health { service, only_passing }, &read, encode).await
 }
 
 pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::CHECK)?;
-    let read = api.read(request, Topic::Checks, Catalog::checks_index).await?;
+    let subject = Subject { topic: Topic::Checks, selection: Selection::NodeWithChecks(key_of(name)) };
+    let read = api.read(request, subject, Catalog::checks_index).await?;
     read.note_hidden(request, |catalog| catalog.node(name).map_or(0, |row| row.checks.len()));
     Repeats::default().checks(read.catalog.node(name).into_iter().flat_map(|row| row.checks.iter()))?;
     Ok(read.json(|out, catalog| {
@@ -50,42 +55,51 @@ pub(super) async fn checks(api: &Api, request: &Request) -> Result<ApiResponse, 
     let name = request.name("Missing service name")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Service(key_of(name)), |catalog| catalog.service_index(name)).await?;
-    let wanted = read.catalog.instances(name).filter(|instance| request.wants_node(instance.node()));
-    let checks: Vec<_> =
-        wanted.flat_map(|instance| instance.row.checks.of_service(&instance.service.id)).collect();
-    Repeats::default().checks(checks.iter().copied())?;
-    let encode = |out: &mut Vec<u8>, _: &Catalog| {
-        let checks = api.nearest_first(request, checks.into_iter(), |check| &check.node);
-        list(out, filter.as_ref(), checks, |out, check| health::check(out, check));
+    let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
+        let wanted = catalog.instances(name).filter(|instance| request.wants_node(instance.node()));
+        let checks = wanted.flat_map(|instance| instance.row.checks.of_service(&instance.service.id));
+        check_list(out, api, request, filter.as_ref(), checks.collect())
     };
-    Ok(read.json_of_service(name, encode).await)
+    api.listing(request, Listing::ServiceChecks(key_of(name)), &read, encode).await
 }
 
 pub(super) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let state = request.name("Missing check state")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Checks, Catalog::checks_index).await?;
-    let in_state = |check: &&Arc<Check>| state == "any" || check.status.as_str() == state;
-    read.note_hidden(request, |catalog| catalog.checks().filter(in_state).count());
-    let selects = ["node-meta", "near", "peer"].iter().any(|name| request.query.has(name));
-    let whole = state == "any" && filter.is_none() && !selects;
-    // A cached body has already passed the limit check.
-    if !whole || request.caller.is_restricted() || api.cache.kept(Listing::Checks, read.meta.index).is_none()
-    {
-        let nodes = read.catalog.nodes().filter(|row| request.wants_node(&row.node));
-        Repeats::default().checks(nodes.flat_map(|row| row.checks.iter()).filter(in_state))?;
+    let status = [Status::Passing, Status::Warning, Status::Critical]
+        .into_iter()
+        .find(|status| status.as_str() == state);
+    if status.is_none() && state != "any" {
+        return Ok(read.answer("[]"));
     }
-    if whole {
-        let answer = api.listing(request, Listing::Checks, &read, |out, catalog| {
-            list(out, None, catalog.checks(), |out, check| health::check(out, check));
-        });
-        return Ok(answer.await);
-    }
+    read.note_hidden(request, |catalog| {
+        let count =
+            |row: &NodeRow| status.map_or(row.checks.len(), |_| row.checks.with_status(status).count());
+        catalog.nodes().map(count).sum()
+    });
     let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let nodes = catalog.nodes().filter(|row| request.wants_node(&row.node));
-        let checks = nodes.flat_map(|row| row.checks.iter()).filter(in_state);
-        let checks = api.nearest_first(request, checks, |check| &check.node);
-        list(out, filter.as_ref(), checks, |out, check| health::check(out, check));
+        check_list(
+            out,
+            api,
+            request,
+            filter.as_ref(),
+            nodes.flat_map(|row| row.checks.with_status(status)).collect(),
+        )
     };
-    Ok(read.json_of_all(encode).await)
+    api.listing(request, Listing::Checks(status), &read, encode).await
+}
+
+fn check_list(
+    out: &mut Vec<u8>,
+    api: &Api,
+    request: &Request,
+    filter: Option<&RowFilter<'_>>,
+    checks: Vec<&Arc<Check>>,
+) -> Result<(), HttpError> {
+    Repeats::default().checks(checks.iter().copied())?;
+    let checks = api.nearest_first(request, checks.into_iter(), |check| &check.node);
+    list(out, filter, checks, |out, check| health::check(out, check));
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use corediscover_host::runtime::compute;
 use corediscover_model::api::summary::ServiceSummary;
 use corediscover_model::api::{catalog as rows, health, json};
-use corediscover_model::catalog::{Catalog, NodeRow};
+use corediscover_model::catalog::{Catalog, NodeRow, Selection, key_of};
 use corediscover_model::limits::Repeats;
 use hyper::StatusCode;
 
@@ -11,6 +11,7 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::ApiResponse;
+use crate::acl::Subject;
 use crate::handle::Topic;
 
 pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
@@ -21,7 +22,9 @@ pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, H
 
 pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
-    let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
+    let subject = Subject { topic: Topic::Discovery, selection: Selection::NodeWithChecks(key_of(name)) };
+    let read = api.read(request, subject, Catalog::discovery_index).await?;
+    read.note_hidden(request, |catalog| catalog.node(name).map_or(0, |row| 1 + row.services.len()));
     Repeats::default().checks(read.catalog.node(name).into_iter().flat_map(|row| row.checks.iter()))?;
     Ok(match read.catalog.node(name) {
         Some(row) => read.json(|out, _| node_with_all(out, row)),

@@ -7,11 +7,11 @@ use corediscover_host::runtime::compute;
 use corediscover_model::acl::{Access, Resource, Secret};
 use corediscover_model::api::{health, json, prepared_query as definition};
 use corediscover_model::catalog::tables::prepared_queries::{
-    self, DnsOptions, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError, Source,
-    TemplateError,
+    self, DnsOptions, NEAR_CLIENT, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError,
+    Source, TemplateError,
 };
 use corediscover_model::catalog::tables::sessions::Sessions;
-use corediscover_model::catalog::{Catalog, Command, Extent, Listed as _, TableCommand};
+use corediscover_model::catalog::{Catalog, Command, Listed as _, Selection, TableCommand, key_of};
 use corediscover_model::limits::Repeats;
 use corediscover_model::names::{is_uuid, uuid_text};
 use hyper::StatusCode;
@@ -19,10 +19,11 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::error::HttpError;
-use super::read::{ROWS_MANY, Read};
+use super::read::Read;
 use super::request::{Request, parse_truth};
 use super::response::ApiResponse;
 use super::{Api, cache_control};
+use crate::acl::Readable;
 use crate::handle::{ProposeError, ReadMode, Topic};
 
 const NOT_FOUND: &str = "Query not found";
@@ -235,21 +236,29 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<ApiResponse,
     };
     let Some(mut query) = resolve(&read.whole, request)? else { return Ok(not_found()) };
     query.service.connect |= connect;
-    let catalog = if query.token.is_empty() {
-        read.catalog.clone()
+    let caller = if query.token.is_empty() {
+        request.caller.clone()
     } else {
         // A query with its own token runs with that token's permissions, not the caller's.
-        let caller = api.agent.acl.caller(Secret::from(query.token.as_str())).await?;
-        caller.look(&api.agent.replica, Extent::ReadableNodes).part
+        api.agent.acl.caller(Secret::from(query.token.as_str())).await?
     };
+    let near =
+        Some(request.query.text("near")).filter(|near| !near.is_empty()).unwrap_or(&query.service.near);
+    // The client's node may be one that has no instance of the service.
+    let selection = if near == NEAR_CLIENT {
+        Selection::Discovery
+    } else {
+        Selection::Service(key_of(&query.service.service))
+    };
+    let catalog = Readable::new(read.whole.clone(), caller.permissions(), &selection);
     let identity = &api.agent.identity;
     let source = Source {
         agent: &identity.node_name,
         client: request.forwarded_for.or(request.client),
-        near: request.query.text("near"),
+        near,
         seed: rand::random(),
     };
-    let is_long = catalog.service(&query.service.service).is_some_and(|row| row.instances.len() >= ROWS_MANY);
+    let is_long = read.is_large_service(&query.service.service);
     let mut found = compute(is_long, || query.run(&catalog, &source)).await;
     found.truncate(limit.unwrap_or(usize::MAX));
     let mut by_node = found.clone();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use corediscover_host::runtime::compute;
 use corediscover_model::api::json;
-use corediscover_model::catalog::{Catalog, Extent, Visible};
+use corediscover_model::catalog::{Catalog, Selection};
 
 use super::Api;
 use super::cache::Listing;
@@ -15,20 +15,25 @@ use super::error::HttpError;
 use super::filter::RowFilter;
 use super::request::{ReadOptions, Request};
 use super::response::{ApiResponse, ReadMeta};
-use crate::handle::{Freshness, ReadMode, Topic, blocking};
+use crate::acl::{Readable, Reading, Subject};
+use crate::handle::{Freshness, ReadMode, blocking};
 
 /// The row count above which a response is slow to build: encoding takes milliseconds, and filtering ten
 /// times as long.
 pub(super) const ROWS_MANY: usize = 1000;
 /// The body size in bytes above which a response is slow to build.
 pub(super) const BYTES_MANY: usize = 1 << 20;
+/// The parameters that select or sort the rows of a listing.
+const SELECTING: [&str; 4] = ["filter", "tag", "node-meta", "near"];
 
 /// A catalog snapshot that meets the request's consistency mode, with the metadata for the response headers.
 pub(super) struct Read {
-    /// The part that the caller may read.
-    pub(super) catalog: Arc<Catalog>,
+    /// The requested rows that the caller may read.
+    pub(super) catalog: Readable,
     /// The unfiltered catalog, for handlers that check permissions per item.
     pub(super) whole: Arc<Catalog>,
+    /// Whether `catalog` is known to have all requested rows.
+    pub(super) is_complete: bool,
     pub(super) meta: ReadMeta,
     /// For `?cached`: the source of the data.
     pub(super) source: Option<Source>,
@@ -42,14 +47,9 @@ impl Read {
         self.answer(out)
     }
 
-    /// Like [`Read::json`], for a body built from the possibly many instances of a service.
-    pub(super) async fn json_of_service(
-        &self,
-        name: &str,
-        encode: impl FnOnce(&mut Vec<u8>, &Catalog),
-    ) -> ApiResponse {
-        let is_long = self.catalog.service(name).is_some_and(|row| row.instances.len() >= ROWS_MANY);
-        compute(is_long, || self.json(encode)).await
+    /// Whether iterating over the instances of a service takes long enough to delay other tasks.
+    pub(super) fn is_large_service(&self, name: &str) -> bool {
+        self.whole.service(name).is_some_and(|row| row.instances.len() >= ROWS_MANY)
     }
 
     /// Like [`Read::json`], for a body built from all nodes, services or checks.
@@ -60,7 +60,7 @@ impl Read {
     /// Whether iterating over the whole catalog takes long enough to delay other tasks.
     pub(super) fn is_large(&self) -> bool {
         let mut rows = 0;
-        self.catalog.nodes().any(|node| {
+        self.whole.nodes().any(|node| {
             rows += 1 + node.services.len() + node.checks.len();
             rows >= ROWS_MANY
         })
@@ -68,7 +68,9 @@ impl Read {
 
     /// Marks the response as filtered if ACLs hide any of the rows that `count` counts.
     pub(super) fn note_hidden(&self, request: &Request, count: impl Fn(&Catalog) -> usize) {
-        request.hide(|| !request.is_for_peer() && count(&self.whole) > count(&self.catalog));
+        request.hide(|| {
+            !self.is_complete && !request.is_for_peer() && count(&self.whole) > count(&self.catalog)
+        });
     }
 
     /// Builds a response with an already encoded body.
@@ -77,37 +79,20 @@ impl Read {
     }
 }
 
-/// Selects the nodes that a read of this topic considers.
-fn extent(topic: &Topic) -> Extent {
-    if *topic == Topic::Services { Extent::AllNodes } else { Extent::ReadableNodes }
-}
-
-/// Whether ACLs hide any row of a topic.
-fn hides(seen: &Visible, topic: &Topic) -> bool {
-    match topic {
-        Topic::Nodes => seen.hides_nodes(),
-        Topic::Services => seen.hides_services(),
-        Topic::Discovery => seen.hides_discovery(),
-        Topic::Node(node) => seen.hides_of_node(node),
-        Topic::Service(service) => seen.hides_of_service(service),
-        // Only the handlers know which rows were requested: see `Read::note_hidden`.
-        Topic::Checks | Topic::Table(_) | Topic::Key(_) | Topic::KeyPrefix(_) | Topic::Servers => false,
-    }
-}
-
 impl Api {
-    /// Reads the catalog with the request's options. A blocking query is woken by changes to `topic` and
+    /// Reads the catalog with the request's options. A blocking query is woken by changes to `subject` and
     /// waits until `index` increases.
     pub(super) async fn read(
         &self,
         request: &Request,
-        topic: Topic,
+        subject: impl Into<Subject>,
         index: impl Fn(&Catalog) -> u64,
     ) -> Result<Read, HttpError> {
+        let subject = subject.into();
         let options = request.read_options(&self.agent.identity)?;
         let mut freshness = self.fresh(&options).await?;
         if options.index > 0 {
-            self.wait(request, &topic, &options, &index).await;
+            self.wait(request, &subject, &options, &index).await;
             freshness = self.agent.consensus.freshness();
             // The leader may have been lost during the wait, which invalidates the earlier barrier.
             if options.mode == ReadMode::Consistent
@@ -116,7 +101,7 @@ impl Api {
                 freshness = self.agent.consensus.barrier(options.mode).await?;
             }
         }
-        self.snapshot(request, &topic, index, &options, freshness).await
+        self.snapshot(request, &subject, index, &options, freshness).await
     }
 
     /// Like [`Api::read`], but with `?cached` reads the local replica without contacting the leader. The
@@ -124,10 +109,11 @@ impl Api {
     pub(super) async fn read_cached(
         &self,
         request: &Request,
-        topic: Topic,
+        subject: impl Into<Subject>,
         index: impl Fn(&Catalog) -> u64,
     ) -> Result<Read, HttpError> {
-        let Some(control) = request.cached()? else { return self.read(request, topic, index).await };
+        let Some(control) = request.cached()? else { return self.read(request, subject, index).await };
+        let subject = subject.into();
         let options = ReadOptions { mode: ReadMode::Stale, ..request.read_options(&self.agent.identity)? };
         let consensus = &self.agent.consensus;
         let age = consensus.freshness().last_contact;
@@ -139,22 +125,14 @@ impl Api {
                 Err(error) => return Err(error.into()),
             }
         }
-        if options.index > 0 && self.index_for(request, &topic, &index) <= options.index {
+        if options.index > 0
+            && request.caller.read(&self.agent.replica, &subject, &index).index <= options.index
+        {
             source = Source::Fetched;
-            self.wait(request, &topic, &options, &index).await;
+            self.wait(request, &subject, &options, &index).await;
         }
-        let read = self.snapshot(request, &topic, index, &options, consensus.freshness()).await?;
+        let read = self.snapshot(request, &subject, index, &options, consensus.freshness()).await?;
         Ok(Read { source: Some(source), ..read })
-    }
-
-    /// The current index of the data that the caller may read.
-    fn index_for(&self, request: &Request, topic: &Topic, index: impl Fn(&Catalog) -> u64) -> u64 {
-        let replica = &self.agent.replica;
-        if request.caller.is_restricted() {
-            index(&request.caller.look(replica, extent(topic)).part)
-        } else {
-            index(&replica.load())
-        }
     }
 
     /// Waits until the index of the data that the caller may read increases. Changes hidden from the caller
@@ -162,67 +140,72 @@ impl Api {
     async fn wait(
         &self,
         request: &Request,
-        topic: &Topic,
+        subject: &Subject,
         options: &ReadOptions,
         index: &impl Fn(&Catalog) -> u64,
     ) {
-        let look = |catalog: &Catalog| {
-            let is_restricted = request.caller.is_restricted();
-            (if is_restricted { self.index_for(request, topic, index) } else { index(catalog) }, ())
-        };
-        blocking(&self.agent.replica, topic.clone(), options.index, options.wait, look).await;
+        let replica = &self.agent.replica;
+        let look = |_: &Catalog| (request.caller.read(replica, subject, index).index, ());
+        blocking(replica, subject.topic.clone(), options.index, options.wait, look).await;
     }
 
     /// Takes one catalog snapshot for both the index and the body.
     async fn snapshot(
         &self,
         request: &Request,
-        topic: &Topic,
+        subject: &Subject,
         index: impl Fn(&Catalog) -> u64,
         options: &ReadOptions,
         freshness: Freshness,
     ) -> Result<Read, HttpError> {
         let replica = &self.agent.replica;
-        let seen = if options.index > 0 && request.caller.is_restricted() {
+        let Reading { mut catalog, index, hides } = if options.index > 0 && request.caller.is_restricted() {
             // The token may have been revoked during the wait.
             let caller = self.agent.acl.caller(request.caller.secret().clone()).await?;
-            caller.look(replica, extent(topic))
+            caller.read(replica, subject, index)
         } else {
-            request.caller.look(replica, extent(topic))
+            request.caller.read(replica, subject, index)
         };
-        request.hide(|| hides(&seen, topic));
-        let Visible { whole, part } = seen;
-        let meta = ReadMeta { index: index(&part), freshness, consistency: Some(options.mode) };
-        let catalog = if request.is_for_peer() { Arc::default() } else { part };
-        Ok(Read { catalog, whole, meta, source: None })
+        request.hide(|| hides);
+        let whole = catalog.whole().clone();
+        // For other selections, `hides` does not cover every row.
+        let mut is_complete =
+            catalog.is_unfiltered() || matches!(subject.selection, Selection::Service(_)) && !hides;
+        if request.is_for_peer() {
+            (catalog, is_complete) = (Readable::new(Arc::default(), None, &Selection::Nothing), false);
+        }
+        let meta = ReadMeta { index, freshness, consistency: Some(options.mode) };
+        Ok(Read { catalog, whole, is_complete, meta, source: None })
     }
 
-    /// Builds the response for a full listing. The body is cached, unless ACLs make it differ between callers.
+    /// Builds the response for a listing. `encode` runs only if the body is not cached. Bodies that depend on the
+    /// caller's permissions or on selecting parameters are never cached.
     pub(super) async fn listing(
         &self,
         request: &Request,
         listing: Listing,
         read: &Read,
-        encode: impl FnOnce(&mut Vec<u8>, &Catalog),
-    ) -> ApiResponse {
-        if request.caller.is_restricted() {
-            return read.json_of_all(encode).await;
+        encode: impl FnOnce(&mut Vec<u8>, &Catalog) -> Result<(), HttpError>,
+    ) -> Result<ApiResponse, HttpError> {
+        let is_shared = read.is_complete && !SELECTING.iter().any(|name| request.query.has(name));
+        if is_shared && let Some(body) = self.cache.get(&listing, &read.whole) {
+            return Ok(read.answer(body));
         }
-        let index = read.meta.index;
-        if let Some(body) = self.cache.kept(listing, index) {
-            return read.answer(body);
-        }
-        let body = || self.cache.get(listing, index, |out| encode(out, &read.catalog));
-        read.answer(compute(read.is_large(), body).await)
+        let is_long = listing.service().map_or_else(|| read.is_large(), |name| read.is_large_service(name));
+        let mut out = Vec::with_capacity(1024);
+        compute(is_long, || encode(&mut out, &read.catalog)).await?;
+        Ok(read.answer(if is_shared { self.cache.insert(listing, &read.whole, out) } else { out.into() }))
     }
 
-    /// Reads the catalog for a path without blocking queries, where Consul always reports index 1.
+    /// Reads the catalog for a path without blocking queries, where Consul always reports index 1. No rows
+    /// are selected, so the handler must filter [`Read::whole`].
     pub(super) async fn read_now(&self, request: &Request) -> Result<Read, HttpError> {
         let options = request.read_options(&self.agent.identity)?;
         let freshness = self.fresh(&options).await?;
         let meta = ReadMeta { index: 1, freshness, consistency: Some(options.mode) };
-        let Visible { whole, part } = request.caller.look(&self.agent.replica, Extent::ReadableNodes);
-        Ok(Read { catalog: part, whole, meta, source: None })
+        let whole = self.agent.replica.snapshot();
+        let catalog = Readable::new(whole.clone(), request.caller.permissions(), &Selection::Nothing);
+        Ok(Read { catalog, whole, is_complete: false, meta, source: None })
     }
 
     async fn fresh(&self, options: &ReadOptions) -> Result<Freshness, HttpError> {

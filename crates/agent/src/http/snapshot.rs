@@ -1,11 +1,12 @@
 //! `/v1/snapshot`: saves the whole catalog to a file and restores it.
 
+use std::io::Read as _;
 use std::time::SystemTime;
 
 use corediscover_host::runtime;
 use corediscover_model::catalog::tables::restoring::RestorePart;
 use corediscover_model::catalog::{Command, Reply, ServerQuery, ServerRows, TableCommand};
-use corediscover_model::snapshot_file::{self, Meta, SnapshotFileError};
+use corediscover_model::snapshot_file::{self, Meta, PackedSnapshot, SnapshotFileError};
 
 use super::Api;
 use super::error::HttpError;
@@ -14,7 +15,7 @@ use super::response::{ApiResponse, ReadMeta};
 use crate::handle::ServerRead;
 
 /// Snapshot bytes per Raft log entry, small enough not to delay other writes.
-const PART_BYTES: usize = 256 << 10;
+const PART_BYTES: u64 = 256 << 10;
 
 pub(super) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
@@ -49,23 +50,23 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<ApiResponse,
         return Err(HttpError::Internal("stale not allowed for restore".to_owned()));
     }
     let body = request.body.clone();
-    let read = runtime::spawn_blocking(move || snapshot_file::read(&body)).await;
-    let file =
-        read.map_err(|error| HttpError::Internal(error.to_string()))?.map_err(|error| match error {
-            SnapshotFileError::TooLarge { .. } => HttpError::ResultTooLarge(error.to_string()),
-            _ => HttpError::Internal(error.to_string()),
-        })?;
+    let read = runtime::spawn_blocking(move || PackedSnapshot::verify(body)).await;
+    let file = read.map_err(internal)?.map_err(|error| match error {
+        SnapshotFileError::TooLarge { .. } => HttpError::ResultTooLarge(error.to_string()),
+        _ => internal(error),
+    })?;
     let consensus = &api.agent.consensus;
-    let number = file.catalog.protocol();
+    let number = file.protocol;
     if number > api.agent.replica.load().protocol() {
         consensus.propose(Command::Protocol { number }).await?;
     }
     let id = rand::random();
-    let parts = file.state.len().div_ceil(PART_BYTES);
+    let mut state = file.state().map_err(internal)?;
+    let parts = usize::try_from(state.limit().div_ceil(PART_BYTES)).map_err(internal)?;
     for number in 0..parts {
-        let start = number * PART_BYTES;
-        let bytes = file.state.slice(start..file.state.len().min(start + PART_BYTES));
-        let part = RestorePart { id, number, last: number + 1 == parts, bytes };
+        let mut bytes = Vec::new();
+        state.by_ref().take(PART_BYTES).read_to_end(&mut bytes).map_err(internal)?;
+        let part = RestorePart { id, number, last: number + 1 == parts, bytes: bytes.into() };
         let reply = consensus.propose(Command::Table(TableCommand::Restoring(part))).await?;
         if reply != Reply::Bool(true) {
             let text = "the snapshot was not restored, because another restore started in the meantime";
@@ -80,7 +81,9 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<ApiResponse,
 async fn off_thread<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, HttpError> {
-    let done = runtime::spawn_blocking(work).await;
-    let done = done.map_err(|error| HttpError::Internal(error.to_string()))?;
-    done.map_err(|error| HttpError::Internal(error.to_string()))
+    runtime::spawn_blocking(work).await.map_err(internal)?.map_err(internal)
+}
+
+fn internal(error: impl std::fmt::Display) -> HttpError {
+    HttpError::Internal(error.to_string())
 }

@@ -217,10 +217,27 @@ impl DiskFile for File {
 /// The disk's errors. The old file remains until the rename. If syncing the directory fails, either version may
 /// remain.
 pub fn replace(disk: &dyn Disk, path: &Path, temporary: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    replace_with_parts(disk, path, temporary, &[bytes], mode)
+}
+
+/// Like [`replace`], for content that is too large to be copied into one buffer.
+pub fn replace_with_parts(
+    disk: &dyn Disk,
+    path: &Path,
+    temporary: &Path,
+    parts: &[&[u8]],
+    mode: u32,
+) -> io::Result<()> {
+    let write = |file: Box<dyn DiskFile>| {
+        parts
+            .iter()
+            .try_fold(0, |offset, part| file.write_at(part, offset).map(|()| offset + part.len() as u64))?;
+        file.sync_all()
+    };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let written = disk
         .create(temporary, mode)
-        .and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync_all()))
+        .and_then(write)
         .and_then(|()| disk.rename(temporary, path))
         .and_then(|()| disk.sync_folder(dir));
     if written.is_err() {

@@ -133,6 +133,37 @@ impl Permissions {
         inherited || rules.any(|(name, access)| name.starts_with(prefix) && *access != Access::Deny)
     }
 
+    /// `Some(true)` if every name that begins with `prefix` is readable, `Some(false)` if none is, and `None`
+    /// if it depends on the name. `kind` must be a kind with names.
+    pub(crate) fn reads_under(&self, kind: Kind, prefix: &str) -> Option<bool> {
+        let by_default = self.0.otherwise != Fallback::Default(DefaultPolicy::Deny);
+        let Some(names) = self.0.rules.0.get(&kind) else { return Some(by_default) };
+        let inherited = names.by_prefix(prefix).map_or(by_default, |access| access != Access::Deny);
+        names.under(prefix).all(|access| (access != Access::Deny) == inherited).then_some(inherited)
+    }
+
+    /// Whether every name of this kind is readable.
+    pub(crate) fn reads_all(&self, kind: Kind) -> bool {
+        self.reads_under(kind, "") == Some(true)
+    }
+
+    /// The names and the prefixes that grant read access. No other name of this kind is readable, but a rule may
+    /// deny a name under one of the prefixes.
+    pub(crate) fn granted(&self, kind: Kind) -> (Vec<&str>, Vec<&str>) {
+        fn granting(rules: &BTreeMap<String, Access>) -> Vec<&str> {
+            rules
+                .iter()
+                .filter(|(_, access)| **access != Access::Deny)
+                .map(|(name, _)| name.as_str())
+                .collect()
+        }
+        if self.0.otherwise != Fallback::Default(DefaultPolicy::Deny) {
+            return (Vec::new(), vec![""]);
+        }
+        let names = self.0.rules.0.get(&kind);
+        names.map(|names| (granting(&names.exact), granting(&names.prefix))).unwrap_or_default()
+    }
+
     /// Whether a request may have this access to a resource.
     pub fn allows(&self, resource: Resource<'_>, wanted: Access) -> bool {
         let Inner { rules, otherwise } = &*self.0;
@@ -239,16 +270,21 @@ impl Rules {
     /// The access to all names under `prefix`: less than [`Access::Write`] if any rule protects one of them.
     fn weakest_under(&self, kind: Kind, prefix: &str) -> Option<Access> {
         let names = self.0.get(&kind)?;
-        let from: (Bound<&str>, Bound<&str>) = (Bound::Included(prefix), Bound::Unbounded);
-        let under = [&names.exact, &names.prefix].into_iter().flat_map(|rules| {
-            rules.range::<str, _>(from).take_while(move |(name, _)| name.starts_with(prefix))
-        });
-        let weakest = under.map(|(_, access)| *access).min();
+        let weakest = names.under(prefix).min();
         weakest.filter(|access| *access < Access::Write).or_else(|| names.by_prefix(prefix))
     }
 }
 
 impl Names {
+    /// The access of every rule whose name begins with `prefix`.
+    fn under(&self, prefix: &str) -> impl Iterator<Item = Access> {
+        let from: (Bound<&str>, Bound<&str>) = (Bound::Included(prefix), Bound::Unbounded);
+        let under = [&self.exact, &self.prefix].into_iter().flat_map(move |rules| {
+            rules.range::<str, _>(from).take_while(move |(name, _)| name.starts_with(prefix))
+        });
+        under.map(|(_, access)| *access)
+    }
+
     /// The access granted by the longest prefix rule that matches `name`.
     fn by_prefix(&self, name: &str) -> Option<Access> {
         let mut end = name;

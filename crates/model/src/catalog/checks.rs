@@ -5,14 +5,17 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::SharedTags;
+use super::query::changed_keys;
 use super::rows::{Check, Service, Status};
 
-/// A node's checks. Both maps hold the same rows; only [`CheckRows::insert`] and [`CheckRows::remove`] change them.
+/// A node's checks. Only [`CheckRows::insert`] and [`CheckRows::remove`] change the maps.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CheckRows {
     by_id: OrdMap<Arc<str>, Arc<Check>>,
     /// The checks of each service instance, sorted by id. Node-level checks have the empty service id.
     by_service: OrdMap<Arc<str>, Vec<Arc<Check>>>,
+    /// The checks that are not passing. Monitoring polls for them, and they are usually few.
+    failing: OrdMap<Arc<str>, Arc<Check>>,
     /// The number of node-level checks with each status. Cached, because the status of every instance on the
     /// node depends on them.
     node_statuses: [usize; 3],
@@ -22,6 +25,18 @@ impl CheckRows {
     /// All checks, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Check>> {
         self.by_id.values()
+    }
+
+    /// The checks with this status, or all checks, sorted by id.
+    pub fn with_status(&self, status: Option<Status>) -> impl Iterator<Item = &Arc<Check>> {
+        let candidates =
+            if matches!(status, None | Some(Status::Passing)) { &self.by_id } else { &self.failing };
+        candidates.values().filter(move |check| status.is_none_or(|status| check.status == status))
+    }
+
+    /// The ids of the checks that differ from `old`. Data that both states share is skipped.
+    pub fn changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a str> {
+        changed_keys(&old.by_id, &self.by_id)
     }
 
     /// Number of checks.
@@ -60,20 +75,25 @@ impl CheckRows {
         sibling.map_or_else(|| service.tags.clone().into(), |check| check.service_tags.clone())
     }
 
-    pub(super) fn insert(&mut self, check: Check) {
+    pub(super) fn insert(&mut self, check: impl Into<Arc<Check>>) {
+        let check: Arc<Check> = check.into();
         self.remove(&check.check_id);
         if check.is_node_level() {
             self.node_statuses[check.status as usize] += 1;
         }
-        let check = Arc::new(check);
         let of_service = self.by_service.entry(Arc::from(check.service_id.as_str())).or_default();
         let place = of_service.partition_point(|other| other.check_id < check.check_id);
         of_service.insert(place, check.clone());
-        self.by_id.insert(Arc::from(check.check_id.as_str()), check);
+        let id: Arc<str> = Arc::from(check.check_id.as_str());
+        if check.status != Status::Passing {
+            self.failing.insert(id.clone(), check.clone());
+        }
+        self.by_id.insert(id, check);
     }
 
     pub(super) fn remove(&mut self, check_id: &str) -> Option<Arc<Check>> {
         let check = self.by_id.remove(check_id)?;
+        self.failing.remove(check_id);
         if check.is_node_level() {
             self.node_statuses[check.status as usize] -= 1;
         }
@@ -93,7 +113,7 @@ impl FromIterator<Arc<Check>> for CheckRows {
     fn from_iter<I: IntoIterator<Item = Arc<Check>>>(checks: I) -> Self {
         let mut rows = Self::default();
         for check in checks {
-            rows.insert(Arc::unwrap_or_clone(check));
+            rows.insert(check);
         }
         rows
     }

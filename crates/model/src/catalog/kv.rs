@@ -1,18 +1,16 @@
-//! The KV store: conditional writes, locks, deletes with tombstones, and the reads behind `/v1/kv`.
+//! The KV store: conditional writes, locks, and deletes with tombstones.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::Catalog;
 use super::change::Changes;
 use super::command::CatalogError;
 use super::tables::sessions::Sessions;
-use super::{Catalog, TableIndexes};
-use crate::acl::{Access, Permissions, Resource};
 
 /// One key with its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,6 +187,7 @@ impl Catalog {
 
     fn put_entry(&mut self, key: Arc<str>, entry: KvEntry, changes: &mut Changes) {
         self.kv.insert(key.clone(), Arc::new(entry));
+        self.kv_directories.touch(&key, self.index);
         self.indexes.kv = self.index;
         changes.keys.insert(key);
     }
@@ -222,6 +221,7 @@ impl Catalog {
             self.sessions_mut().lock_moved(key, Some(holder), None);
         }
         self.tombstones.insert(key.clone(), self.index);
+        self.kv_directories.touch(key, self.index);
         self.indexes.tombstones = self.index;
         changes.keys.insert(key.clone());
     }
@@ -229,6 +229,7 @@ impl Catalog {
     pub(super) fn kv_reap(&mut self, before: u64) {
         self.tombstones =
             std::mem::take(&mut self.tombstones).into_iter().filter(|(_, at)| *at >= before).collect();
+        self.index_kv_directories();
     }
 
     fn keys_under(&self, prefix: &str) -> Vec<Arc<str>> {
@@ -250,90 +251,5 @@ impl Catalog {
     /// Number of keys.
     pub fn kv_count(&self) -> usize {
         self.kv.len()
-    }
-
-    /// The keys that sessions have locked, without their values.
-    pub(super) fn locks(&self) -> KvAnswer {
-        let keys = self.table::<Sessions>().locked_keys();
-        let entries = keys.filter_map(|key| self.kv.get(&**key)).map(|entry| {
-            let entry = KvEntry { value: Bytes::new(), ..KvEntry::clone(entry) };
-            Arc::new(entry)
-        });
-        let index = self.indexes.kv.max(self.indexes.tombstones).max(1);
-        KvAnswer { index, rows: KvRows::Entries(entries.collect()) }
-    }
-
-    /// Returns a copy of the catalog with only the readable keys under `prefix`, as if no other keys had ever
-    /// been written. Also returns whether any keys were hidden.
-    pub(super) fn with_readable_keys(&self, prefix: &str, may: &Permissions) -> (Self, bool) {
-        let is_readable = |key: &str| may.allows(Resource::Key(key), Access::Read);
-        let readable = self.kv_range(prefix).filter(|(key, _)| is_readable(key));
-        let kv: OrdMap<Arc<str>, Arc<KvEntry>> =
-            readable.map(|(key, entry)| (key.clone(), entry.clone())).collect();
-        let deleted =
-            self.tombstones.range(Arc::from(prefix)..).take_while(|(key, _)| key.starts_with(prefix));
-        let deleted = deleted.filter(|(key, _)| is_readable(key));
-        let tombstones: OrdMap<Arc<str>, u64> = deleted.map(|(key, at)| (key.clone(), *at)).collect();
-        let indexes = TableIndexes {
-            kv: kv.values().map(|entry| entry.modify_index).max().unwrap_or(0),
-            tombstones: tombstones.values().copied().max().unwrap_or(0),
-            ..self.indexes
-        };
-        let hides = self.kv_range(prefix).count() > kv.len();
-        (Self { kv, tombstones, indexes, ..self.clone() }, hides)
-    }
-
-    /// Executes a KV read.
-    pub fn kv_query(&self, query: &KvQuery) -> KvAnswer {
-        let table = self.indexes.kv.max(self.indexes.tombstones).max(1);
-        match query {
-            KvQuery::Get { key } => match self.kv.get(key.as_str()) {
-                Some(entry) => {
-                    KvAnswer { index: entry.modify_index.max(1), rows: KvRows::Entries(vec![entry.clone()]) }
-                }
-                None => KvAnswer { index: table, rows: KvRows::Entries(Vec::new()) },
-            },
-            KvQuery::List { prefix } => {
-                let entries: Vec<_> = self.kv_range(prefix).map(|(_, entry)| entry.clone()).collect();
-                KvAnswer { index: self.kv_prefix_index(prefix), rows: KvRows::Entries(entries) }
-            }
-            KvQuery::Keys { prefix, separator } => {
-                let mut keys: Vec<String> = Vec::new();
-                for (key, _) in self.kv_range(prefix) {
-                    let cut = cut_at_separator(key, prefix.len(), separator);
-                    if keys.last().is_none_or(|last| last != cut) {
-                        keys.push(cut.to_owned());
-                    }
-                }
-                KvAnswer { index: self.kv_prefix_index(prefix), rows: KvRows::Keys(keys) }
-            }
-        }
-    }
-
-    /// The highest index of any write or delete under `prefix`. Falls back to the index of the whole KV table
-    /// if there is none, or if the prefix is empty.
-    fn kv_prefix_index(&self, prefix: &str) -> u64 {
-        let table = self.indexes.kv.max(self.indexes.tombstones).max(1);
-        if prefix.is_empty() {
-            return table;
-        }
-        let written = self.kv_range(prefix).map(|(_, entry)| entry.modify_index).max();
-        let deleted = self
-            .tombstones
-            .range(Arc::from(prefix)..)
-            .take_while(|(key, _)| key.starts_with(prefix))
-            .map(|(_, at)| *at)
-            .max();
-        written.max(deleted).unwrap_or(table).max(1)
-    }
-}
-
-fn cut_at_separator<'a>(key: &'a str, prefix_length: usize, separator: &str) -> &'a str {
-    if separator.is_empty() {
-        return key;
-    }
-    match key[prefix_length..].find(separator) {
-        Some(position) => &key[..prefix_length + position + separator.len()],
-        None => key,
     }
 }

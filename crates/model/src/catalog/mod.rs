@@ -6,7 +6,10 @@
 mod change;
 mod checks;
 mod command;
+mod excerpt;
 mod kv;
+mod kv_directories;
+mod kv_read;
 mod query;
 mod registration;
 mod rows;
@@ -28,7 +31,9 @@ use imbl::OrdMap;
 pub use self::change::{Changes, Outcome};
 pub use self::checks::CheckRows;
 pub use self::command::{CatalogError, Command, Deregistration, NodeRegistration, Registration, Reply};
+pub use self::excerpt::Selection;
 pub use self::kv::{Condition, KvAnswer, KvDelete, KvEntry, KvQuery, KvRows, KvWrite};
+use self::kv_directories::KvDirectories;
 pub use self::query::Instance;
 pub use self::rows::{Check, Mesh, Node, Service, ServiceAddress, Status, Weights};
 pub use self::server_query::{Awaited, ServerAnswer, ServerQuery, ServerRows};
@@ -109,6 +114,7 @@ pub struct Catalog {
     kv: OrdMap<Arc<str>, Arc<KvEntry>>,
     /// Deleted keys with the Raft index of the delete, so that the index of a prefix never decreases.
     tombstones: OrdMap<Arc<str>, u64>,
+    kv_directories: KvDirectories,
     indexes: TableIndexes,
     servers: Arc<ServerTable>,
     tables: Tables,
@@ -125,6 +131,7 @@ impl Default for Catalog {
             services: OrdMap::new(),
             kv: OrdMap::new(),
             tombstones: OrdMap::new(),
+            kv_directories: KvDirectories::default(),
             indexes: TableIndexes::default(),
             servers: Arc::default(),
             tables: Tables::default(),
@@ -205,7 +212,8 @@ impl Catalog {
     #[must_use]
     pub fn of_every_agent(&self) -> Self {
         let tables = self.tables.of_every_agent();
-        Self { kv: OrdMap::new(), tombstones: OrdMap::new(), tables, ..self.clone() }
+        let kv_directories = KvDirectories::default();
+        Self { kv: OrdMap::new(), tombstones: OrdMap::new(), kv_directories, tables, ..self.clone() }
     }
 
     /// The Raft index of the last applied entry.

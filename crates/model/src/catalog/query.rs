@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 use super::rows::{Check, Node, Service, Status};
@@ -43,6 +44,23 @@ impl<'a> Instance<'a> {
     pub fn has_tag(&self, tag: &str) -> bool {
         self.service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
     }
+}
+
+impl NodeRow {
+    /// The ids of the services that differ from `old`. Data that both states share is skipped.
+    pub fn services_changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a str> {
+        changed_keys(&old.services, &self.services)
+    }
+}
+
+/// The keys that were added, changed or removed.
+pub(super) fn changed_keys<'a, V: PartialEq>(
+    old: &'a OrdMap<Arc<str>, V>,
+    new: &'a OrdMap<Arc<str>, V>,
+) -> impl Iterator<Item = &'a str> {
+    old.diff(new).map(|item| match item {
+        DiffItem::Add(key, _) | DiffItem::Update { new: (key, _), .. } | DiffItem::Remove(key, _) => &**key,
+    })
 }
 
 impl Catalog {

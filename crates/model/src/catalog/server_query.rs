@@ -153,7 +153,7 @@ impl Catalog {
                 ServerAnswer { index: answer.index, rows: ServerRows::Keys(answer.rows) }
             }
             ServerQuery::Locks => {
-                let answer = self.locks();
+                let (answer, _) = self.kv_reader(None).locks();
                 ServerAnswer { index: answer.index, rows: ServerRows::Keys(answer.rows) }
             }
             ServerQuery::Txn(ops) => {
@@ -166,15 +166,13 @@ impl Catalog {
                 ServerAnswer { index: self.index().max(1), rows: ServerRows::Snapshot(bytes.into()) }
             }
             ServerQuery::Readable { query, may } => {
-                let prefix = match &**query {
-                    ServerQuery::Keys(KvQuery::List { prefix } | KvQuery::Keys { prefix, .. }) => {
-                        prefix.as_str()
-                    }
-                    _ => "",
+                let reader = self.kv_reader(Some(may));
+                let (KvAnswer { index, rows }, hides) = match &**query {
+                    ServerQuery::Keys(query) => reader.query(query),
+                    ServerQuery::Locks => reader.locks(),
+                    _ => (KvAnswer { index: 1, rows: KvRows::Entries(Vec::new()) }, false),
                 };
-                let (part, hides) = self.with_readable_keys(prefix, may);
-                let ServerAnswer { index, rows } = part.server_query(query);
-                ServerAnswer { index, rows: ServerRows::Readable { rows: rows.into_keys(), hides } }
+                ServerAnswer { index, rows: ServerRows::Readable { rows, hides } }
             }
             ServerQuery::WhoIs(asked) => {
                 let identity = self.who_is(asked).map(Box::new);

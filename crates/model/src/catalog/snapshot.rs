@@ -1,8 +1,10 @@
 //! Encodes and decodes catalog snapshots, used by Raft and as the first message of a replica's stream.
 
+use std::io::Read;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use rmp_serde::decode::ReadSlice;
 use serde::{Deserialize, Serialize};
 
 use super::kv::KvEntry;
@@ -199,7 +201,15 @@ impl Catalog {
     /// # Errors
     /// If the bytes are damaged or a newer version wrote them.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SnapshotError> {
-        let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
+        Self::decode(rmp_serde::Deserializer::from_read_ref(bytes))
+    }
+
+    /// Like [`Catalog::from_bytes`], for bytes that are not in memory in one piece.
+    pub(crate) fn from_reader(reader: impl Read) -> Result<Self, SnapshotError> {
+        Self::decode(rmp_serde::Deserializer::new(reader))
+    }
+
+    fn decode<'de>(mut decoder: rmp_serde::Deserializer<impl ReadSlice<'de>>) -> Result<Self, SnapshotError> {
         decoder.set_max_depth(DEPTH_MAX);
         let snapshot = Snapshot::deserialize(&mut decoder).map_err(SnapshotError::Unreadable)?;
         if snapshot.format > protocol::CURRENT {
@@ -233,6 +243,7 @@ impl Catalog {
             }
             catalog.nodes.insert(key, Arc::new(NodeRow::from(table)));
         }
+        catalog.index_kv_directories();
         Ok(catalog)
     }
 }

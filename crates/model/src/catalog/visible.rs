@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::{Catalog, Key, NodeRow, Service, ServiceRow, key_of};
+use super::{Catalog, Key, NodeRow, Selection, Service, ServiceRow, key_of};
 use crate::acl::{Access, Permissions, Resource};
 
 /// The services of a node by their ids.
@@ -64,9 +64,8 @@ impl Visible {
 
     /// Whether the view hides any node, service or check.
     pub fn hides_discovery(&self) -> bool {
-        self.hides_nodes()
-            || self.hides_services()
-            || self.whole.checks().count() != self.part.checks().count()
+        let checks = |catalog: &Catalog| catalog.nodes().map(|row| row.checks.len()).sum::<usize>();
+        self.hides_nodes() || self.hides_services() || checks(&self.whole) != checks(&self.part)
     }
 
     /// Whether the view hides any node.
@@ -87,7 +86,8 @@ impl Visible {
 
     /// Whether the view hides any instance of this service.
     pub fn hides_of_service(&self, service: &str) -> bool {
-        self.whole.instances(service).count() != self.part.instances(service).count()
+        let count = |catalog: &Catalog| catalog.service(service).map(|row| row.instances.len());
+        count(&self.whole) != count(&self.part)
     }
 }
 
@@ -98,12 +98,15 @@ impl Catalog {
         self.protocol = now.protocol;
         self.cluster.clone_from(&now.cluster);
         self.servers = now.servers.clone();
+        self.tables.follow(&before.tables, &now.tables, may);
+        if Selection::Discovery.is_readable_in_full(may) {
+            return self.share_discovery(now);
+        }
         for (old, new) in now.nodes_changed_since(before) {
             let Some(row) = new.or(old) else { continue };
             let seen = new.and_then(|row| readable(row, may, extent));
             self.put_part(key_of(&row.node.node), seen, now);
         }
-        self.tables.follow(&before.tables, &now.tables, may);
     }
 
     /// Replaces a node with its currently readable part. Indexes are copied from the unfiltered catalog,
@@ -197,7 +200,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::{Extent, Visible};
+    use super::{Extent, Selection, Visible};
     use crate::acl::{Access, DefaultPolicy, Kind, Permissions, Rules};
     use crate::catalog::{
         Catalog, Check, Command, Deregistration, NodeRegistration, Registration, Service, Status,
@@ -275,6 +278,38 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn excerpts_have_exactly_the_readable_instances(
+            instances in prop::collection::vec(("[aAb][12]", "[aAbΣ]{1,3}"), 0..20),
+            grants in prop::collection::vec((any::<bool>(), "[aAbΣ]{0,2}", any::<bool>(), 0..4), 0..8),
+            default in prop::sample::select(vec![DefaultPolicy::Allow, DefaultPolicy::Deny]),
+        ) {
+            let mut whole = Arc::new(Catalog::default());
+            for (node, service) in &instances {
+                whole = after(&whole, &register(node, service, Status::Passing));
+            }
+            let mut rules = Rules::default();
+            for (is_node, name, is_exact, level) in grants {
+                let add = if is_exact { Rules::add_exact } else { Rules::add_prefix };
+                let access = if level == 0 { Access::Deny } else { Access::Read };
+                add(&mut rules, if is_node { Kind::Node } else { Kind::Service }, &name, access);
+            }
+            let may = Permissions::of([&rules], default);
+            let readable = |row| super::readable(row, &may, Extent::ReadableNodes);
+            let nodes: Vec<_> = whole.nodes().filter_map(readable).collect();
+            let all = whole.excerpt(&Selection::Discovery, &may);
+            prop_assert_eq!(all.nodes().cloned().collect::<Vec<_>>(), nodes);
+            for key in whole.nodes.keys() {
+                let one = whole.excerpt(&Selection::NodeWithChecks(key.clone()), &may);
+                prop_assert_eq!(one.node(key), all.node(key));
+            }
+            let seen = Visible::new(whole.clone(), &may, Extent::ReadableNodes).part;
+            for key in whole.services.keys() {
+                let checks = |part: &Catalog| part.instances(key).flat_map(|one| one.checks()).cloned().collect::<Vec<_>>();
+                prop_assert_eq!(checks(&whole.excerpt(&Selection::Service(key.clone()), &may)), checks(&seen));
+            }
+        }
+
         #[test]
         fn incrementally_updated_view_equals_a_fresh_one(
             steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..4_usize, any::<bool>()), 1..30),

@@ -1,7 +1,7 @@
 //! Reads a snapshot archive as a stream, and fails at the first header or file that is not valid in a snapshot.
 
 use std::cell::{Cell, OnceCell};
-use std::io::{self, Read};
+use std::io::{self, Read, Take};
 
 use flate2::read::GzDecoder;
 use ring::digest::{Context, SHA256};
@@ -132,12 +132,21 @@ pub(super) fn state(bytes: &[u8], size: u64) -> Result<Vec<u8>, SnapshotFileErro
     state.try_reserve_exact(usize::try_from(size).unwrap_or(usize::MAX)).map_err(|_| {
         SnapshotFileError::Archive(format!("there is not enough memory for the {size} bytes of {STATE}"))
     })?;
-    for entry in tar::Archive::new(GzDecoder::new(bytes)).entries().map_err(broken)? {
-        let mut entry = entry.map_err(broken)?;
+    state_reader(bytes)?.read_to_end(&mut state).map_err(broken)?;
+    Ok(state)
+}
+
+/// Unpacks the catalog of a verified file while it is read.
+pub(super) fn state_reader(bytes: &[u8]) -> Result<Take<GzDecoder<&[u8]>>, SnapshotFileError> {
+    let mut archive = tar::Archive::new(GzDecoder::new(bytes));
+    let mut size = 0;
+    for entry in archive.entries().map_err(broken)? {
+        let entry = entry.map_err(broken)?;
         if *entry.path_bytes() == *STATE.as_bytes() {
-            entry.read_to_end(&mut state).map_err(broken)?;
+            size = entry.size();
             break;
         }
     }
-    Ok(state)
+    // The stream is now at the start of the entry's content.
+    Ok(archive.into_inner().take(size))
 }

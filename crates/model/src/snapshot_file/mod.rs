@@ -115,16 +115,49 @@ pub fn write(meta: &Meta, state: &[u8]) -> io::Result<Vec<u8>> {
 /// # Errors
 /// Fails if the file is damaged, or was written by another program or a newer version.
 pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
-    // The first pass does not keep the catalog, so a corrupt or unrelated file costs almost no memory.
-    let (meta, size) = archive::verify(bytes)?;
-    let broken = SnapshotFileError::Archive;
-    let meta = serde_json::from_slice(&meta).map_err(|error| broken(format!("{META}: {error}")))?;
+    let (meta, size) = verify(bytes)?;
     let state = archive::state(bytes, size)?;
-    let catalog = Catalog::from_bytes(&state).map_err(|error| match error {
+    let catalog = Catalog::from_bytes(&state).map_err(undecodable)?;
+    Ok(SnapshotFile { meta, state: state.into(), catalog })
+}
+
+/// A snapshot that has been verified, and that takes no memory besides the compressed file.
+#[derive(Debug)]
+pub struct PackedSnapshot {
+    pub meta: Meta,
+    /// The protocol version of the catalog.
+    pub protocol: u32,
+    file: Bytes,
+}
+
+impl PackedSnapshot {
+    /// Verifies a file as [`read`] does.
+    pub fn verify(file: Bytes) -> Result<Self, SnapshotFileError> {
+        let (meta, _) = verify(&file)?;
+        let state = io::BufReader::new(archive::state_reader(&file)?);
+        let protocol = Catalog::from_reader(state).map_err(undecodable)?.protocol();
+        Ok(Self { meta, protocol, file })
+    }
+
+    /// The encoded catalog. The reader's limit is the number of bytes that are left.
+    pub fn state(&self) -> Result<io::Take<impl io::Read>, SnapshotFileError> {
+        archive::state_reader(&self.file)
+    }
+}
+
+/// Returns the metadata and the size of the catalog. This first pass does not keep the catalog, so a corrupt or
+/// unrelated file costs almost no memory.
+fn verify(bytes: &[u8]) -> Result<(Meta, u64), SnapshotFileError> {
+    let (meta, size) = archive::verify(bytes)?;
+    let broken = |error| SnapshotFileError::Archive(format!("{META}: {error}"));
+    Ok((serde_json::from_slice(&meta).map_err(broken)?, size))
+}
+
+fn undecodable(error: SnapshotError) -> SnapshotFileError {
+    match error {
         SnapshotError::TooNew { .. } => SnapshotFileError::TooNew(error),
         _ => SnapshotFileError::Foreign,
-    })?;
-    Ok(SnapshotFile { meta, state: state.into(), catalog })
+    }
 }
 
 fn sum(content: &[u8]) -> String {

@@ -178,6 +178,18 @@ macro_rules! tables {
                 })*
             }
 
+            /// Only one table: the part of it that `may` allows, or all of it.
+            pub(super) fn only(&self, name: TableName, may: Option<&Permissions>) -> Self {
+                let mut part = Self::default();
+                match name {
+                    $(TableName::$table => {
+                        let rows = &self.$field.rows;
+                        part.$field.rows = may.map_or_else(|| rows.clone(), |may| rows.visible(may));
+                    })*
+                }
+                part
+            }
+
             /// Copies the indexes of all tables from `whole`.
             pub(super) fn take_indexes(&mut self, whole: &Self) {
                 $(self.$field.index = whole.$field.index;)*

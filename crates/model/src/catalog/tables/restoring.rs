@@ -1,10 +1,12 @@
 //! Restores a snapshot through the log. The snapshot is split over several entries, because one large entry
 //! would stall the log. The last entry replaces the catalog's rows.
 
+use std::collections::VecDeque;
 use std::fmt;
+use std::io::{self, Read};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -64,8 +66,8 @@ impl Table for Restoring {
         if !part.last {
             return answer(true);
         }
-        let bytes = std::mem::take(&mut self.parts).concat();
-        let Ok(saved) = Catalog::from_bytes(&bytes) else { return answer(false) };
+        let parts = PartsReader(std::mem::take(&mut self.parts).into());
+        let Ok(saved) = Catalog::from_reader(parts) else { return answer(false) };
         // Reject a snapshot with a higher protocol version than the cluster's, because a server of an earlier
         // release could not read it.
         if saved.protocol > catalog.protocol {
@@ -74,6 +76,23 @@ impl Table for Restoring {
         catalog.restore(saved);
         changes.everything = true;
         answer(true)
+    }
+}
+
+impl Restoring {
+    /// The size of the parts received so far.
+    pub fn received_bytes(&self) -> usize {
+        self.parts.iter().map(Bytes::len).sum()
+    }
+}
+
+/// Reads the parts in order. Joining them would take as much memory again.
+struct PartsReader(VecDeque<Bytes>);
+
+impl Read for PartsReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.0.pop_front_if(|part| part.is_empty()).is_some() {}
+        self.0.front_mut().map_or(Ok(0), |part| part.reader().read(buffer))
     }
 }
 
@@ -112,6 +131,7 @@ impl Catalog {
         };
         self.tombstones.clear();
         change(&mut self.kv, |entry| (entry.create_index, entry.modify_index) = (index, index));
+        self.index_kv_directories();
         change(&mut self.services, |service| service.index = index);
         change(&mut self.nodes, |row| row.written_at(index));
         self.tables.written_at(index);

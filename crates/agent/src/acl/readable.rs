@@ -1,0 +1,184 @@
+//! The catalog as one request may read it, and the blocking query index that goes with it.
+//!
+//! The index must not rise when only hidden rows change. For that, a token remembers a hash of each result that it
+//! has read. It keeps no rows, so its memory does not depend on the size of the catalog.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+
+use corediscover_model::acl::Permissions;
+use corediscover_model::catalog::{Catalog, Selection, Visible};
+use parking_lot::Mutex;
+
+use crate::handle::{Replica, Topic};
+
+/// Maximum number of results that a token remembers. A forgotten result gets the unfiltered index, as in Consul.
+const RESULTS_MAX: usize = 1024;
+
+/// The rows that a request reads, and the topic that announces their changes.
+#[derive(Debug, Hash)]
+pub(crate) struct Subject {
+    pub(crate) topic: Topic,
+    pub(crate) selection: Selection,
+}
+
+impl From<Topic> for Subject {
+    fn from(topic: Topic) -> Self {
+        let selection = match &topic {
+            Topic::Nodes => Selection::Nodes,
+            Topic::Services => Selection::Services,
+            Topic::Checks => Selection::Checks,
+            Topic::Discovery => Selection::Discovery,
+            Topic::Node(key) => Selection::Node(key.clone()),
+            Topic::Service(key) => Selection::Service(key.clone()),
+            Topic::Table(name) => Selection::Table(*name),
+            Topic::Key(_) | Topic::KeyPrefix(_) | Topic::Servers => Selection::Nothing,
+        };
+        Self { topic, selection }
+    }
+}
+
+/// Dereferences to the readable excerpt of a catalog. The excerpt is built on first use, because a cached response
+/// does not need it.
+pub(crate) struct Readable {
+    whole: Arc<Catalog>,
+    /// `None` if ACLs are disabled.
+    filter: Option<(Permissions, Selection)>,
+    excerpt: OnceLock<Arc<Catalog>>,
+}
+
+impl Readable {
+    pub(crate) fn new(whole: Arc<Catalog>, may: Option<&Permissions>, selection: &Selection) -> Self {
+        Self { whole, filter: may.map(|may| (may.clone(), selection.clone())), excerpt: OnceLock::new() }
+    }
+
+    /// The unfiltered catalog.
+    pub(crate) fn whole(&self) -> &Arc<Catalog> {
+        &self.whole
+    }
+
+    /// Whether the caller's rules allow all selected rows, whatever they are.
+    pub(crate) fn is_unfiltered(&self) -> bool {
+        self.filter.as_ref().is_none_or(|(may, selection)| selection.is_readable_in_full(may))
+    }
+
+    fn part(&self) -> &Arc<Catalog> {
+        match &self.filter {
+            Some((may, selection)) => {
+                self.excerpt.get_or_init(|| Arc::new(self.whole.excerpt(selection, may)))
+            }
+            None => &self.whole,
+        }
+    }
+
+    fn hides(&self, selection: &Selection) -> bool {
+        let seen = Visible { whole: self.whole.clone(), part: self.part().clone() };
+        match selection {
+            Selection::Nodes => seen.hides_nodes(),
+            Selection::Services => seen.hides_services(),
+            Selection::Discovery => seen.hides_discovery(),
+            Selection::Node(node) => seen.hides_of_node(node),
+            Selection::Service(service) => seen.hides_of_service(service),
+            // Only the handlers know which of these rows were requested: see `Read::note_hidden`.
+            Selection::Nothing | Selection::Checks | Selection::NodeWithChecks(_) | Selection::Table(_) => {
+                false
+            }
+        }
+    }
+}
+
+impl Deref for Readable {
+    type Target = Catalog;
+
+    fn deref(&self) -> &Catalog {
+        self.part()
+    }
+}
+
+/// The result of a read.
+pub(crate) struct Reading {
+    pub(crate) catalog: Readable,
+    /// The blocking query index.
+    pub(crate) index: u64,
+    /// Whether ACLs hid any of the selected rows.
+    pub(crate) hides: bool,
+}
+
+impl Reading {
+    /// Reads rows of which `may` hides none.
+    pub(super) fn in_full(
+        replica: &Replica,
+        may: Option<&Permissions>,
+        subject: &Subject,
+        index: impl Fn(&Catalog) -> u64,
+    ) -> Self {
+        let whole = replica.snapshot();
+        Self { index: index(&whole), catalog: Readable::new(whole, may, &subject.selection), hides: false }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Stamp {
+    /// The unfiltered index at which the other fields were computed.
+    source: u64,
+    rows_hash: u64,
+    index: u64,
+    hides: bool,
+}
+
+/// The results that one token has read, by the hash of their subject.
+#[derive(Default)]
+pub(super) struct Stamps {
+    hasher: RandomState,
+    by_subject: Mutex<HashMap<u64, Stamp>>,
+}
+
+impl Stamps {
+    /// Reads the current catalog. `index` returns the subject's index in the unfiltered catalog.
+    pub(super) fn read(
+        &self,
+        replica: &Replica,
+        may: &Permissions,
+        subject: &Subject,
+        index: impl Fn(&Catalog) -> u64,
+    ) -> Reading {
+        if subject.selection.is_readable_in_full(may) {
+            return Reading::in_full(replica, Some(may), subject, index);
+        }
+        let mut stamps = self.by_subject.lock();
+        // Take the snapshot under the lock, so that a stamp never moves back to an earlier state.
+        let catalog = Readable::new(replica.snapshot(), Some(may), &subject.selection);
+        // A recovered cluster may use indexes again.
+        let key = self.hasher.hash_one((subject, catalog.whole.cluster(), catalog.whole.servers().epoch));
+        let source = index(&catalog.whole);
+        let stamp = match stamps.get(&key).copied() {
+            Some(stamp) if stamp.source == source => stamp,
+            before => {
+                if before.is_none() && stamps.len() >= RESULTS_MAX {
+                    stamps.clear();
+                }
+                let stamp = self.stamp(&catalog, &subject.selection, source, before);
+                stamps.insert(key, stamp);
+                stamp
+            }
+        };
+        Reading { catalog, index: stamp.index, hides: stamp.hides }
+    }
+
+    fn stamp(&self, catalog: &Readable, selection: &Selection, source: u64, before: Option<Stamp>) -> Stamp {
+        let mut hasher = self.hasher.build_hasher();
+        catalog.hash_selected(selection, &mut hasher);
+        let rows_hash = hasher.finish();
+        let index = match (before, selection) {
+            (Some(before), _) if before.rows_hash == rows_hash => before.index,
+            // The unfiltered index would show whether the name is hidden or does not exist.
+            (None, Selection::Node(_) | Selection::Service(_)) if catalog.node_count() == 0 => {
+                catalog.whole.discovery_index()
+            }
+            _ => source,
+        };
+        Stamp { source, rows_hash, index, hides: catalog.hides(selection) }
+    }
+}
