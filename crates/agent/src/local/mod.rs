@@ -1,9 +1,12 @@
 //! Services and checks that are registered at this agent: kept on disk and synchronised to the catalog.
 //!
-//! [`LocalState`] owns them. `agent::checks` runs the checks through [`ProbeBoard`], and `model::sync` decides what
+//! [`LocalState`] owns them. `agent::checks` runs the checks through `ProbeBoard`, and `model::sync` decides what
 //! to write to the catalog.
 
 mod aliases;
+mod deadlines;
+mod groups;
+mod handles;
 mod maintenance;
 mod permitted;
 mod registrations;
@@ -21,11 +24,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
-use async_trait::async_trait;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::runtime;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::catalog::{Check, NodeRegistration, Service, Status};
+use corediscover_model::catalog::{NodeRegistration, Status};
 use corediscover_model::health::{OUTPUT_BYTES_MAX, maintenance_id};
 use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use parking_lot::Mutex;
@@ -38,7 +40,7 @@ use self::state::{Source, State};
 pub(super) use self::store::{CHECKS_FOLDER, SERVICES_FOLDER};
 use self::store::{CheckOrigin, Loaded, Store};
 use super::acl::Acl;
-use super::handle::{Consensus, Local, LocalError, Maintenance, ProbeBoard, ProbeOrders, Replica};
+use super::handle::{Consensus, LocalError, ProbeOrders, Replica};
 
 /// How long an output-only change of a check may be deferred (Consul's `check_update_interval`).
 pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);
@@ -410,82 +412,4 @@ fn load_check(state: &mut State, origin: CheckOrigin, now: Duration) {
 fn unix_milliseconds() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-#[async_trait]
-impl Local for LocalState {
-    fn services(&self) -> BTreeMap<String, Arc<Service>> {
-        self.shared.state.lock().owned.services.clone()
-    }
-
-    fn checks(&self) -> BTreeMap<String, Arc<Check>> {
-        self.shared.state.lock().owned.checks.clone()
-    }
-
-    fn is_sync_pending(&self) -> bool {
-        let state = self.shared.state.lock();
-        state.is_syncing || !state.dirty.is_empty()
-    }
-
-    async fn register_service(&self, registration: ServiceRegistration) -> Result<(), LocalError> {
-        self.run_to_completion(move |shared| shared.register_service(registration)).await
-    }
-
-    async fn deregister_service(&self, service_id: &str) -> Result<(), LocalError> {
-        let service_id = service_id.to_owned();
-        self.run_to_completion(move |shared| shared.deregister_service(&service_id)).await
-    }
-
-    async fn register_check(&self, registration: CheckRegistration) -> Result<(), LocalError> {
-        self.run_to_completion(move |shared| shared.register_check(registration)).await
-    }
-
-    async fn deregister_check(&self, check_id: &str) -> Result<(), LocalError> {
-        let check_id = check_id.to_owned();
-        self.run_to_completion(move |shared| shared.deregister_check(&check_id)).await
-    }
-
-    async fn update_ttl(&self, check_id: &str, status: Status, output: &str) -> Result<(), LocalError> {
-        let shared = &self.shared;
-        let (delay, now) = (shared.output_delay(), shared.now());
-        let had_expired = {
-            let mut state = shared.state.lock();
-            if state.check(check_id).is_none() {
-                return Err(LocalError::UnknownCheck(check_id.to_owned()));
-            }
-            state.report_ttl(check_id, status, output, shared.output_max, delay, now)
-        };
-        let had_expired = had_expired.ok_or_else(|| LocalError::NotTtl(check_id.to_owned()))?;
-        shared.wake(had_expired);
-        Ok(())
-    }
-
-    async fn maintain(&self, maintenance: Maintenance) -> Result<(), LocalError> {
-        self.run_to_completion(move |shared| shared.maintain(&maintenance)).await
-    }
-}
-
-impl ProbeBoard for LocalState {
-    fn orders(&self) -> watch::Receiver<ProbeOrders> {
-        self.shared.orders.subscribe()
-    }
-
-    fn output_max(&self) -> usize {
-        self.shared.output_max
-    }
-
-    fn report(&self, check_id: &str, generation: u64, status: Status, output: &str) {
-        let shared = &self.shared;
-        let (delay, now) = (shared.output_delay(), shared.now());
-        {
-            let mut state = shared.state.lock();
-            if state.check(check_id).is_none_or(|check| check.generation != generation) {
-                return;
-            }
-            state.update(check_id, status, output.to_owned(), delay, now);
-        }
-        // No need to wake the timers: a deferred output is due in minutes, and they scan all deadlines every
-        // few seconds.
-        shared.wake(false);
-    }
 }

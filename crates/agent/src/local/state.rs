@@ -12,8 +12,13 @@ use corediscover_model::health::{CheckDefinition, CheckKind, Ttl, maintenance_ch
 use corediscover_model::names::hidden_from_dns;
 use corediscover_model::sync::{CheckRegistration, Owned, check_row};
 
-use super::store::{CheckOrigin, CheckRecord, ServiceRecord, StateRecord};
+use super::groups::Groups;
+use super::store::{CheckOrigin, CheckRecord, ServiceRecord};
 use crate::handle::{ProbeOrder, ProbeOrders};
+
+/// The number of times that a new output of a failing check is synchronised at once after the check was registered or
+/// changed its status. The cause often changes while a service starts, from a refused connection to an HTTP error.
+const PROMPT_OUTPUTS: u8 = 3;
 
 /// Where a registration came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,13 +36,15 @@ pub(super) struct LocalCheck {
     pub(super) generation: u64,
     pub(super) ttl: Option<Ttl>,
     /// Time since which the check has been critical without interruption.
-    critical_since: Option<Duration>,
+    pub(super) critical_since: Option<Duration>,
     /// When a deferred output-only change is due for synchronisation.
-    output_due: Option<Duration>,
+    pub(super) output_due: Option<Duration>,
+    /// How many of the [`PROMPT_OUTPUTS`] are left.
+    prompt_outputs: u8,
 }
 
 impl LocalCheck {
-    fn definition(&self) -> Option<&CheckDefinition> {
+    pub(super) fn definition(&self) -> Option<&CheckDefinition> {
         match &self.origin {
             CheckOrigin::Registered(registration) => Some(&registration.definition),
             CheckOrigin::Maintenance { .. } => None,
@@ -72,15 +79,6 @@ pub(super) struct Rollback {
     named: Vec<String>,
 }
 
-/// Result of processing the deadlines.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct TickOutcome {
-    /// The catalog needs an update.
-    pub(super) changed: bool,
-    /// The next deadline.
-    pub(super) next: Option<Duration>,
-}
-
 /// The local services and checks. All times are measured from the start of the agent.
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -93,7 +91,13 @@ pub(super) struct State {
     pub(super) shared_tags: BTreeMap<String, SharedTags>,
     /// ACL tokens of services, by service id.
     tokens: BTreeMap<String, Secret>,
-    checks: BTreeMap<String, LocalCheck>,
+    pub(super) checks: BTreeMap<String, LocalCheck>,
+    /// Check ids by service id. Node checks are under the empty id.
+    pub(super) checks_by_service: Groups,
+    /// Service ids by service name.
+    pub(super) services_by_name: Groups,
+    /// No TTL expires and no deferred output is due before this time.
+    pub(super) next_deadline: Option<Duration>,
     /// Maintenance checks of services that were deregistered while in maintenance mode, by service id. If
     /// such a service registers again, it is put back into maintenance mode.
     pub(super) suspended: BTreeMap<String, CheckOrigin>,
@@ -132,8 +136,12 @@ impl State {
 
     /// The ids of a service's checks, or of the node's checks if `service_id` is empty.
     pub(super) fn checks_of(&self, service_id: &str) -> Vec<String> {
-        let rows = self.owned.checks.values().filter(|check| check.service_id == service_id);
-        rows.map(|check| check.check_id.clone()).collect()
+        self.checks_by_service.members(service_id).cloned().collect()
+    }
+
+    /// The rows of the checks that [`State::checks_of`] lists.
+    pub(super) fn check_rows_of<'a>(&'a self, service_id: &str) -> impl Iterator<Item = &'a Arc<Check>> {
+        self.checks_by_service.members(service_id).filter_map(|id| self.owned.checks.get(id))
     }
 
     /// The content of a service's file.
@@ -225,6 +233,10 @@ impl State {
         }
         self.aliases_due = true;
         self.dirty.services.insert(id.clone());
+        if let Some(old) = self.owned.services.get(&id) {
+            self.services_by_name.remove(&old.name, &id);
+        }
+        self.services_by_name.insert(&service.name, &id);
         self.owned.services.insert(id.clone(), Arc::new(service));
         self.share_with_checks(&id);
         self.resume_maintenance(&id);
@@ -236,7 +248,9 @@ impl State {
             // The catalog removes it together with its service.
             self.dirty.checks.remove(&check_id);
         }
-        self.owned.services.remove(service_id);
+        if let Some(old) = self.owned.services.remove(service_id) {
+            self.services_by_name.remove(&old.name, service_id);
+        }
         self.shared_tags.remove(service_id);
         self.sources.remove(service_id);
         self.tokens.remove(service_id);
@@ -286,6 +300,7 @@ impl State {
             // started.
             critical_since: before.and_then(|before| before.critical_since).map(|_| now),
             output_due: before.and_then(|before| before.output_due),
+            prompt_outputs: before.filter(|_| is_same).map_or(PROMPT_OUTPUTS, |before| before.prompt_outputs),
             origin: CheckOrigin::Registered(Box::new(registration)),
             source,
             generation,
@@ -305,6 +320,7 @@ impl State {
             ttl: None,
             critical_since: None,
             output_due: None,
+            prompt_outputs: 0,
         };
         self.insert(row, check);
     }
@@ -321,8 +337,13 @@ impl State {
         }
         self.aliases_due = true;
         self.dirty.checks.insert(id.clone());
+        if let Some(old) = self.owned.checks.get(&id) {
+            self.checks_by_service.remove(&old.service_id, &id);
+        }
+        self.checks_by_service.insert(&row.service_id, &id);
         self.owned.checks.insert(id.clone(), Arc::new(row));
-        self.checks.insert(id, check);
+        self.checks.insert(id.clone(), check);
+        self.note_deadlines(&id);
         self.unsaved = true;
     }
 
@@ -330,7 +351,9 @@ impl State {
         if self.checks.remove(check_id).is_none() {
             return;
         }
-        self.owned.checks.remove(check_id);
+        if let Some(old) = self.owned.checks.remove(check_id) {
+            self.checks_by_service.remove(&old.service_id, check_id);
+        }
         self.aliases.remove(check_id);
         self.aliases_due = true;
         Arc::make_mut(&mut self.orders).remove(check_id);
@@ -338,7 +361,8 @@ impl State {
         self.unsaved = true;
     }
 
-    /// Sets a check's status. An output-only change is deferred by `output_delay`; zero disables that.
+    /// Sets a check's status. An output-only change is deferred by `output_delay`, except for the
+    /// [`PROMPT_OUTPUTS`].
     pub(super) fn update(
         &mut self,
         check_id: &str,
@@ -359,17 +383,21 @@ impl State {
         if row.status == status && row.output == output {
             return;
         }
-        let is_output_alone = row.status == status && !output_delay.is_zero();
+        let is_prompt = status != Status::Passing && check.prompt_outputs > 0;
+        let is_deferred = row.status == status && !is_prompt && !output_delay.is_zero();
+        check.prompt_outputs =
+            if row.status == status { check.prompt_outputs.saturating_sub(1) } else { PROMPT_OUTPUTS };
         // An alias of a passing check has a fixed output, so output changes of a passing check do not affect
         // aliases.
         self.aliases_due |= row.status != status || status != Status::Passing;
         let row = Arc::make_mut(row);
         row.status = status;
         row.output = output;
-        if is_output_alone {
+        if is_deferred {
             // Do not save the output until it is due: the output of thousands of checks may change on every
             // run.
             check.output_due.get_or_insert(now.saturating_add(output_delay));
+            self.note_deadlines(check_id);
         } else {
             check.output_due = None;
             self.unsaved = true;
@@ -394,6 +422,7 @@ impl State {
         let had_expired = ttl.expires().is_none();
         let output = ttl.report(status, output, output_max, now);
         self.update(check_id, status, output, output_delay, now);
+        self.note_deadlines(check_id);
         self.unsaved = true;
         Some(had_expired)
     }
@@ -413,85 +442,6 @@ impl State {
         if let Some(ttl) = &mut check.ttl {
             ttl.report(status, output, usize::MAX, now);
         }
-    }
-
-    /// Expires TTL checks, and marks deferred outputs that are due for synchronisation.
-    pub(super) fn tick(&mut self, now: Duration) -> TickOutcome {
-        let mut expired = Vec::new();
-        let mut due = TickOutcome::default();
-        let mut next = |at: Duration| due.next = Some(due.next.map_or(at, |next| next.min(at)));
-        for (id, check) in &mut self.checks {
-            if let Some(ttl) = &mut check.ttl {
-                if let Some(output) = ttl.expire(now) {
-                    expired.push((id.clone(), output));
-                } else if let Some(at) = ttl.expires() {
-                    next(at);
-                }
-            }
-            match check.output_due {
-                Some(at) if at <= now => {
-                    check.output_due = None;
-                    self.unsaved = true;
-                    self.dirty.checks.insert(id.clone());
-                    due.changed = true;
-                }
-                Some(at) => next(at),
-                None => {}
-            }
-        }
-        for (id, output) in expired {
-            tracing::warn!("check {id} missed its TTL and is now critical");
-            self.update(&id, Status::Critical, output, Duration::ZERO, now);
-            due.changed = true;
-        }
-        due
-    }
-
-    /// The checks with a deferred output change that is not due yet.
-    pub(super) fn output_waits(&self) -> BTreeSet<String> {
-        let waiting = self.checks.iter().filter(|(_, check)| check.output_due.is_some());
-        waiting.map(|(id, _)| id.clone()).collect()
-    }
-
-    /// Services that have been critical for longer than a check's `DeregisterCriticalServiceAfter`, each with
-    /// that check.
-    pub(super) fn overdue_services(&self, now: Duration) -> Vec<(String, String)> {
-        let overdue = self.checks.iter().filter(|(_, check)| {
-            let limit =
-                check.definition().and_then(|definition| definition.deregister_critical_service_after);
-            match (check.critical_since, limit) {
-                (Some(since), Some(limit)) => now.saturating_sub(since) > limit,
-                _ => false,
-            }
-        });
-        overdue
-            .filter_map(|(id, _)| {
-                let row = self.owned.checks.get(id)?;
-                (!row.is_node_level()).then(|| (row.service_id.clone(), id.clone()))
-            })
-            .collect()
-    }
-
-    /// The states of all registered checks, for saving. `unix_now` is in milliseconds since the Unix epoch.
-    pub(super) fn states(&self, now: Duration, unix_now: u64) -> Vec<StateRecord> {
-        let registered =
-            self.checks.iter().filter(|(_, check)| matches!(check.origin, CheckOrigin::Registered(_)));
-        registered
-            .filter_map(|(id, check)| {
-                let row = self.owned.checks.get(id)?;
-                let left = check
-                    .ttl
-                    .as_ref()
-                    .map(|ttl| ttl.expires().map_or(Duration::ZERO, |at| at.saturating_sub(now)));
-                Some(StateRecord {
-                    check_id: id.clone(),
-                    status: row.status,
-                    output: row.output.clone(),
-                    expires: left.map(|left| {
-                        unix_now.saturating_add(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
-                    }),
-                })
-            })
-            .collect()
+        self.note_deadlines(check_id);
     }
 }

@@ -1,18 +1,20 @@
 //! The anti-entropy task, which writes local services and checks to the catalog. It syncs changes immediately
 //! and runs a full comparison periodically.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_model::catalog::{Command, NodeRow, key_of};
-use corediscover_model::sync::{Scope, full_sync_interval, overridden_tags, plan};
+use corediscover_model::sync::{Owned, Scope, full_sync_interval, overridden_tags, plan};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Shared;
 use super::permitted::SyncAuthorizer;
-use super::state::Dirty;
+use super::state::{Dirty, State};
 use crate::acl::Acl;
 use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
@@ -20,7 +22,7 @@ use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 /// Maximum backoff after a failure (Consul waits 15 s).
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// Debounce delay between a change to this node's catalog rows and the full comparison. The agent's own
+/// Debounce delay between a change to this node's catalog rows and their comparison. The agent's own
 /// writes cause such changes too, and comparing after each would be too expensive.
 const ROWS_SETTLE: Duration = Duration::from_millis(200);
 /// Maximum rounds in one sync: one for the node, one for its services and checks, and two for concurrent
@@ -36,7 +38,13 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let quiet = shared.quiet.clone();
-    let sync = Sync { permits: SyncAuthorizer::new(shared.clone(), acl), shared, replica, consensus };
+    let sync = Sync {
+        permits: SyncAuthorizer::new(shared.clone(), acl),
+        shared,
+        replica,
+        consensus,
+        compared: Mutex::default(),
+    };
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
         () = quiet.cancelled() => {}
@@ -51,6 +59,7 @@ struct Sync {
     shared: Arc<Shared>,
     replica: Arc<Replica>,
     consensus: Arc<dyn Consensus>,
+    compared: Mutex<Compared>,
 }
 
 async fn follow(sync: &Sync) -> std::convert::Infallible {
@@ -72,7 +81,10 @@ async fn follow(sync: &Sync) -> std::convert::Infallible {
         let is_full = full_at <= now;
         if is_full || compare_at.is_some_and(|at| at <= now) {
             compare_at = None;
-            sync.shared.state.lock().dirty.all = true;
+            let catalog = sync.replica.snapshot();
+            let dirty = &mut sync.shared.state.lock().dirty;
+            sync.compared.lock().advance(catalog.node(&sync.shared.node.node), dirty);
+            dirty.all |= is_full;
         }
         match sync.once(is_full).await {
             Ok(()) => {
@@ -125,6 +137,7 @@ impl Sync {
         if commands.is_empty() {
             return Ok(());
         }
+        self.compared.lock().note_write(dirty);
         let mut refused = None;
         for command in commands {
             match self.consensus.propose(command).await {
@@ -154,16 +167,72 @@ impl Sync {
         let row = catalog.node(&node.node);
         let all = dirty.all || !row.is_some_and(|row| is_ours(&node.id, row));
         let mut state = self.shared.state.lock();
-        let adopted =
-            row.map(|row| overridden_tags(&state.owned, row, &dirty.registered)).unwrap_or_default();
-        for (service_id, tags) in adopted {
-            state.adopt_tags(&service_id, &tags);
+        let affected = |state: &State| row.filter(|_| !all).map(|row| affected(state, dirty, row));
+        if let Some(row) = row {
+            let part = affected(&state);
+            let adopted = overridden_tags(part.as_ref().unwrap_or(&state.owned), row, &dirty.registered);
+            for (service_id, tags) in adopted {
+                state.adopt_tags(&service_id, &tags);
+            }
         }
+        let part = affected(&state);
+        let owned = part.as_ref().unwrap_or(&state.owned);
+        let is_deferred = |id: &&String| state.check(id).is_some_and(|check| check.output_due.is_some());
+        let output_waits = owned.checks.keys().filter(is_deferred).cloned().collect();
         let scope =
             if all { Scope::All } else { Scope::Only { services: &dirty.services, checks: &dirty.checks } };
-        let commands = plan(&state.owned, node, row, scope, &state.output_waits());
+        let commands = plan(owned, node, row, scope, &output_waits);
         let again = all && !commands.is_empty();
         (commands, again)
+    }
+}
+
+/// The local rows that a plan for `dirty` reads: the changed services and checks, the services that those checks
+/// belong to here or in the catalog, and all checks of services that the catalog lacks.
+fn affected(state: &State, dirty: &Dirty, row: &NodeRow) -> Owned {
+    let mut checks: Vec<_> = dirty.checks.iter().filter_map(|id| state.owned.checks.get(id)).collect();
+    let in_catalog = dirty.checks.iter().filter_map(|id| row.checks.get(id));
+    let owners = checks.iter().copied().chain(in_catalog).map(|check| &check.service_id);
+    let services = dirty.services.iter().chain(owners).filter_map(|id| state.owned.services.get(id));
+    let services: BTreeMap<_, _> = services.map(|service| (service.id.clone(), service.clone())).collect();
+    let new = services.keys().filter(|id| !row.services.contains_key(id.as_str()));
+    checks.extend(new.flat_map(|id| state.check_rows_of(id)));
+    Owned {
+        checks: checks.into_iter().map(|check| (check.check_id.clone(), check.clone())).collect(),
+        services,
+    }
+}
+
+/// The state of this node in the catalog at the last comparison.
+#[derive(Default)]
+struct Compared {
+    row: Option<NodeRow>,
+    /// The rows that this agent has written since. Another writer may have reverted them, which leaves no difference.
+    written: Dirty,
+}
+
+impl Compared {
+    /// Adds the rows that may have changed in the catalog since the last call to `dirty`.
+    fn advance(&mut self, row: Option<&NodeRow>, dirty: &mut Dirty) {
+        let Self { row: before, written } =
+            std::mem::replace(self, Self { row: row.cloned(), written: Dirty::default() });
+        match before.as_ref().zip(row) {
+            Some((before, row)) if before.node == row.node && !written.all => {
+                dirty
+                    .services
+                    .extend(row.services_changed_since(before).map(str::to_owned).chain(written.services));
+                dirty.checks.extend(
+                    row.checks.changed_since(&before.checks).map(str::to_owned).chain(written.checks),
+                );
+            }
+            _ => dirty.all = true,
+        }
+    }
+
+    fn note_write(&mut self, dirty: &Dirty) {
+        self.written.all |= dirty.all;
+        self.written.services.extend(dirty.services.iter().cloned());
+        self.written.checks.extend(dirty.checks.iter().cloned());
     }
 }
 

@@ -19,8 +19,8 @@ impl State {
     pub(super) fn share_with_checks(&mut self, service_id: &str) {
         let Some(service) = self.owned.services.get(service_id) else { return };
         let tags = SharedTags::from(service.tags.clone());
-        for row in self.owned.checks.values_mut().filter(|row| row.service_id == service_id) {
-            let row = Arc::make_mut(row);
+        for id in self.checks_by_service.members(service_id) {
+            let Some(row) = self.owned.checks.get_mut(id).map(Arc::make_mut) else { continue };
             row.service_name.clone_from(&service.name);
             row.service_tags = tags.clone();
         }

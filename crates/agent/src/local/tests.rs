@@ -332,6 +332,19 @@ async fn status_changes_sync_immediately_and_output_changes_are_deferred() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_outputs_of_a_check_that_never_passed_sync_immediately() {
+    let agent = Agent::start(settings(None));
+    agent.local.register_check(ttl("beat", "", 100_000)).await.unwrap();
+    for (output, in_catalog) in [("refused", "refused"), ("503", "503"), ("404", "404"), ("404 again", "404")]
+    {
+        agent.local.update_ttl("beat", Status::Critical, output).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(agent.machine.check("beat"), Some((Status::Critical, in_catalog.to_owned())));
+    }
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn check_can_lower_but_not_raise_the_output_limit() {
     let local = LocalState::open(settings(None)).unwrap();
     for (own, kept) in [(5, 5), (10_000, 4096)] {

@@ -47,15 +47,14 @@ pub(super) async fn run(shared: Arc<Shared>, stop: CancellationToken) -> anyhow:
 
 async fn remove_overdue(shared: &Arc<Shared>) {
     let overdue = shared.state.lock().overdue_services(shared.now());
-    for one in overdue {
+    for (service_id, check_id) in overdue {
         let shared = shared.clone();
         let done = runtime::spawn_blocking(move || {
             let _lock = shared.registration_lock.lock();
             // Already removed, or registered again meanwhile.
-            if !shared.state.lock().overdue_services(shared.now()).contains(&one) {
+            if shared.state.lock().overdue_service(&check_id, shared.now()) != Some(&service_id) {
                 return;
             }
-            let (service_id, check_id) = one;
             match shared.deregister_service(&service_id) {
                 Ok(()) => {
                     tracing::warn!(

@@ -1,0 +1,107 @@
+//! The interfaces through which the HTTP API and the check runner use the local state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use corediscover_model::catalog::{Check, Service, Status};
+use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use tokio::sync::watch;
+
+use super::LocalState;
+use crate::handle::{Local, LocalError, Maintenance, ProbeBoard, ProbeOrders};
+
+#[async_trait]
+impl Local for LocalState {
+    fn services(&self) -> BTreeMap<String, Arc<Service>> {
+        self.shared.state.lock().owned.services.clone()
+    }
+
+    fn checks(&self) -> BTreeMap<String, Arc<Check>> {
+        self.shared.state.lock().owned.checks.clone()
+    }
+
+    fn service(&self, service_id: &str) -> Option<Arc<Service>> {
+        self.shared.state.lock().owned.services.get(service_id).cloned()
+    }
+
+    fn services_named(&self, name: &str) -> Vec<Arc<Service>> {
+        let state = self.shared.state.lock();
+        state.services_by_name.members(name).filter_map(|id| state.owned.services.get(id)).cloned().collect()
+    }
+
+    fn check(&self, check_id: &str) -> Option<Arc<Check>> {
+        self.shared.state.lock().owned.checks.get(check_id).cloned()
+    }
+
+    fn checks_of(&self, service_id: &str) -> Vec<Arc<Check>> {
+        self.shared.state.lock().check_rows_of(service_id).cloned().collect()
+    }
+
+    fn is_sync_pending(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.is_syncing || !state.dirty.is_empty()
+    }
+
+    async fn register_service(&self, registration: ServiceRegistration) -> Result<(), LocalError> {
+        self.run_to_completion(move |shared| shared.register_service(registration)).await
+    }
+
+    async fn deregister_service(&self, service_id: &str) -> Result<(), LocalError> {
+        let service_id = service_id.to_owned();
+        self.run_to_completion(move |shared| shared.deregister_service(&service_id)).await
+    }
+
+    async fn register_check(&self, registration: CheckRegistration) -> Result<(), LocalError> {
+        self.run_to_completion(move |shared| shared.register_check(registration)).await
+    }
+
+    async fn deregister_check(&self, check_id: &str) -> Result<(), LocalError> {
+        let check_id = check_id.to_owned();
+        self.run_to_completion(move |shared| shared.deregister_check(&check_id)).await
+    }
+
+    async fn update_ttl(&self, check_id: &str, status: Status, output: &str) -> Result<(), LocalError> {
+        let shared = &self.shared;
+        let (delay, now) = (shared.output_delay(), shared.now());
+        let had_expired = {
+            let mut state = shared.state.lock();
+            if state.check(check_id).is_none() {
+                return Err(LocalError::UnknownCheck(check_id.to_owned()));
+            }
+            state.report_ttl(check_id, status, output, shared.output_max, delay, now)
+        };
+        let had_expired = had_expired.ok_or_else(|| LocalError::NotTtl(check_id.to_owned()))?;
+        shared.wake(had_expired);
+        Ok(())
+    }
+
+    async fn maintain(&self, maintenance: Maintenance) -> Result<(), LocalError> {
+        self.run_to_completion(move |shared| shared.maintain(&maintenance)).await
+    }
+}
+
+impl ProbeBoard for LocalState {
+    fn orders(&self) -> watch::Receiver<ProbeOrders> {
+        self.shared.orders.subscribe()
+    }
+
+    fn output_max(&self) -> usize {
+        self.shared.output_max
+    }
+
+    fn report(&self, check_id: &str, generation: u64, status: Status, output: &str) {
+        let shared = &self.shared;
+        let (delay, now) = (shared.output_delay(), shared.now());
+        {
+            let mut state = shared.state.lock();
+            if state.check(check_id).is_none_or(|check| check.generation != generation) {
+                return;
+            }
+            state.update(check_id, status, output.to_owned(), delay, now);
+        }
+        // No need to wake the timers: a deferred output is due in minutes, and they check the next deadline every
+        // few seconds.
+        shared.wake(false);
+    }
+}
