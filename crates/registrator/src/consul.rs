@@ -37,10 +37,11 @@ impl Consul {
     }
 }
 
-/// Whether the failure is permanent, meaning that the agent rejected the request body.
+/// Whether the failure is permanent, meaning that the agent rejected the request body, or that no URL can
+/// name the service.
 fn is_final(error: &ClientError) -> bool {
     match error {
-        ClientError::Status { code: 400 | 413 | 422, .. } => true,
+        ClientError::Status { code: 400 | 413 | 422, .. } | ClientError::Name(_) => true,
         ClientError::Status { code: 500, body } => body.starts_with(SCRIPTS_REFUSED),
         _ => false,
     }

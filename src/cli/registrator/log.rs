@@ -7,6 +7,8 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::cli::table::visible;
+
 /// Prints log lines as Go's log package does (date, time, text), for tools that parse the original's log.
 struct GoLines;
 
@@ -22,9 +24,10 @@ where
         event: &tracing::Event<'_>,
     ) -> fmt::Result {
         let now = jiff::Timestamp::now().strftime("%Y/%m/%d %H:%M:%S");
-        write!(writer, "{now} ")?;
-        context.format_fields(writer.by_ref(), event)?;
-        writeln!(writer)
+        let mut message = String::new();
+        context.format_fields(Writer::new(&mut message), event)?;
+        // Messages quote containers' labels, in which a line break could forge a log line.
+        writeln!(writer, "{now} {}", visible(message.trim_end()))
     }
 }
 

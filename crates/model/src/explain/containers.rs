@@ -80,10 +80,12 @@ fn unregistered(explanation: &mut Explanation, machine: &Machine<'_>, facts: &Fa
         if survey.registered.services.contains_key(&service.id) {
             let of_service = |chain: &&mut Chain| chain.id == service.id && chain.node == machine.node;
             let links = explanation.chains.iter_mut().find(of_service).map(|chain| &mut chain.links);
-            if let Some(link) =
-                links.and_then(|links| links.iter_mut().find(|link| link.step == Step::Container))
-            {
-                *link = runs.clone();
+            if let Some(links) = links {
+                if let Some(link) = links.iter_mut().find(|link| link.step == Step::Container) {
+                    *link = runs.clone();
+                }
+                links.extend(ignored_settings(survey, facts));
+                links.sort_by_key(|link| link.step);
             }
             continue;
         }
@@ -123,6 +125,21 @@ fn unregistered(explanation: &mut Explanation, machine: &Machine<'_>, facts: &Fa
     missing
 }
 
+/// Returns a warning for each of a registered container's keys that has no effect.
+fn ignored_settings(survey: &Survey, facts: &Facts) -> Vec<Link> {
+    let remarks = survey.remarks.iter().filter(|(id, _)| id == facts.short_id());
+    let warnings = remarks.filter_map(|(_, remark)| {
+        let step = match remark {
+            Remark::CheckKey { .. } => Step::Check,
+            Remark::Setting { .. } | Remark::Meta { .. } => Step::Registration,
+            _ => return None,
+        };
+        let (text, remedy) = reason(remark);
+        Some(Link::doubtful(step, text, remedy))
+    });
+    warnings.collect()
+}
+
 /// Builds a chain for a container that has no registered service.
 fn chain(machine: &Machine<'_>, facts: &Facts, links: Vec<Link>) -> Chain {
     Chain { node: machine.node.to_owned(), container: facts.short_id().to_owned(), links, ..Chain::default() }
@@ -146,7 +163,7 @@ fn state(machine: &Machine<'_>, facts: &Facts) -> Link {
     }
 }
 
-/// Returns the reason why a container or port is not registered, and a hint on how to fix it.
+/// Returns the reason why a container, port or setting is not registered, and a hint on how to fix it.
 fn reason(remark: &Remark) -> (String, String) {
     let name_it = || "start the container with the variable or label `SERVICE_NAME`".to_owned();
     match remark {
@@ -196,7 +213,12 @@ fn reason(remark: &Remark) -> (String, String) {
             "start the container again; `SERVICE_DRAIN=false` keeps ports registered until it exits"
                 .to_owned(),
         ),
+        Remark::DotSegment { port, key, value } => (
+            format!("`{key}` for port {port} is `{value}`, but a URL cannot name `.` or `..`"),
+            format!("start the container with another `{key}`"),
+        ),
         // These do not keep a port from being registered.
+        Remark::CheckKey { key, mistake } => (format!("`{key}` is ignored: {mistake}"), mistake.remedy()),
         Remark::Setting { .. } | Remark::Meta { .. } | Remark::NotIgnored(_) => {
             (remark.to_string(), String::new())
         }

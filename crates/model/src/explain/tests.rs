@@ -327,6 +327,8 @@ fn explains_why_a_container_is_not_registered() {
             "on all addresses",
         ),
         (set("SERVICE_IGNORE=yes"), "`SERVICE_IGNORE` is set", "without that variable"),
+        (set("SERVICE_ID=.."), "`SERVICE_ID` for port 80/tcp is `..`", "another `SERVICE_ID`"),
+        (set("SERVICE_80_ID=a/./b"), "a URL cannot name", "another `SERVICE_ID`"),
         (nginx(), "has not registered it", "journalctl"),
         (
             docker::Facts { state: docker::State::Exited(3), ..nginx() },

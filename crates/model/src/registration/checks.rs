@@ -90,7 +90,7 @@ pub struct Target<'a> {
 
 /// Builds the check that the container's keys describe. If they describe several kinds, the first of http,
 /// https, cmd, script, ttl, tcp and grpc is used, as in gliderlabs/registrator. Invalid settings are ignored
-/// and reported in `remarks`.
+/// and reported in `remarks`. A new key must also be listed in [`super::check_keys`].
 ///
 /// # Errors
 /// Fails if `SERVICE_CHECK_TTL` is not a valid duration.

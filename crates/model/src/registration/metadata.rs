@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::facts::{Facts, Port};
 
-const PREFIX: &str = "SERVICE_";
+pub(super) const PREFIX: &str = "SERVICE_";
 
 /// The keys that apply to one port.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub fn misspelt(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// The keys without their prefix. Labels come last, so that they override the environment.
-fn entries(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn entries(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
     pairs(facts).filter_map(|(key, value)| {
         let key = key.trim().strip_prefix(PREFIX).filter(|key| !key.is_empty())?;
         Some((key, plain(value)))
@@ -140,6 +140,22 @@ fn scoped(key: &str, port: Port) -> Option<(String, Scope)> {
         Some(_) => None,
         None => plain(rest, Scope::Range),
     }
+}
+
+/// Whether a key applies to `port`.
+pub(super) fn applies_to(key: &str, port: Port) -> bool {
+    scoped(key, port).is_some()
+}
+
+/// Splits a key into its port part, such as `53_udp_`, and the rest.
+pub(super) fn unscoped(key: &str) -> (&str, &str) {
+    let name = match key.split_once('_') {
+        Some((head, rest)) if head.parse::<u32>().is_ok() || range(head).is_some() => {
+            with_protocol(rest).map_or(rest, |(_, name)| name)
+        }
+        _ => key,
+    };
+    key.split_at(key.len() - name.len())
 }
 
 fn range(text: &str) -> Option<(u16, u16)> {

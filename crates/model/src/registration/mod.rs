@@ -16,6 +16,7 @@
 //! systemd units are treated as containers on the host network ([`unit`]).
 
 pub mod address;
+pub mod check_keys;
 pub mod checks;
 pub mod diff;
 pub mod drain;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::{Publication, address, is_reachable, publication, shares_the_machines};
+use super::check_keys;
 use super::checks::{Target, check_of};
 use super::drain::{Drain, hidden, wanted_drain};
 use super::facts::{Facts, Port, Protocol};
@@ -126,6 +127,7 @@ fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, DesiredService)>
             Err(remark) => remarks.push(remark),
         }
     }
+    remarks.extend(check_keys::unused(facts, &services));
     (services, remarks)
 }
 
@@ -157,10 +159,16 @@ fn service(
         return Err(Remark::Unreachable { port, address });
     }
     let name = name(facts, &metadata, port, is_group).ok_or(Remark::NoName(port))?;
+    let id = metadata.get("id").map_or_else(|| id(facts, rules, port), str::to_owned);
+    for (key, value) in [("SERVICE_ID", &id), ("SERVICE_NAME", &name)] {
+        if value.split('/').any(|part| matches!(part, "." | "..")) {
+            return Err(Remark::DotSegment { port, key, value: value.clone() });
+        }
+    }
     let target = Target { address: &address, port: number, exposed: port, container: facts.short_id() };
     let check = check_of(&metadata, target, remarks)?;
     let service = Service {
-        id: metadata.get("id").map_or_else(|| id(facts, rules, port), str::to_owned),
+        id,
         name,
         tags: tags(&metadata, rules, port),
         port: number,

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::check_keys::Mistake;
 use super::facts::Port;
 
 /// A reason why a port or setting is not registered as configured. The first variants use
@@ -49,12 +50,29 @@ pub enum Remark {
     Stopping(Port),
     /// `SERVICE_IGNORE=false`: the port is registered, unlike with gliderlabs/registrator.
     NotIgnored(Port),
+    /// A key that seems to be meant for a check has no effect. The service is registered without it.
+    CheckKey {
+        /// The key as it was written.
+        key: String,
+        mistake: Mistake,
+    },
+    /// The service's ID or name is `.` or `..`, or has such a part between slashes. URLs and etcd's v2 keys
+    /// resolve these parts, so a request to remove the service would go to another path.
+    DotSegment {
+        port: Port,
+        /// `SERVICE_ID` or `SERVICE_NAME`.
+        key: &'static str,
+        value: String,
+    },
 }
 
 impl Remark {
     /// Whether this remark means that the port or container is not registered.
     pub fn is_ignored(&self) -> bool {
-        !matches!(self, Self::Meta { .. } | Self::NotIgnored(_) | Self::Setting { .. })
+        !matches!(
+            self,
+            Self::Meta { .. } | Self::NotIgnored(_) | Self::Setting { .. } | Self::CheckKey { .. }
+        )
     }
 }
 
@@ -87,6 +105,11 @@ impl fmt::Display for Remark {
                 f,
                 "ignoring invalid SERVICE_{} `{value}`; expected {expected}",
                 key.to_ascii_uppercase()
+            ),
+            Self::CheckKey { key, mistake } => write!(f, "ignoring {key}: {mistake}; {}", mistake.remedy()),
+            Self::DotSegment { port, key, value } => write!(
+                f,
+                "port {port}: {key} is `{value}`, but a URL cannot name `.` or `..`; choose another value"
             ),
             Self::Stopping(port) => write!(f, "port {port}: the container is being stopped"),
             Self::Meta { key, reason } => write!(f, "metadata `{key}` is not registered: {reason}"),
