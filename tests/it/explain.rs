@@ -130,3 +130,48 @@ fn explain_suggests_similar_names_and_its_json_matches_the_endpoint() {
     assert_eq!((code, &found), (0, &route));
     assert_eq!((&found["Kind"], &found["Subject"]), (&json!("service"), &json!("my_shop")));
 }
+
+#[test]
+fn explain_and_status_show_the_output_of_a_check_that_has_never_passed() {
+    let site = Fixture::start();
+    let url = format!("http://{}/v1/kv/none", site.machine.socket(8500));
+    let checks =
+        json!([{ "Name": "beat", "TTL": "10m" }, { "Name": "ready", "HTTP": url, "Interval": "1s" }]);
+    let shop = json!({ "Name": "shop", "Checks": checks });
+    assert!(site.machine.put("/v1/agent/service/register", &shop.to_string()));
+    let output = format!("HTTP GET {url}: 404 Not Found");
+    eventually(TIMEOUT, "`explain` shows the output", || {
+        let want = format!("`ready` is critical (and 1 more critical)\n    {output}");
+        site.explain(&["shop"]).1.contains(&want).then_some(())
+    });
+    let (_, status, _) = site.machine.command(&["status"]);
+    assert!(status.contains(&output), "{status}");
+}
+
+#[test]
+fn mistakes_in_labels_are_explained_and_logged_on_one_line_each() {
+    let site = Fixture::start();
+    let typo = json!({ "SERVICE_80_CHECK_HTPP": "/health", "SERVICE_A\nforged": "1" });
+    for (id, name, labels) in [("a", "typo", typo), ("b", "dots", json!({ "SERVICE_ID": ".." }))] {
+        site.engine.put(&json!({
+            "Id": id.repeat(64), "Name": format!("/{name}"), "State": { "Status": "running", "Running": true },
+            "Config": { "Image": name, "Labels": labels },
+            "NetworkSettings": { "Ports": { "80/tcp": [{ "HostIp": "0.0.0.0", "HostPort": "8000" }] } },
+        }));
+    }
+    let address = site.machine.address;
+    let line =
+        format!("exec corediscover registrator -ip {address} consul://{address}:8500 2>registrator.log");
+    let mut command = site.machine.shell(&line);
+    let _registrator = Running::start("registrator", command.env("DOCKER_HOST", site.engine.host()));
+
+    let text = site.wait_until_in_dns("typo");
+    assert!(text.contains("warning  check         `SERVICE_80_CHECK_HTPP` is ignored"), "{text}");
+    assert!(text.contains("fix: rename it to `SERVICE_80_CHECK_HTTP`"), "{text}");
+    let (code, text, _) = site.explain(&["dots"]);
+    assert!(code == 1 && text.contains("`SERVICE_ID` for port 80/tcp is `..`"), "{text}");
+    let log = std::fs::read_to_string(site.machine.home().join("registrator.log")).unwrap();
+    for want in ["ignoring SERVICE_80_CHECK_HTPP: ", "SERVICE_ID is `..`", r"`a\nforged`"] {
+        assert!(log.contains(want), "{log}");
+    }
+}

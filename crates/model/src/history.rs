@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use super::catalog::{Catalog, NodeRow, ServerTable, Service, Status, Swap};
+use super::health::maintenance_id;
 
 /// Maximum length of [`Change::text`] in characters. Check output can be long, and its beginning is the most
 /// informative part.
@@ -51,7 +52,7 @@ pub struct Change {
     /// For a check, its new status. For other objects, `added`, `removed` or `changed`. A machine that is to
     /// become a server is `nominated`, and `withdrawn` if it did not become one.
     pub to: &'static str,
-    /// The check's output, or the reason for the server change.
+    /// The check's output, or the reason for maintenance or for the server change.
     pub text: String,
 }
 
@@ -111,19 +112,26 @@ fn compare_instances(before: &NodeRow, after: &NodeRow, changes: &mut Vec<Change
 }
 
 /// Reports the checks whose status changed. A new check is reported only if it is not passing, because added
-/// nodes and instances are assumed to be healthy.
+/// nodes and instances are assumed to be healthy. A new check is critical before it has run, so its first
+/// output is reported too.
 fn compare_checks(before: Option<&NodeRow>, after: &NodeRow, changes: &mut Vec<Change>) {
     let before = before.map(|row| row.checks.clone()).unwrap_or_default();
     for check in after.checks.changed_since(&before).filter_map(|id| after.checks.get(id)) {
-        let known = before.get(&check.check_id).map(|known| known.status);
-        if known.unwrap_or(Status::Passing) != check.status {
+        let known = before.get(&check.check_id);
+        let has_first_failure = check.status != Status::Passing
+            && !check.output.is_empty()
+            && known.is_some_and(|known| known.output.is_empty());
+        let known = known.map(|known| known.status);
+        if known.unwrap_or(Status::Passing) != check.status || has_first_failure {
+            let is_maintenance = check.check_id == maintenance_id(&check.service_id);
+            let text = if is_maintenance { &check.notes } else { &check.output };
             changes.push(Change {
                 kind: Subject::Check,
                 service: check.service_name.clone(),
                 service_id: check.service_id.clone(),
                 check: if check.name.is_empty() { check.check_id.clone() } else { check.name.clone() },
                 from: known.map_or("", Status::as_str),
-                text: check.output.trim().chars().take(TEXT_CHARS_MAX).collect(),
+                text: text.trim().chars().take(TEXT_CHARS_MAX).collect(),
                 ..of_node(after, check.status.as_str())
             });
         }

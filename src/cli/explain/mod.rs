@@ -12,6 +12,9 @@ use crate::model::explain::{Chain, Explanation, Kind};
 /// API path, to which the name is appended.
 const PATH: &str = "/v1/agent/explain/";
 
+/// Maximum length of a check's output in a one-line summary.
+const SHORT_OUTPUT_CHARS_MAX: usize = 100;
+
 /// Hint for a name that is not registered.
 const ELSEWHERE: &str =
     "hint: an unregistered container is visible only on its own machine: run this command there as root";
@@ -93,5 +96,12 @@ pub(super) async fn hidden(client: &Client) -> Result<(Vec<Chain>, usize), Clien
 /// Summarises in one line why an instance is missing from DNS.
 pub(super) fn in_short(chain: &Chain) -> String {
     let why = chain.missing().map_or("", |link| &link.text);
-    super::table::visible(&format!("{}: {why}", text::title(chain)))
+    let mut line = format!("{}: {why}", text::title(chain));
+    if let Some(output) = chain.missing().and_then(|link| link.output.lines().next()) {
+        let mut characters = output.chars();
+        line.push_str(": ");
+        line.extend(characters.by_ref().take(SHORT_OUTPUT_CHARS_MAX));
+        line.extend(characters.next().map(|_| '…'));
+    }
+    super::table::visible(&line)
 }

@@ -35,15 +35,16 @@ pub(super) fn judge(facts: &Facts<'_>, node: &str, checks: &[&Arc<Check>], conta
             ),
         );
     }
-    // Report maintenance mode first, because other checks may be failing as a result of it.
-    if let Some(check) = with(Status::Critical).min_by_key(|check| !is_maintenance(check)) {
+    // Report maintenance mode first, because other checks may be failing as a result of it. Next comes a
+    // check whose output shows the cause.
+    let rank = |check: &&Arc<Check>| (!is_maintenance(check), output_of(facts, node, check).is_empty());
+    if let Some(check) = with(Status::Critical).min_by_key(rank) {
         let more = match with(Status::Critical).count() - 1 {
             0 => String::new(),
             more => format!(" (and {more} more critical)"),
         };
         let (text, remedy) = failure(facts, node, check, container);
-        let output = if is_maintenance(check) { &check.notes } else { &check.output };
-        return Link::missing(Step::Check, text + &more, remedy).with_output(output);
+        return Link::missing(Step::Check, text + &more, remedy).with_output(output_of(facts, node, check));
     }
     let Some(check) = with(Status::Warning).next() else {
         let text = if checks.is_empty() {
@@ -60,7 +61,21 @@ pub(super) fn judge(facts: &Facts<'_>, node: &str, checks: &[&Arc<Check>], conta
     } else {
         Link::doubtful(Step::Check, text, "")
     };
-    link.with_output(&check.output)
+    link.with_output(output_of(facts, node, check))
+}
+
+/// Returns a check's latest output, or the reason for maintenance. The agent that runs a check has newer output
+/// than the catalog, because it delays updates that leave the status unchanged.
+fn output_of<'a>(facts: &Facts<'a>, node: &str, check: &'a Check) -> &'a str {
+    if is_maintenance(check) {
+        return &check.notes;
+    }
+    let local = facts.checks.get(&check.check_id).filter(|local| {
+        node.eq_ignore_ascii_case(facts.view.agent)
+            && local.status == check.status
+            && !local.output.is_empty()
+    });
+    local.map_or(&check.output, |local| &local.output)
 }
 
 fn is_maintenance(check: &Check) -> bool {
@@ -102,7 +117,7 @@ fn failure(facts: &Facts<'_>, node: &str, check: &Check, container: Option<&str>
         let remedy = format!("run `docker logs {}` on {node} to look for the cause", quote(container));
         return ("the container's HEALTHCHECK is not passing".to_owned(), remedy);
     }
-    let state = if check.output.is_empty() { "has not passed yet" } else { "is critical" };
+    let state = if output_of(facts, node, check).is_empty() { "has not passed yet" } else { "is critical" };
     let remedy = match check.kind.as_str() {
         "ttl" => {
             let pass = put(&format!("check/pass/{}", escape(&check.check_id)));
