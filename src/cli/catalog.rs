@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};
+use super::output::listed;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source, table};
 
 /// Number of spaces between a service and its tags, as in Consul's output.
@@ -212,7 +213,7 @@ fn services_text(services: &BTreeMap<String, Vec<String>>, with_tags: bool) -> S
 }
 
 fn lines(words: &[String]) -> String {
-    words.iter().map(|word| format!("{word}\n")).collect()
+    words.iter().map(|word| format!("{}\n", listed(word))).collect()
 }
 
 fn pretty(value: &impl serde::Serialize) -> anyhow::Result<String> {

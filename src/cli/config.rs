@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::connection::{ConnectionArgs, explain};
+use super::output::listed;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source};
 use crate::client::{Reply, escape};
 use crate::model::api::go;
@@ -127,7 +128,7 @@ fn list(connection: &ConnectionArgs, kind: &str, output: &mut Output) -> anyhow:
         block_on(async { Ok(client.get_json(&path, &query).await) })?,
         &format!("Error listing config entries for kind {kind:?}"),
     )?;
-    output.data(&entries.iter().map(|entry| format!("{}\n", entry.name)).collect::<String>())?;
+    output.data(&entries.iter().map(|entry| format!("{}\n", listed(&entry.name))).collect::<String>())?;
     Ok(EXIT_FINE)
 }
 

@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 
 use super::connection::{ConnectionArgs, explain};
+use super::output::listed;
 use super::{EXIT_FINE, Output, block_on};
 use crate::client::{Client, Reply};
 use crate::model::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
@@ -63,11 +64,11 @@ async fn change(args: &Args, client: &Client) -> anyhow::Result<String> {
 async fn list(client: &Client, node: &str) -> anyhow::Result<String> {
     let checks = explain(client.agent_checks().await, "Error getting checks")?;
     let shown = checks.values().filter_map(|check| {
-        let reason = &check.notes;
+        let reason = listed(&check.notes);
         if check.id == NODE_MAINTENANCE {
             Some(format!("Node:\n  Name:   {node}\n  Reason: {reason}\n\n"))
         } else if check.id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
-            Some(format!("Service:\n  ID:     {}\n  Reason: {reason}\n\n", check.service_id))
+            Some(format!("Service:\n  ID:     {}\n  Reason: {reason}\n\n", listed(&check.service_id)))
         } else {
             None
         }

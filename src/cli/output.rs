@@ -1,10 +1,16 @@
 //! Prints the output of commands: data to stdout, and everything else to stderr.
+//!
+//! Anyone who can write to the cluster chooses names that commands print, so control characters are escaped on a
+//! terminal. Pipes and files get the exact text.
 
-use std::io::{ErrorKind, Write as _};
+use std::borrow::Cow;
+use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use anyhow::Context as _;
 
+use super::table::visible;
 use super::template::EXIT_FLAGS;
 use super::{EXIT_FAILED, EXIT_USAGE};
 use crate::hint;
@@ -12,6 +18,27 @@ use crate::hint;
 /// Exit code when stdout is a closed pipe, as in `corediscover … | head`. Shells report the same code for a
 /// process killed by SIGPIPE.
 const EXIT_BROKEN_PIPE: u8 = 141;
+
+static STDOUT_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
+
+/// Prepares a name for a listing on stdout. On a terminal, its line breaks and invisible characters are escaped,
+/// so that it cannot pass for another entry.
+pub(super) fn listed(name: &str) -> Cow<'_, str> {
+    if *STDOUT_IS_TERMINAL { visible(name).into() } else { name.into() }
+}
+
+/// Escapes all control characters except tabs and line ends.
+fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.replace("\r\n", "\n").chars() {
+        if character.is_control() && !matches!(character, '\n' | '\t') {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
 
 /// Error for a closed stdout pipe, on which the command exits without a message.
 #[derive(Debug, thiserror::Error)]
@@ -51,16 +78,24 @@ impl Output {
         self.usage_code
     }
 
-    /// Prints data exactly as given, with no newline added.
+    /// Prints text, with no newline added.
     ///
     /// # Errors
     /// When stdout cannot be written, for example on a full disk. A broken pipe error is never printed.
     #[allow(clippy::unused_self, reason = "the output is a value so that tests and commands share one")]
     pub(crate) fn data(&mut self, text: &str) -> anyhow::Result<()> {
-        self.bytes(text.as_bytes())
+        self.listing(text.as_bytes())
     }
 
-    /// Prints bytes exactly as given.
+    /// Like [`Output::data`], for text with values that may not be UTF-8.
+    pub(super) fn listing(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        if *STDOUT_IS_TERMINAL {
+            return self.bytes(escape_controls(&String::from_utf8_lossy(bytes)).as_bytes());
+        }
+        self.bytes(bytes)
+    }
+
+    /// Prints bytes exactly as given, even on a terminal.
     ///
     /// # Errors
     /// As [`Output::data`].
@@ -74,8 +109,17 @@ impl Output {
     }
 
     /// Prints a line for the user to stderr. Write errors are ignored.
-    #[allow(clippy::unused_self, reason = "the output is a value so that tests and commands share one")]
     pub(crate) fn note(&mut self, text: &str) {
+        if std::io::stderr().is_terminal() {
+            self.verbatim_note(&escape_controls(text));
+        } else {
+            self.verbatim_note(text);
+        }
+    }
+
+    /// Like [`Output::note`], but never escapes. It is for the output of a command that the user chose to run.
+    #[allow(clippy::unused_self, reason = "the output is a value so that tests and commands share one")]
+    pub(super) fn verbatim_note(&mut self, text: &str) {
         drop(writeln!(std::io::stderr(), "{text}"));
     }
 

@@ -38,6 +38,7 @@ mod image;
 mod judges;
 mod lifecycle;
 mod linearizability;
+mod listings;
 mod locks;
 mod log;
 mod manual;

@@ -96,13 +96,13 @@ fn run_there(machine: &Machine, words: &[String], output: &mut Output) -> anyhow
         }
         begun.extend_from_slice(bytes);
         if let Some(end) = begun.iter().rposition(|byte| *byte == b'\n') {
-            output.note(&String::from_utf8_lossy(&begun[..end]));
+            output.verbatim_note(&String::from_utf8_lossy(&begun[..end]));
             begun.drain(..=end);
         }
         Ok(())
     });
     if !begun.is_empty() {
-        output.note(&String::from_utf8_lossy(&begun));
+        output.verbatim_note(&String::from_utf8_lossy(&begun));
     }
     code
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use self::import::{below, read};
 use super::connection::{ConnectionArgs, explain};
+use super::output::listed;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source};
 
 /// HTTP status for a missing key.
@@ -152,7 +153,7 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
     if get.keys {
         let keys: Vec<String> =
             serde_json::from_slice(&reply.body).context("cannot parse the agent's key list")?;
-        output.data(&keys.iter().map(|key| format!("{key}\n")).collect::<String>())?;
+        output.data(&keys.iter().map(|key| format!("{}\n", listed(key))).collect::<String>())?;
         return Ok(EXIT_FINE);
     }
     let entries: Vec<Entry> =
@@ -162,10 +163,11 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
             if number > 0 {
                 output.data("\n")?;
             }
-            output.bytes(&detailed(entry, get.base64)?)?;
+            output.listing(&detailed(entry, get.base64)?)?;
         } else if get.recurse {
-            output
-                .bytes(&[format!("{}:", entry.key).as_bytes(), &shown(entry, get.base64)?, b"\n"].concat())?;
+            output.listing(
+                &[listed(&entry.key).as_bytes(), b":", &shown(entry, get.base64)?, b"\n"].concat(),
+            )?;
         } else {
             output.bytes(&[&shown(entry, get.base64)?[..], b"\n"].concat())?;
         }
@@ -186,7 +188,11 @@ fn detailed(entry: &Entry, as_base64: bool) -> anyhow::Result<Vec<u8>> {
     let head = format!(
         "CreateIndex      {}\nFlags            {}\nKey              {}\nLockIndex        {}\nModifyIndex      {}\n\
          Session          {session}\nValue            ",
-        entry.create_index, entry.flags, entry.key, entry.lock_index, entry.modify_index
+        entry.create_index,
+        entry.flags,
+        listed(&entry.key),
+        entry.lock_index,
+        entry.modify_index
     );
     Ok([head.as_bytes(), &shown(entry, as_base64)?, b"\n"].concat())
 }
@@ -260,7 +266,7 @@ fn export(connection: &ConnectionArgs, prefix: &str, output: &mut Output) -> any
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"\t");
     exported.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))?;
     bytes.push(b'\n');
-    output.bytes(&bytes)?;
+    output.listing(&bytes)?;
     Ok(EXIT_FINE)
 }
 
@@ -278,7 +284,7 @@ fn import(connection: &ConnectionArgs, prefix: &str, data: &str, output: &mut Ou
             let mut query = connection.query();
             query.push(("flags", &flags));
             explain(client.kv_put(&key, entry.value, &query).await, "Error! Failed writing data")?;
-            output.data(&format!("Imported: {key}\n"))?;
+            output.data(&format!("Imported: {}\n", listed(&key)))?;
         }
         Ok(EXIT_FINE)
     })

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::{only, open};
+use crate::cli::output::listed;
 use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::model::catalog::{Catalog, KvQuery, KvRows, ServerQuery};
 use crate::model::snapshot_file::{self, Meta, SnapshotFile};
@@ -141,6 +142,7 @@ fn json(inspected: &SnapshotReport<'_>) -> serde_json::Result<String> {
 
 fn pretty(inspected: &SnapshotReport<'_>) -> String {
     let Meta { id, size, index, term, version } = inspected.meta;
+    let id = listed(id);
     let mut text = format!(
         " ID           {id}\n Size         {size}\n Index        {index}\n Term         {term}\n Version      {version}\n"
     );
@@ -155,8 +157,10 @@ fn table(title: &str, stats: &[Stat], total: usize) -> String {
     let [name, count] = WIDTHS;
     let line = |first: &str, second: &str, third: &str| format!(" {first:name$}{second:count$}{third}\n");
     let rule = line("----", "----", "----");
-    let rows: String =
-        stats.iter().map(|stat| line(&stat.name, &stat.count.to_string(), &bytes(stat.sum))).collect();
+    let rows: String = stats
+        .iter()
+        .map(|stat| line(&listed(&stat.name), &stat.count.to_string(), &bytes(stat.sum)))
+        .collect();
     format!("\n{}{rule}{rows}{rule}{}", line(title, "Count", "Size"), line("Total", "", &bytes(total)))
 }
 
