@@ -19,6 +19,7 @@ const MISSING: &str = "chromium does not respond; is it installed?";
 const FLAGS: &[&str] = &[
     "--headless",
     "--remote-debugging-pipe",
+    "--window-size=1280,900",
     "--no-first-run",
     "--disable-gpu",
     "--disable-dev-shm-usage",

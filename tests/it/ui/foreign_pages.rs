@@ -120,7 +120,7 @@ fn rejects_dns_rebinding_but_allows_proxies_tunnels_and_allowed_hosts() {
     for (name, port) in
         [("proxy", PROXY_KEEPING_HOST), ("proxy", PROXY_REWRITING_HOST), ("desk", TUNNEL), ("agent", 8500)]
     {
-        page.load(&format!("http://{name}.test:{port}/ui/"));
+        page.load(&format!("http://{name}.test:{port}/ui/#/services"));
         page.until("document.querySelector('main').textContent.includes('consul')");
         let write = format!("api.ask('/v1/kv/{port}', {{ method: 'PUT', body: 'x' }})");
         let written =

@@ -1,14 +1,15 @@
 //! Tests the web UI in a real browser.
 
 mod chromium;
+mod cluster;
 mod foreign_pages;
+mod routes;
 
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use self::chromium::Page;
-use crate::replacement::{SOON, cluster, follower};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::soak::at_most;
@@ -83,8 +84,8 @@ fn started(flags: &[&str]) -> Machine {
     machine
 }
 
-fn page_of(machine: &Machine) -> Page {
-    Page::open(&format!("http://{}/", machine.socket(8500)))
+fn page_of(machine: &Machine, view: &str) -> Page {
+    Page::open(&format!("http://{}/#/{view}", machine.socket(8500)))
 }
 
 impl Page {
@@ -97,6 +98,14 @@ impl Page {
         self.value(&format!("{mark}; location.hash = `#/{view}{item}`")).unwrap();
         self.until(&format!("!document.querySelector('#before') && !{MAIN}.hasAttribute('aria-busy')"));
         self.until(&format!("{MAIN}.textContent.includes({})", json!(text)));
+    }
+
+    /// Waits until the view displays all `texts`, in which a space stands for any whitespace.
+    #[track_caller]
+    fn shows(&mut self, texts: &[&str]) {
+        for text in texts {
+            self.until(&format!(r"{MAIN}.innerText.replace(/\s+/g, ' ').includes({})", json!(text)));
+        }
     }
 
     /// Asserts that the view is accessible at desktop and phone widths, in light and dark mode.
@@ -156,19 +165,19 @@ fn register_hostile(machine: &Machine) {
 fn every_view_escapes_hostile_names_and_is_accessible() {
     let machine = started(&["-dev"]);
     register_hostile(&machine);
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelector('#agent').textContent.includes('live')");
     for (view, item, text) in [
+        ("overview", None, SHOWN),
         ("services", None, SHOWN),
         ("service", Some(HOSTILE), "0 of 1 instance"),
-        ("nodes", None, SHOWN),
-        ("node", Some(HOSTILE), "1 service"),
+        ("machines", None, SHOWN),
+        ("machine", Some(HOSTILE), "0 of 1 instance"),
         ("keys", None, SHOWN),
         ("key", Some(HOSTILE), "Locked by"),
         ("new-key", Some(HOSTILE), "New key"),
         ("sessions", None, SHOWN),
         ("servers", None, "A server that is dead for 30s"),
-        ("gossip", None, "1 of 1 member"),
         ("changes", None, "is critical"),
         ("dns", None, SHOWN),
         ("dns", Some(HOSTILE), SHOWN),
@@ -200,7 +209,7 @@ fn prompts_for_an_acl_token_and_then_shows_everything() {
     eventually(TIMEOUT, "a server is visible with the token", || {
         machine.get(&services)?.as_array().filter(|found| !found.is_empty()).map(|_| ())
     });
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelector('#trouble button')");
     page.until(
         "document.querySelector('main').textContent.includes('There are no services that you have permission to see')",
@@ -245,13 +254,13 @@ fn prompts_for_an_acl_token_and_then_shows_everything() {
 #[test]
 fn new_sessions_without_locks_and_services_without_checks_appear_immediately() {
     let machine = started(&["-dev"]);
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
     page.value(NO_POLL_TIMEOUT).unwrap();
     page.view("sessions", None, "There are no sessions");
     assert!(machine.put("/v1/session/create", &json!({ "Name": "nightly" }).to_string()));
     page.until("document.querySelector('.card h2')?.textContent === 'nightly'");
-    page.view("node", Some("m1"), "1 service");
+    page.view("machine", Some("m1"), "1 instance");
     assert!(machine.put("/v1/agent/service/register", &json!({ "Name": "plain" }).to_string()));
     page.until("document.querySelector('main').textContent.includes('plain')");
 }
@@ -259,7 +268,7 @@ fn new_sessions_without_locks_and_services_without_checks_appear_immediately() {
 #[test]
 fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
     let mut machine = started(&["-server", "-bootstrap"]);
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h2')?.textContent === 'Nothing is registered yet'");
     page.assert_accessible("an empty cluster");
 
@@ -271,10 +280,10 @@ fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
     }
     page.until("document.querySelectorAll('tbody a').length === 3 && !document.querySelector('h2')");
     let focused: Vec<String> = (0..13).map(|_| page.press("Tab")).collect();
-    let head = ["Skip to content", "corediscover", "Services", "Nodes", "Keys", "Sessions", "Servers"];
+    let head = ["Skip to content", "corediscover", "Overview", "Services", "Machines", "Routes", "Keys"];
     assert_eq!(focused[..7], head);
-    assert_eq!(focused[7..10], ["Gossip", "Changes", "DNS"]);
-    assert_eq!(focused[10..], ["Find services by name, tag or node", "All 3", "consul"]);
+    assert_eq!(focused[7..10], ["Sessions", "Changes", "DNS"]);
+    assert_eq!(focused[10..], ["Find services by name, tag or machine", "All 3", "consul"]);
     assert_eq!([page.press("ArrowDown"), page.press("End")], ["db", "web"]);
     page.press("Enter");
     page.until("document.querySelector('h1').textContent === 'web' && document.querySelector('.card')");
@@ -292,7 +301,7 @@ fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
 #[test]
 fn works_behind_a_path_prefix_proxy_and_recovers_from_502() {
     let machine = started(&["-dev"]);
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
     page.value(PROXY).unwrap();
     page.view("services", None, "/consul/v1/agent/service/register");
@@ -310,7 +319,7 @@ fn works_behind_a_path_prefix_proxy_and_recovers_from_502() {
 #[test]
 fn polling_view_detects_an_unresponsive_agent() {
     let machine = started(&["-dev"]);
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
     page.view("servers", None, "A server that is dead for 30s");
     page.value(HANG_REQUESTS).unwrap();
@@ -322,7 +331,7 @@ fn key_editor_saves_values_and_detects_concurrent_changes() {
     let machine = started(&["-dev"]);
     assert!(machine.put("/v1/kv/app/mode?flags=3304740253564472344", "blue"));
     let entry = || machine.get("/v1/kv/app/mode").unwrap()[0].clone();
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
     page.view("key", Some("app/mode"), "Last change");
     let select = "document.querySelector('textarea').focus(); document.querySelector('textarea').select()";
@@ -395,7 +404,7 @@ fn user_can_diagnose_a_service_create_a_key_and_end_a_session() {
     let db = json!({ "Name": "db", "Port": 5432, "Tags": ["primary"], "Meta": meta });
     assert!(machine.put("/v1/agent/service/register", &db.to_string()));
     assert!(machine.put("/v1/session/create", &json!({ "Name": "nightly" }).to_string()));
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.until("document.querySelectorAll('tbody a').length === 3");
     page.value("document.querySelector('[name=health][value=critical]').click()").unwrap();
     page.until("[...document.querySelectorAll('tbody a')].map(link => link.textContent).join() === 'web'");
@@ -435,20 +444,6 @@ fn user_can_diagnose_a_service_create_a_key_and_end_a_session() {
 }
 
 #[test]
-fn shows_a_dead_server_and_its_replacement() {
-    let mut machines = cluster(3, 1, &SOON);
-    let mut dead = machines.remove(follower(&machines, 3));
-    let mut page = page_of(&machines[0]);
-    page.until("document.querySelector('h1')");
-    page.view("servers", None, "3 of 3 desired");
-    assert_eq!(page.value("document.querySelectorAll('tbody tr').length"), Ok(json!(3)));
-    dead.kill();
-    page.until(&format!("{MAIN}.textContent.includes('Last: m4 became a server')"));
-    page.until(&format!("{MAIN}.textContent.includes('in place of {}: it is dead')", dead.name));
-    page.assert_accessible("a server replacement");
-}
-
-#[test]
 #[allow(clippy::print_stdout, reason = "prints timings for runs with `--nocapture`")]
 fn renders_only_the_visible_rows_of_thousands_of_services() {
     const SERVICES: usize = 5000;
@@ -467,7 +462,7 @@ fn renders_only_the_visible_rows_of_thousands_of_services() {
         let operations: Vec<Value> = (first..first + AT_ONCE).map(set).collect();
         assert!(machine.put("/v1/txn", &json!(operations).to_string()));
     }
-    let mut page = page_of(&machine);
+    let mut page = page_of(&machine, "services");
     page.set_display(1280, false);
     let is_whole = format!(
         "document.querySelector('table')?.ariaRowCount === '{}' && document.querySelector('tbody a')",

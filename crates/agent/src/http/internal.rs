@@ -1,7 +1,7 @@
 //! `/v1/internal/ui`: nodes and services with all their checks in one response, for web UIs.
 
 use corediscover_host::runtime::compute;
-use corediscover_model::api::summary::ServiceSummary;
+use corediscover_model::api::summary::{NodeSummary, ServiceSummary};
 use corediscover_model::api::{catalog as rows, health, json};
 use corediscover_model::catalog::{Catalog, NodeRow, Selection, key_of};
 use corediscover_model::limits::Repeats;
@@ -14,8 +14,13 @@ use super::response::ApiResponse;
 use crate::acl::Subject;
 use crate::handle::Topic;
 
+/// With `?summary`, counts take the place of the services and checks, which are megabytes in a large cluster.
 pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
+    if request.query.has("summary") {
+        let all = || ApiResponse::value(&read.catalog.nodes().map(NodeSummary::of).collect::<Vec<_>>());
+        return Ok(compute(read.is_large(), all).await?.meta(read.meta));
+    }
     Repeats::default().checks(read.catalog.checks())?;
     Ok(read.json_of_all(|out, catalog| json::list(out, catalog.nodes(), node_with_all)).await)
 }

@@ -1,10 +1,10 @@
-//! JSON for `/v1/internal/ui/services`: Consul's summary of each service, plus instance counts by health.
+//! JSON for `/v1/internal/ui`: summaries of services and nodes, with instance counts by health.
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::catalog::{Catalog, ServiceRow, Status};
+use crate::catalog::{Catalog, Instance, NodeRow, ServiceRow, Status};
 
 /// Instance and check counts for one service.
 #[derive(Debug, Serialize)]
@@ -53,6 +53,36 @@ impl<'a> ServiceSummary<'a> {
             instances_passing: count(&instances, Status::Passing),
             instances_warning: count(&instances, Status::Warning),
             instances_critical: count(&instances, Status::Critical),
+        }
+    }
+}
+
+/// Instance counts for one node. Consul has no such summary.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeSummary<'a> {
+    node: &'a str,
+    address: &'a str,
+    instance_count: usize,
+    instances_passing: usize,
+    instances_warning: usize,
+    instances_critical: usize,
+}
+
+impl<'a> NodeSummary<'a> {
+    /// Summarizes the node in `row`.
+    pub fn of(row: &'a NodeRow) -> Self {
+        let mut instances = [0; 3];
+        for service in row.services.values() {
+            instances[Instance { row, service }.status() as usize] += 1;
+        }
+        Self {
+            node: &row.node.node,
+            address: &row.node.address,
+            instance_count: row.services.len(),
+            instances_passing: instances[Status::Passing as usize],
+            instances_warning: instances[Status::Warning as usize],
+            instances_critical: instances[Status::Critical as usize],
         }
     }
 }

@@ -60,8 +60,9 @@ const FILES: &[File] = files! {
     "text/css; charset=utf-8": "ui.css";
     "image/svg+xml": "icon.svg";
     "text/javascript; charset=utf-8":
-        "api.js" "changes.js" "dialog.js" "dns.js" "dom.js" "editor.js" "gossip.js" "keys.js" "list.js" "main.js"
-        "nodes.js" "search.js" "servers.js" "services.js" "sessions.js" "values.js" "words.js";
+        "api.js" "changes.js" "cluster.js" "dialog.js" "dns.js" "dom.js" "editor.js" "health.js" "keys.js" "list.js"
+        "machines.js" "main.js" "overview.js" "routes.js" "search.js" "servers.js" "services.js" "sessions.js"
+        "values.js" "words.js";
 };
 
 /// Handles `/` by redirecting to the UI.

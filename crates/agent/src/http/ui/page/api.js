@@ -11,9 +11,11 @@ const RETRY_MS = 1000;
 
 /** Statuses from a proxy that cannot reach the agent, or from an agent that is shutting down. */
 const AWAY = [502, 503, 504];
+/** A new member also responds with 503 until it has reached a leader. */
+const isUnjoined = (status, text) => status === 503 && text.startsWith('No cluster leader');
 
 /** An error response. The message is the response body, or just the status if the body is a proxy's HTML page. */
-class Refusal extends Error {
+export class Refusal extends Error {
   constructor(status, text) {
     super((!/^\s*</.test(text) && text.trim()) || `status ${status}`);
     this.status = status;
@@ -89,7 +91,7 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
   try {
     answer = await fetch(`..${url}`, { method, body, signal: end, headers, cache: 'no-store', redirect: 'error' });
     text = await answer.text();
-    if (AWAY.includes(answer.status)) throw new Refusal(answer.status, text);
+    if (AWAY.includes(answer.status) && !isUnjoined(answer.status, text)) throw new Refusal(answer.status, text);
   } catch (error) {
     if (!signal?.aborted) note({ answers: false, since: connection.answers ? Date.now() : connection.since });
     throw error;
@@ -117,9 +119,17 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
 }
 
 const pause = (ms, signal) => new Promise(done => {
-  const timer = setTimeout(done, ms);
-  signal.addEventListener('abort', () => { clearTimeout(timer); done(); }, { once: true });
+  const end = () => {
+    clearTimeout(timer);
+    signal.removeEventListener('abort', end);
+    done();
+  };
+  const timer = setTimeout(end, ms);
+  signal.addEventListener('abort', end);
 });
+
+/** The loads that have not had their first result. The view is busy until there are none. */
+const loading = new Set();
 
 /**
  * Keeps a view up to date until the returned function is called.
@@ -135,11 +145,15 @@ export function follow(load, show, { every = PAUSE_MS, failed = () => {} } = {})
   const stop = new AbortController();
   const view = document.querySelector('main');
   view.setAttribute('aria-busy', 'true');
+  loading.add(stop);
+  const settle = () => {
+    if (loading.delete(stop) && loading.size === 0) view.removeAttribute('aria-busy');
+  };
   let index = 0;
   let asking = new AbortController();
   const hide = () => { if (document.hidden) asking.abort(); };
   document.addEventListener('visibilitychange', hide, { signal: stop.signal });
-  stop.signal.addEventListener('abort', () => asking.abort());
+  stop.signal.addEventListener('abort', () => { asking.abort(); settle(); });
 
   const stale = url => url + (url.includes('?') ? '&' : '?') + 'stale';
   const get = async (url, options) => (await ask(stale(url), { ...options, signal: asking.signal })).data;
@@ -165,14 +179,16 @@ export function follow(load, show, { every = PAUSE_MS, failed = () => {} } = {})
         const data = await load(wait, get);
         if (stop.signal.aborted) return;
         show(data);
-        view.removeAttribute('aria-busy');
+        settle();
         await pause(every, stop.signal);
       } catch (error) {
         if (stop.signal.aborted) return;
+        // A new member refuses blocking queries, but serves the same read without an index.
+        const isRepeatable = index > 0 && isUnjoined(error.status, error.message);
         index = 0;
-        if (asking.signal.aborted) continue;
+        if (asking.signal.aborted || isRepeatable) continue;
         if (connection.answers) {
-          view.removeAttribute('aria-busy');
+          settle();
           failed(error);
         }
         await pause(RETRY_MS, stop.signal);

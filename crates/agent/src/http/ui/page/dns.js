@@ -3,7 +3,7 @@
 
 import { follow, path } from './api.js';
 import { draw, h } from './dom.js';
-import { command, facts, link, name, number, place, plain, refusal, socket, state } from './words.js';
+import { command, facts, link, name, number, output, place, refusal, sentence, socket, state } from './words.js';
 
 /** The poll interval. The explain endpoint does not support blocking queries. */
 const EVERY_MS = 2000;
@@ -11,12 +11,9 @@ const TYPES = ['ANY', 'A', 'AAAA', 'SRV', 'TXT', 'PTR', 'SOA', 'NS'];
 const STATES = { fine: 'passing', doubtful: 'warning', missing: 'critical' };
 const CODES = { NOERROR: 'the name exists', NXDOMAIN: 'there is no such name', REFUSED: 'this agent does not answer for it' };
 
-/** Renders a sentence from the agent, with names and commands in backticks as code. */
-const sentence = text => text.split('`').map((part, at) => (at % 2 === 1 ? h('code', null, plain(part)) : part));
-
 const problem = ({ Text, Output, Remedy }) => [
   h('p', null, sentence(Text)),
-  Output && h('pre', { tabindex: '0', 'aria-label': 'Output' }, Output),
+  Output && output(Output),
   Remedy && h('p', null, h('b', null, 'Fix: '), sentence(Remedy)),
 ];
 
@@ -36,7 +33,7 @@ const chain = found => h('li', { 'data-key': `${found.Node} ${found.ID}`, class:
     name(found.ID || found.Container || found.Node)),
   facts([
     ['Service', found.Service && link('service', found.Service)],
-    ['Node', found.Node && link('node', found.Node)],
+    ['Machine', found.Node && link('machine', found.Node)],
     ['Address', found.Address && name(socket(found.Address, found.Port))],
   ]),
   h('div', null, links(found.Links)));
@@ -89,7 +86,7 @@ export function dns(main, item = '', query) {
     h('label', { for: 'type' }, 'Type'), choice,
     h('button', { class: 'primary' }, 'Look up')),
     item ? '' : h('p', { class: 'quiet' },
-      'Enter a DNS name, service, node or container ID. Leave the field empty to list everything that is not in DNS.'),
+      'Enter a DNS name, service, machine or container ID. Leave the field empty to list everything that is not in DNS.'),
     body);
   const asked = query.has('type') ? `?type=${encodeURIComponent(type)}` : '';
   return follow((_, get) => get(path`/v1/agent/explain/${item}` + asked), found => draw(body, explanation(found)),

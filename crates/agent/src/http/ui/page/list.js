@@ -1,6 +1,7 @@
-// A virtualized table: only the visible rows are in the DOM.
+// Long lists: a virtualized table, of which only the visible rows are in the DOM, and a list that starts short.
 
 import { SAME, draw, h } from './dom.js';
+import { number } from './words.js';
 
 /** Extra rows rendered above and below the viewport, for fast scrolling and the Tab key. */
 const SPARE = 20;
@@ -99,4 +100,18 @@ export function list(label, columns, cells, key) {
       removeEventListener('resize', soon);
     },
   };
+}
+
+/**
+ * Returns a function that renders a list of class `kind` with its first `limit` items, and a button for the rest. It is for
+ * items of different heights, which cannot be virtualized. `redraw` is called when the button is pressed.
+ */
+export function shortened(redraw, limit = 100) {
+  let isWhole = false;
+  const onclick = () => { isWhole = !isWhole; redraw(); };
+  return (kind, items, render) => [
+    h('ul', { class: kind }, (isWhole ? items : items.slice(0, limit)).map(item => render(item))),
+    items.length > limit && h('p', null,
+      h('button', { type: 'button', onclick }, isWhole ? `Show the first ${limit}` : `Show all ${number(items.length)}`)),
+  ];
 }

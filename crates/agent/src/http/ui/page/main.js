@@ -6,10 +6,10 @@ import { command, name, plain, span } from './words.js';
 import { changes } from './changes.js';
 import { secret } from './dialog.js';
 import { dns } from './dns.js';
-import { gossip } from './gossip.js';
 import { key, keys, newKey } from './keys.js';
-import { node, nodes } from './nodes.js';
-import { servers } from './servers.js';
+import { machine, machines } from './machines.js';
+import { overview } from './overview.js';
+import { routes } from './routes.js';
 import { service, services } from './services.js';
 import { sessions } from './sessions.js';
 
@@ -18,18 +18,23 @@ import { sessions } from './sessions.js';
  * URL and its query, and returns a function that closes it.
  */
 const VIEWS = {
+  overview: [overview, 'Overview'],
   services: [services, 'Services'],
   service: [service, 'Services'],
-  nodes: [nodes, 'Nodes'],
-  node: [node, 'Nodes'],
+  machines: [machines, 'Machines'],
+  machine: [machine, 'Machines'],
+  routes: [routes, 'Routes'],
   keys: [keys, 'Keys'],
   key: [key, 'Keys'],
   'new-key': [newKey, 'Keys'],
   sessions: [sessions, 'Sessions'],
-  servers: [servers, 'Servers'],
-  gossip: [gossip, 'Gossip'],
   changes: [changes, 'Changes'],
   dns: [dns, 'DNS'],
+  // Bookmarks may have the URLs of release 0.2.
+  nodes: [machines, 'Machines'],
+  node: [machine, 'Machines'],
+  gossip: [machines, 'Machines'],
+  servers: [(parent, item) => machines(parent, item, new URLSearchParams({ show: 'servers' })), 'Machines'],
 };
 
 const main = document.querySelector('main');
@@ -47,7 +52,7 @@ function open(isFirst) {
   const [address, query] = location.hash.slice(2).split('?');
   const slash = address.indexOf('/');
   const [wanted, item] = slash < 0 ? [address] : [address.slice(0, slash), decoded(address.slice(slash + 1))];
-  const view = Object.hasOwn(VIEWS, wanted) ? wanted : 'services';
+  const view = Object.hasOwn(VIEWS, wanted) ? wanted : 'overview';
   const [start, entry] = VIEWS[view];
   for (const link of document.querySelectorAll('nav a')) {
     const isCurrent = link.textContent === entry;

@@ -1,14 +1,10 @@
-// The servers view: the Raft leader, replication lag, and server replacements.
+// The parts of views that describe the servers: the Raft leader, replication lag, and server replacements.
 
-import { follow } from './api.js';
-import { draw, h } from './dom.js';
-import { command, count, facts, link, name, number, refusal, span, state } from './words.js';
+import { connection } from './api.js';
+import { isSilent } from './cluster.js';
+import { h } from './dom.js';
+import { command, count, facts, link, name, number, span, state } from './words.js';
 
-/** The poll interval. The leader's report does not support blocking queries. */
-const EVERY_MS = 1500;
-/** A server counts as not responding after this long without contact. Heartbeats come several times a second. */
-const CONTACT_MS_MAX = 10_000;
-const NONE_TO_SPARE = 'none: one more failure stops all writes';
 const MODE = {
   auto: after => `A server that is dead for ${after} is replaced by a client.`,
   propose: after => `A replacement is proposed for a server that is dead for ${after}.`,
@@ -16,86 +12,102 @@ const MODE = {
 };
 
 const COLUMNS = [
-  ['Server'], ['Role'], ['State'], ['Entries behind', 'amount'], ['Last contact', 'amount wide'], ['Address', 'wide'],
+  ['Server'], ['State'], ['Role'], ['Entries behind', 'amount'], ['Last contact', 'amount wide'], ['Address', 'wide'],
 ];
 
-const heard = ({ Leader, LastContactMs: ms }) => {
-  if (Leader) return '–';
-  if (ms === null || ms === undefined) return 'never';
+/** A token without `operator:read` cannot tell learners from voters, so all servers count then. */
+const voters = ({ servers }) => servers.filter(server => server.Voter !== false);
+
+/** Names a server by its address if ACLs hide its name. */
+export const serverLink = server => (server.Node ? link('machine', server.Node) : name(server.Address));
+
+export function lastContact({ Leader, LastContactMs: ms }) {
+  if (Leader || ms === undefined) return undefined;
+  if (ms === null) return 'never';
   return ms < 1000 ? `${ms} ms ago` : `${span(ms / 1000)} ago`;
-};
-
-function stateOf({ Leader, Up, LastContactMs, DeadForSeconds }) {
-  if (!Up) return state('critical', DeadForSeconds ? `dead for ${span(DeadForSeconds)}` : 'dead');
-  if (!Leader && !(LastContactMs <= CONTACT_MS_MAX)) return state('warning', 'not responding');
-  return state('passing', 'up');
 }
 
-function table(servers) {
-  const last = Math.max(...servers.map(server => server.LastIndex ?? 0));
-  const lag = server => (server.LastIndex === null ? '–' : number(last - server.LastIndex));
-  const row = server => h('tr', { 'data-key': server.RaftID },
-    h('th', { scope: 'row' }, link('node', server.Node)),
-    h('td', null, server.Leader ? h('b', null, 'leader') : (server.Voter ? 'voter' : 'learner')),
-    h('td', null, stateOf(server)),
-    h('td', { class: 'amount' }, lag(server)),
-    h('td', { class: 'amount wide' }, heard(server)),
-    h('td', { class: 'wide' }, name(server.Address)));
-  const head = COLUMNS.map(([title, kind]) => h('th', { scope: 'col', class: kind }, title));
-  return h('table', { 'aria-label': 'Servers' },
-    h('thead', null, h('tr', null, head)), h('tbody', null, servers.map(row)));
+export function entriesBehind(server, { report, servers }) {
+  if (!report || server.LastIndex === null) return undefined;
+  return number(Math.max(...servers.map(other => other.LastIndex ?? 0)) - server.LastIndex);
 }
 
-function changes({ Mode, ReplaceAfter, Wanted, Servers, Pending, Proposal, Last, Reason }) {
-  const voters = Servers.filter(server => server.Voter).length;
+/** A server's state and its label, from the leader's report or else from gossip. */
+export function serverState(server, { raft, machines }) {
+  if (!raft.report) {
+    const gossip = machines.find(machine => machine.server === server)?.gossip;
+    if (!gossip) return ['quiet', 'unknown'];
+    return [gossip === 'alive' ? 'passing' : 'critical', gossip];
+  }
+  if (!server.Up) return ['critical', server.DeadForSeconds ? `dead for ${span(server.DeadForSeconds)}` : 'dead'];
+  return isSilent(server) ? ['warning', 'no contact'] : ['passing', 'up'];
+}
+
+function tolerance(raft) {
+  const spare = raft.health.FailureTolerance;
+  if (spare > 0) return count(spare, 'server');
+  return state('warning', voters(raft).length > 1 ? 'none: one more failure stops all writes' : 'none: there is only one server');
+}
+
+export function raftFacts(raft) {
+  const { servers, report, health } = raft;
+  const leader = servers.find(server => server.Leader);
+  const amount = voters(raft).length;
+  return facts([
+    ['Leader', leader ? serverLink(leader) : state('critical', 'none')],
+    report
+      ? ['Voters', `${number(amount)} of ${number(report.Wanted)} desired`]
+      : ['Servers', amount > 1 && `${number(amount)}, of which ${number(Math.floor(amount / 2) + 1)} must reach each other`],
+    health && ['Failure tolerance', tolerance(raft)],
+    health && ['Term', number(Math.max(0, ...Object.values(health.Servers).map(server => server.LastTerm)))],
+  ]);
+}
+
+/** Explains why a failed machine can have healthy instances. */
+export const outdated = () => !connection.leader && h('p', { class: 'now' },
+  'Services, instances and checks are shown as they were under the last leader, even on machines that have failed since.');
+
+/** Renders the notices about the cluster that an operator may have to act on. */
+export function notices({ nodes, raft, otherClusters }) {
+  const { Wanted, Pending, Proposal, Reason } = raft.report ?? {};
   return [
-    h('h2', null, 'Replacements'),
-    h('p', null, MODE[Mode]?.(ReplaceAfter) ?? `Mode ${Mode}.`),
+    nodes.length > 0 && outdated(),
+    otherClusters.length > 0 && h('p', { class: 'now' },
+      'This agent is configured to join machines that belong to another cluster. ',
+      h('code', null, 'corediscover doctor'), ' lists them and suggests a fix.'),
     Pending && h('p', { class: 'now' },
-      state('warning', 'In progress'), ' ', link('node', Pending.Node), ` is becoming a server: ${Pending.Purpose}.`),
+      state('warning', 'In progress'), ' ', link('machine', Pending.Node), ` is becoming a server: ${Pending.Purpose}.`),
     Proposal && h('div', { class: 'now' },
-      h('p', null, state('warning', 'Proposed'), ' ', link('node', Proposal.New), ' to replace ',
-        link('node', Proposal.Old), '. To apply this, run:'),
+      h('p', null, state('warning', 'Proposed'), ' ', link('machine', Proposal.New), ' to replace ',
+        link('machine', Proposal.Old), '. To apply this, run:'),
       command('corediscover operator servers replace')),
-    !Pending && voters < Wanted && Reason && h('p', { class: 'now' }, state('warning', 'Not possible'), ` ${Reason}`),
-    Last && h('p', null, 'Last: ', link('node', Last.New),
-      ` became a server on ${new Date(Last.At).toLocaleString('en-GB')}: ${Last.Purpose}.`),
+    !Pending && voters(raft).length < Wanted && Reason && h('p', { class: 'now' }, state('warning', 'Too few servers'), ` ${Reason}`),
   ];
 }
 
-export function servers(main) {
-  const body = h('div');
-  main.append(h('h1', null, 'Servers'), body);
-  const fresh = async get => {
-    const [report, health] = await Promise.all([get('/v1/operator/servers'), get('/v1/operator/autopilot/state')]);
-    return { report, health };
-  };
-  return follow(async (_, get) => {
-    try {
-      return await fresh(get);
-    } catch (error) {
-      // Without a leader, this agent can still list the servers.
-      return { error, known: await get('/v1/operator/raft/configuration') };
-    }
-  }, ({ report, health, error, known }) => {
-    if (error) {
-      const majority = Math.floor(known.Servers.length / 2) + 1;
-      draw(body, refusal(error),
-        h('p', null, `${count(known.Servers.length, 'server')}, of which ${number(majority)} must reach each other:`),
-        h('ul', null, known.Servers.map(server => h('li', null, link('node', server.Node), ' ', name(server.Address)))));
-      return;
-    }
-    const leader = report.Servers.find(server => server.Leader);
-    const voters = report.Servers.filter(server => server.Voter).length;
-    const spare = health.FailureTolerance;
-    draw(body,
-      facts([
-        ['Leader', leader && link('node', leader.Node)],
-        ['Term', number(health.Servers[Object.keys(health.Servers)[0]]?.LastTerm ?? 0)],
-        ['Voters', `${number(voters)} of ${number(report.Wanted)} desired`],
-        ['Failure tolerance', spare > 0 ? number(spare) : state('warning', voters > 1 ? NONE_TO_SPARE : 'none: there is only one server')],
-      ]),
-      table(report.Servers),
-      changes(report));
-  }, { every: EVERY_MS, failed: error => draw(body, refusal(error)) });
+const replacements = ({ Mode, ReplaceAfter, Last }) => [
+  h('h2', null, 'Replacements'),
+  h('p', null, MODE[Mode]?.(ReplaceAfter) ?? `Mode ${Mode}.`),
+  Last && h('p', null, 'Last: ', link('machine', Last.New),
+    ` became a server on ${new Date(Last.At).toLocaleString('en-GB')}: ${Last.Purpose}.`),
+];
+
+/** Renders a table of `servers`, and the cluster's replacements. */
+export function replication(servers, cluster) {
+  const { raft } = cluster;
+  const row = server => h('tr', { 'data-key': server.RaftID ?? server.Address },
+    h('th', { scope: 'row' }, serverLink(server)),
+    h('td', null, state(...serverState(server, cluster))),
+    h('td', null, server.Leader ? h('b', null, 'leader') : { true: 'voter', false: 'learner' }[server.Voter] ?? 'server'),
+    h('td', { class: 'amount' }, entriesBehind(server, raft) ?? '–'),
+    h('td', { class: 'amount wide' }, lastContact(server) ?? '–'),
+    h('td', { class: 'wide' }, name(server.Address)));
+  const head = COLUMNS.map(([title, kind]) => h('th', { scope: 'col', class: kind }, title));
+  return [
+    h('table', { class: 'servers', 'aria-label': 'Servers' },
+      h('thead', null, h('tr', null, head)), h('tbody', null, servers.map(row))),
+    raft.report ? replacements(raft.report) : h('p', { class: 'quiet' }, raft.error.status === 403
+      ? ['Replication and replacements need a token with ', h('code', null, 'operator:read'), '.']
+      : raft.error.message),
+  ];
 }

@@ -31,7 +31,7 @@ export function sessions(main, item) {
     h('h2', null, name(session.Name || session.ID)),
     facts([
       ['Holds', locks.length > 0 ? locks.map((lock, at) => [at > 0 && ', ', link('key', lock.Key)]) : 'no lock'],
-      ['Node', link('node', session.Node)],
+      ['Machine', link('machine', session.Node)],
       ['ID', name(session.ID)],
       ['TTL', session.TTL && name(session.TTL)],
       ['Required checks', needed(session).map((check, at) => [at > 0 && ', ', name(check)])],

@@ -43,6 +43,9 @@ export const number = value => NUMBER.format(value);
 /** “1 node”, “3 nodes”. */
 export const count = (value, noun, nouns = `${noun}s`) => `${number(value)} ${value === 1 ? noun : nouns}`;
 
+/** “2 of 3”. */
+export const share = (part, total) => `${number(part)} of ${number(total)}`;
+
 const SPANS = [[86400, 'd'], [3600, 'h'], [60, 'min'], [1, 's']];
 
 /** Formats seconds in the largest whole unit: “40 s”, “3 min”, “2 h”. */
@@ -56,40 +59,11 @@ const DAY = new Intl.DateTimeFormat('en-GB', { weekday: 'long', day: 'numeric', 
 export const clock = date => CLOCK.format(date);
 export const day = date => DAY.format(date);
 
-const WORST = ['passing', 'warning', 'critical'];
+/** Renders a sentence from the agent, with names and commands in backticks as code. */
+export const sentence = text => text.split('`').map((part, at) => (at % 2 === 1 ? h('code', null, plain(part)) : part));
 
-/** The state of an instance or node: the worst of its checks. Maintenance is a critical check, but is reported by name. */
-export function worst(checks) {
-  if (checks.some(({ CheckID }) => CheckID === '_node_maintenance' || CheckID.startsWith('_service_maintenance:'))) {
-    return 'maintenance';
-  }
-  return WORST[Math.max(0, ...checks.map(({ Status }) => WORST.indexOf(Status)))];
-}
-
-const RANK = ['critical', 'maintenance', 'warning', 'passing'];
-
-/** Sorts a list with the worst state first. `checksOf` returns the checks of an item. */
-export function worstFirst(list, checksOf) {
-  const rank = item => RANK.indexOf(worst(checksOf(item)));
-  return list.toSorted((a, b) => rank(a) - rank(b));
-}
-
-/** Renders failing checks with their notes and output, and passing checks in a collapsed section. */
-export function checks(list) {
-  const failing = worstFirst(list.filter(({ Status }) => Status !== 'passing'), check => [check]);
-  const passing = list.filter(({ Status }) => Status === 'passing');
-  const row = check => h('li', { 'data-key': `${check.Node} ${check.CheckID}` },
-    state(check.Status), ' ', name(check.Name || check.CheckID),
-    check.Type && h('span', { class: 'quiet' }, ` ${check.Type}${check.Interval ? ` every ${check.Interval}` : ''}`),
-    check.Notes && h('p', { class: 'quiet' }, check.Notes),
-    check.Output && h('pre', { tabindex: '0', 'aria-label': 'Output' }, check.Output));
-  return [
-    failing.length > 0 && h('ul', { class: 'checks' }, failing.map(row)),
-    passing.length > 0 && h('details', { class: 'checks' },
-      h('summary', null, state('passing', `${count(passing.length, 'check')} ${passing.length === 1 ? 'passes' : 'pass'}`)),
-      h('ul', null, passing.map(row))),
-  ];
-}
+/** Renders the output of a check. */
+export const output = text => h('pre', { tabindex: '0', 'aria-label': 'Output' }, text);
 
 /** Renders name-value pairs as a definition list. */
 export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(pair => pair && pair[1])
