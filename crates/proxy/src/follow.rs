@@ -19,6 +19,10 @@ const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LAST: Duration = Duration::from_secs(5);
 /// Number of failed queries after which a service is treated as empty, so that it does not hold up the others.
 const FAILURES_MAX: u32 = 3;
+/// The delay between two queries for a service, for each of its instances and at most. Every response lists
+/// all instances, so a large service that changes often would otherwise keep the agent and the proxy busy.
+const DELAY_PER_INSTANCE: Duration = Duration::from_micros(100);
+const DELAY_MAX: Duration = Duration::from_secs(1);
 /// HTTP status for keys that do not exist.
 const NOT_FOUND: u16 = 404;
 
@@ -46,11 +50,13 @@ struct Query {
     failures: u32,
     /// Whether a stale read is acceptable.
     takes_copy: bool,
+    /// The number of instances in the previous response.
+    instances: usize,
 }
 
 impl Query {
     fn new(subject: Subject) -> Self {
-        Self { subject, index: 0, failures: 0, takes_copy: false }
+        Self { subject, index: 0, failures: 0, takes_copy: false, instances: 0 }
     }
 
     /// Sends the query, after a backoff if it has failed before.
@@ -58,6 +64,9 @@ impl Query {
         if self.failures > 0 {
             let pause = RETRY_FIRST.saturating_mul(1 << (self.failures - 1).min(16));
             tokio::time::sleep(pause.min(RETRY_LAST)).await;
+        } else if self.instances > 0 {
+            let instances = u32::try_from(self.instances).unwrap_or(u32::MAX);
+            tokio::time::sleep(DELAY_PER_INSTANCE.saturating_mul(instances).min(DELAY_MAX)).await;
         }
         let mut options: Vec<(&str, &str)> =
             options.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -105,6 +114,9 @@ pub(super) async fn follow(
                 // missed.
                 query.index = if index < query.index { 0 } else { index };
                 (query.failures, query.takes_copy) = (0, false);
+                if let Subject::Service(name) = &query.subject {
+                    query.instances = known.catalog.services.get(name).map_or(0, |all| all.len());
+                }
             }
             Err(error) => {
                 query.index = 0;

@@ -141,11 +141,12 @@ fn http(text: &mut String, settings: &Settings, limits: &Limits, build: Build) -
     let Limits { connect, client, server, .. } = limits;
     let resend = if settings.resends { " empty-response" } else { "" };
     let idle_close = if build.has_idle_close { format!("option {IDLE_CLOSE}\n    ") } else { String::new() };
+    // `static-rr` would rebuild a table in quadratic time whenever a server is enabled or disabled.
     write!(
         text,
         "\ndefaults\n    \
          mode http\n    \
-         balance static-rr\n    \
+         balance roundrobin\n    \
          option forwardfor\n    \
          {idle_close}\
          option redispatch 1\n    \
@@ -267,10 +268,11 @@ fn servers(text: &mut String, backend: &Backend) -> fmt::Result {
             Wire::Tls => " ssl verify none",
             Wire::ProxyHeader => " send-proxy",
         };
-        let name = server(number);
+        // HAProxy compares the name of each server that has no id with the names of all others.
+        let (name, id) = (server(number), number + 1);
         match &slot.holds {
-            Some((_, address)) => writeln!(text, "    server {name} {address}{options}")?,
-            None => writeln!(text, "    server {name} {NOWHERE}{options} disabled")?,
+            Some((_, address)) => writeln!(text, "    server {name} {address} id {id}{options}")?,
+            None => writeln!(text, "    server {name} {NOWHERE} id {id}{options} disabled")?,
         }
     }
     Ok(())
@@ -314,10 +316,10 @@ mod tests {
             "\n    maxconn 462\n",
             "\n    stats socket '/run/a/1.sock' mode 600 level admin expose-fd listeners\n",
             "\nfrontend http:\n    bind 0.0.0.0:80\n    http-request disable-l7-retry unless METH_GET\n",
-            "\nbackend web\n    server s1 10.0.0.1:32768\n    server s2 127.0.0.1:1 disabled\n    server s3 127.0.0.1:1 disabled\n",
-            "\nbackend a.b:x:y\n    http-request set-path /%[path,bytes(3)]\n    server s1 10.0.0.1:80\n",
+            "\nbackend web\n    server s1 10.0.0.1:32768 id 1\n    server s2 127.0.0.1:1 id 2 disabled\n    server s3 127.0.0.1:1 id 3 disabled\n",
+            "\nbackend a.b:x:y\n    http-request set-path /%[path,bytes(3)]\n    server s1 10.0.0.1:80 id 1\n",
             "\nlisten tcp:5432\n    bind 0.0.0.0:5432\n    server s1 ",
-            "\n    server s1 10.0.0.1:80 send-proxy\n    server s2 127.0.0.1:1 send-proxy disabled\n",
+            "\n    server s1 10.0.0.1:80 id 1 send-proxy\n    server s2 127.0.0.1:1 id 2 send-proxy disabled\n",
             "\n    option forwardfor\n    option idle-close-on-response\n    option redispatch 1\n",
             "\nfrontend statistics:\n    bind 127.0.0.1:1936\n",
         ] {

@@ -1,12 +1,11 @@
 //! Commands for HAProxy's runtime API, which keep a running process in sync with the catalog.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// Maximum number of commands per request, which must fit in one HAProxy buffer (16 KiB).
 pub const COMMANDS_MAX: usize = 10;
-/// Prefixes of HAProxy's error messages about maps.
-const COMPLAINTS: [&str; 3] = ["Unknown", "entry not found", "'"];
+/// Prefixes of the messages with which HAProxy confirms a server's address.
+const CONFIRMATIONS: [&str; 4] = ["IP changed", "port changed", "no need to change", "nothing changed"];
 
 /// A runtime API command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,20 +50,16 @@ pub(super) fn server(slot: usize) -> String {
     format!("s{}", slot + 1)
 }
 
-/// Builds a request from at most [`COMMANDS_MAX`] commands. `map` is the path of the URL map file. The
-/// request also queries the state of the backends, for [`refusal`].
+/// Builds a request from at most [`COMMANDS_MAX`] commands. `map` is the path of the URL map file.
 pub fn request(commands: &[Command], map: &str) -> String {
     let mut texts = Vec::new();
-    let mut backends = BTreeSet::new();
     for command in commands {
         texts.push(match command {
             Command::Serve { backend, slot, address } => {
-                backends.insert(backend);
                 let server = format!("set server {backend}/{}", server(*slot));
                 format!("{server} addr {} port {};{server} state ready", address.ip(), address.port())
             }
             Command::Rest { backend, slot } => {
-                backends.insert(backend);
                 format!("set server {backend}/{} state maint", server(*slot))
             }
             Command::Lead { url, backend } => format!("add map {map} {url} {backend}"),
@@ -72,56 +67,25 @@ pub fn request(commands: &[Command], map: &str) -> String {
             Command::Forget { url } => format!("del map {map} {url}"),
         });
     }
-    texts.extend(backends.iter().map(|backend| format!("show servers state {backend}")));
     texts.join(";")
 }
 
-/// Checks the response for a command that had no effect, and describes it. Human-readable messages differ
-/// between HAProxy versions, so server commands are verified by the servers' state.
-pub fn refusal(commands: &[Command], answer: &str) -> Option<String> {
-    if let Some(line) = answer.lines().find(|line| COMPLAINTS.iter().any(|start| line.starts_with(start))) {
+/// Checks the response for a command that had no effect, and describes it.
+///
+/// A successful command prints at most a confirmation, and then an empty line. Any other message counts as a
+/// refusal, so an unknown wording costs only a reload. The servers' state is not read back, because HAProxy
+/// can only list a whole backend.
+pub fn refusal(commands: &[Command], response: &str) -> Option<String> {
+    let is_success =
+        |line: &str| line.is_empty() || CONFIRMATIONS.iter().any(|start| line.starts_with(start));
+    if let Some(line) = response.lines().find(|line| !is_success(line)) {
         return Some(line.to_owned());
     }
-    let rows: Vec<ServerState> = answer.lines().filter_map(ServerState::read).collect();
-    let is_done = |command: &&Command| {
-        let (backend, slot, address) = match command {
-            Command::Serve { backend, slot, address } => (backend, slot, Some(*address)),
-            Command::Rest { backend, slot } => (backend, slot, None),
-            _ => return true,
-        };
-        let row = rows.iter().find(|row| row.backend == backend && row.server == server(*slot));
-        row.is_some_and(|row| row.serves_at == address)
-    };
-    match commands.iter().find(|command| !is_done(command))? {
-        Command::Serve { backend, slot, address } => {
-            Some(format!("enabling the server {backend}/{} at {address} had no effect", server(*slot)))
-        }
-        Command::Rest { backend, slot } => {
-            Some(format!("disabling the server {backend}/{} had no effect", server(*slot)))
-        }
-        // Map commands always count as done above.
-        _ => None,
-    }
-}
-
-/// A row of `show servers state`.
-struct ServerState<'a> {
-    backend: &'a str,
-    server: &'a str,
-    /// The server's address, or `None` if it is down or in maintenance.
-    serves_at: Option<SocketAddr>,
-}
-
-impl<'a> ServerState<'a> {
-    /// Parses a row in format 1, which every HAProxy version since 1.8 writes.
-    fn read(line: &'a str) -> Option<Self> {
-        let columns: Vec<&str> = line.split(' ').collect();
-        let column = |number: usize| columns.get(number).copied();
-        let address = SocketAddr::new(column(4)?.parse().ok()?, column(18)?.parse().ok()?);
-        let is_forced_down = column(6)?.parse::<u32>().ok()? & 1 == 1;
-        let serves_at = (column(5)? != "0" && !is_forced_down).then_some(address);
-        Some(Self { backend: column(1)?, server: column(3)?, serves_at })
-    }
+    // `Serve` consists of two of HAProxy's commands.
+    let sent =
+        commands.len() + commands.iter().filter(|command| matches!(command, Command::Serve { .. })).count();
+    let done = response.lines().filter(|line| line.is_empty()).count();
+    (done < sent).then(|| format!("it closed the connection after {done} of {sent} commands"))
 }
 
 #[cfg(test)]
@@ -133,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn request_contains_commands_and_queries_backend_state() {
+    fn request_contains_only_the_commands() {
         let backend = || "web".to_owned();
         let commands = [
             serve(0, "10.0.0.1:80"),
@@ -154,24 +118,24 @@ mod tests {
                 "set map /run/1.map a. web",
                 "del map /run/1.map b.",
                 "set server web/s3 state maint",
-                "show servers state web",
             ]
         );
     }
 
     #[test]
     fn detects_command_that_had_no_effect() {
-        let answer = "no need to change the addr, port changed from '1' to '80' by 'stats socket command'\n\n1\n\
-            # be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state …\n\
-            6 web 1 s1 10.0.0.1 2 4 1 1 1 1 0 2 0 0 0 0 - 80 - 0 0 - - 0\n\
-            6 web 2 s2 fd00::1 0 1 1 1 0 1 0 0 8 0 0 0 - 80 - 0 0 - - 0\n\n";
-        let rest = |slot| Command::Rest { backend: "web".to_owned(), slot };
-        assert_eq!(refusal(&[serve(0, "10.0.0.1:80"), rest(1)], answer), None);
-        for command in [rest(0), rest(2), serve(1, "[fd00::1]:80"), serve(0, "10.0.0.1:81")] {
-            assert!(
-                refusal(std::slice::from_ref(&command), answer).unwrap().contains("no effect"),
-                "{command:?}"
-            );
+        let commands = [serve(0, "10.0.0.1:80"), Command::Rest { backend: "web".to_owned(), slot: 1 }];
+        for (response, wanted) in [
+            (
+                "no need to change the addr, port changed from '1' to '80' by 'stats socket command'\n\n\n\n",
+                None,
+            ),
+            ("IP changed from '127.0.0.1' to '10.0.0.1' by 'stats socket command'\n\n\n\n", None),
+            ("nothing changed\n\n\nNo such server.\n\n", Some("No such server.")),
+            ("Invalid addr 'x'\n\n\n\n", Some("Invalid addr 'x'")),
+            ("nothing changed\n\n\n", Some("it closed the connection after 2 of 3 commands")),
+        ] {
+            assert_eq!(refusal(&commands, response).as_deref(), wanted, "{response}");
         }
         let lead = Command::Lead { url: "a.".to_owned(), backend: "web".to_owned() };
         let refused = refusal(&[lead], "Unknown map identifier. Please use #<id> or <file>.\n\n");

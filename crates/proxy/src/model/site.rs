@@ -1,6 +1,6 @@
 //! Tracks the state of a running HAProxy: its backends with their server slots, and the URL map.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use super::groups::{Group, Groups, InstanceId, Kind, Member};
@@ -162,24 +162,25 @@ impl Backend {
                 _ => vacated.push(number),
             }
         }
+        // Free slots are used first, so that old instances serve until the new ones are enabled.
+        let free = (0..self.slots.len()).filter(|number| self.slots[*number].holds.is_none());
+        let mut available: BTreeMap<Wire, VecDeque<usize>> = BTreeMap::new();
+        for number in free.chain(vacated) {
+            available.entry(self.slots[number].wire).or_default().push_back(number);
+        }
         let mut is_enough = true;
         for (id, member) in arriving {
-            let fits = |slot: &Slot| slot.wire == member.wire;
-            let free = self.slots.iter().position(|slot| fits(slot) && slot.holds.is_none());
-            let taken_over = || {
-                let position = vacated.iter().position(|number| fits(&self.slots[*number]))?;
-                Some(vacated.remove(position))
-            };
-            let Some(number) = free.or_else(taken_over) else {
+            let Some(number) = available.get_mut(&member.wire).and_then(VecDeque::pop_front) else {
                 is_enough = false;
                 continue;
             };
             self.slots[number].holds = Some((id.clone(), member.address));
             commands.push(serve(number, member.address));
         }
-        for slot in vacated {
-            self.slots[slot].holds = None;
-            leaving.push(Command::Rest { backend: name.to_owned(), slot });
+        for slot in available.into_values().flatten() {
+            if self.slots[slot].holds.take().is_some() {
+                leaving.push(Command::Rest { backend: name.to_owned(), slot });
+            }
         }
         is_enough
     }
