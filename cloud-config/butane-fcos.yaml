@@ -19,6 +19,9 @@ systemd:
         Type=notify
         TimeoutStartSec=0
         TimeoutStopSec=30
+        KillMode=mixed
+        RestartKillSignal=SIGINT
+        Environment=COREDISCOVER_SKIP_LEAVE_ON_INTERRUPT=true
         ExecStart=/usr/local/bin/corediscover bootstrap \
           --etcd http://127.0.0.1:2379 \
           --machine-id-file /etc/machine-id \

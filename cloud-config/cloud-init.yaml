@@ -46,6 +46,9 @@ write_files:
       Type=notify
       TimeoutStartSec=0
       TimeoutStopSec=30
+      KillMode=mixed
+      RestartKillSignal=SIGINT
+      Environment=COREDISCOVER_SKIP_LEAVE_ON_INTERRUPT=true
       ExecStart=/opt/bin/corediscover bootstrap \
         --etcd http://127.0.0.1:2379 \
         --machine-id-file /etc/machine-id \

@@ -42,6 +42,7 @@ coreos:
         StartLimitInterval=0
         TimeoutStartSec=0
         TimeoutStopSec=30
+        KillMode=mixed
         PermissionsStartOnly=yes
         ExecStartPre=/bin/sh -c 'id -u corediscover >/dev/null 2>&1 || \
           useradd --system --user-group --no-create-home --home-dir /var/lib/corediscover --shell /bin/false corediscover || \

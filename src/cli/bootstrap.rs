@@ -182,7 +182,7 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
     let store = store(&args)?;
     timers::begin();
     block_on(async move {
-        let source = runner.source();
+        let (source, signal) = (runner.source(), runner.signal.clone());
         let stop_request = signals::stop_request(move || source.ask())?;
         let tasks = Tasks::default();
         let group = tasks.spawner().child();
@@ -196,7 +196,8 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
             ended
         });
         let stopped = async move {
-            stop_request.await;
+            let request = stop_request.await;
+            signal.get_or_init(|| request);
             asked.cancel();
             tokio::time::sleep(LEAVE_WAIT).await;
         };

@@ -1,6 +1,6 @@
 //! Runs the agent inside the process of `corediscover bootstrap`, in the role that bootstrap decides.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use async_trait::async_trait;
@@ -56,6 +56,8 @@ pub(super) struct LocalAgent {
     /// The settings at the start of the process.
     settings: Settings,
     source: Arc<Source>,
+    /// The signal that stops the process, which determines whether the agent leaves the cluster.
+    pub(super) signal: Arc<OnceLock<StopRequest>>,
 }
 
 impl LocalAgent {
@@ -64,7 +66,11 @@ impl LocalAgent {
         let CheckedFlags { settings, args, decided } = checked;
         let read = move || args.clone().settings(decided.clone());
         let taken = move |settings: &Settings| level.set(&settings.log_level);
-        Self { source: Arc::new(Source::new(settings.clone(), read, taken)), settings }
+        Self {
+            source: Arc::new(Source::new(settings.clone(), read, taken)),
+            settings,
+            signal: Arc::default(),
+        }
     }
 
     /// Returns the source from which the settings are reloaded.
@@ -104,11 +110,11 @@ impl AgentRunner for LocalAgent {
         let (status_sender, status) = tokio::sync::watch::channel(AgentStatus::default());
         let mut state = agent.state();
         let stop = CancellationToken::new();
-        let stopped = stop.clone();
+        let (stopped, signal) = (stop.clone(), self.signal.clone());
         let ended = async move {
             let running = agent.run_until(async move {
                 stopped.cancelled().await;
-                StopRequest::Terminate
+                signal.get().copied().unwrap_or(StopRequest::Terminate)
             });
             let telling = async {
                 loop {

@@ -150,11 +150,12 @@ mod tests {
         ("Upholds=", 249),
     ];
 
-    /// Hardening directives that an older systemd may ignore, because the unit also works without them.
+    /// Directives that an older systemd may ignore, because the unit also works without them.
     const OPTIONAL: &[(&str, u32)] = &[
         ("ProtectHostname=", 242),
         ("RestrictSUIDSGID=", 242),
         ("ProtectKernelLogs=", 244),
+        ("RestartKillSignal=", 244),
         ("ProtectClock=", 245),
     ];
 

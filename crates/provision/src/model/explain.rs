@@ -40,6 +40,18 @@ const REASONS: &[(&str, &str)] = &[
     ("TimeoutStartSec=0", "no start timeout: its dependencies, such as the other machines, may come up late"),
     ("TimeoutStopSec=", "gives the agent time to leave the cluster before it is killed"),
     (
+        "KillMode=mixed",
+        "only the main process is signalled, so that it does not take its interrupted commands for failures",
+    ),
+    (
+        "RestartKillSignal=",
+        "a restart sends another signal than a stop, so that the agent can distinguish them",
+    ),
+    (
+        "Environment=COREDISCOVER_SKIP_LEAVE",
+        "during a restart, the agent stays in the cluster and its services stay registered",
+    ),
+    (
         "EnvironmentFile=/etc/environment",
         "provides this machine's address, in a variable with the same name on all machines",
     ),
