@@ -18,7 +18,7 @@ use super::Settings;
 use super::follow::Catalog;
 use super::process::{Files, Process};
 use super::program::Program;
-use crate::model::{self as proxy, Build, DesiredRouting, Groups, Kind, Limits, Listeners, Site};
+use crate::model::{self as proxy, Build, DesiredRouting, Grace, Groups, Kind, Limits, Listeners, Site};
 
 /// Minimum interval between reloads. It doubles after each failure, up to the maximum.
 const RENEW_PAUSE: Duration = Duration::from_secs(1);
@@ -58,6 +58,11 @@ pub(super) struct Supervisor {
     /// Wake-up times for the next reload and the next cleanup.
     renew_at: Option<Instant>,
     tidy_at: Option<Instant>,
+    grace: Grace,
+    /// The end of the next grace period.
+    grace_ends: Option<Instant>,
+    /// The origin of the times in `grace`.
+    started: Instant,
 }
 
 impl Supervisor {
@@ -79,6 +84,9 @@ impl Supervisor {
             failures: 0,
             renew_at: None,
             tidy_at: None,
+            grace: Grace::default(),
+            grace_ends: None,
+            started: Instant::now(),
         }
     }
 
@@ -93,7 +101,7 @@ impl Supervisor {
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
         loop {
-            let wake = [self.renew_at, self.tidy_at].into_iter().flatten().min();
+            let wake = [self.renew_at, self.tidy_at, self.grace_ends].into_iter().flatten().min();
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 changed = heard.changed() => if changed.is_err() {
@@ -136,7 +144,8 @@ impl Supervisor {
         self.faults = faults;
         let mut is_needed = self.is_stale || must_close_port || self.limits != catalog.limits;
         if let Some(current) = &self.current {
-            let change = self.site.change(&groups);
+            let enforceable = (self.failures > 0).then(|| self.site.enforceable(&groups));
+            let change = self.site.change(enforceable.as_ref().unwrap_or(&groups));
             is_needed |= change.is_partial || (is_tidying && change.has_leftovers);
             if let Err(error) = current.order(&change.commands).await {
                 tracing::warn!("{error:#}; reloading HAProxy with a new configuration");
@@ -185,6 +194,8 @@ impl Supervisor {
         }
         wanted.groups.retain(|_, group| !matches!(group.kind, Kind::Tcp(port) if self.busy.contains(&port)));
         listeners.remove_loops(&mut wanted, &open);
+        let grace_ends = self.grace.apply(&catalog.services, &mut wanted.groups, self.started.elapsed());
+        self.grace_ends = grace_ends.map(|end| self.started + end);
         (wanted, !left.is_disjoint(&open))
     }
 
@@ -220,7 +231,9 @@ impl Supervisor {
             }
             Err(error) if !self.has_served => return Err(error),
             Err(error) => {
-                tracing::warn!("{error:#}; keeping the previous configuration");
+                tracing::warn!(
+                    "{error:#}; keeping the previous configuration, and closing any route whose restrictions it lacks"
+                );
                 self.failures = self.failures.saturating_add(1);
                 self.is_stale = true;
                 self.renew_at = Some(Instant::now() + RENEW_PAUSE);

@@ -2,8 +2,11 @@
 //!
 //! The tests use the first `haproxy` in `PATH`. `make test-haproxy` runs them with each version of `tests/haproxy/fetch`.
 
+mod fabio;
+mod listing;
 mod peers;
 mod ports;
+mod restart;
 mod routes;
 mod versions;
 
@@ -46,8 +49,12 @@ impl Proxy {
     }
 
     /// Starts the proxy from a prepared command, on these ports for HTTP and HTTPS.
-    fn start_with(mut command: Command, [http, https]: [u16; 2], flags: &[&str]) -> Self {
-        let machine = Machine::agent("m1", &["-server", "-bootstrap"]).started();
+    fn start_with(command: Command, ports: [u16; 2], flags: &[&str]) -> Self {
+        Self::start_at(Machine::agent("m1", &["-server", "-bootstrap"]).started(), command, ports, flags)
+    }
+
+    /// Like [`Proxy::start_with`], for the agent of `machine`.
+    fn start_at(machine: Machine, mut command: Command, [http, https]: [u16; 2], flags: &[&str]) -> Self {
         formed(&[&machine], 1);
         let dir = tempfile::tempdir().unwrap();
         let log = fs::File::create(dir.path().join("log")).unwrap();
@@ -100,6 +107,25 @@ impl Proxy {
     fn refuses(&self, host: &str, status: u16, text: &str) {
         eventually(TIMEOUT, &format!("http://{host}/ returns {status}"), || {
             self.get(host, "/").filter(|(found, body)| *found == status && body.contains(text))
+        });
+    }
+
+    /// Waits until all registrations so far are routed, and no old HAProxy accepts connections any more.
+    fn settle(&self) {
+        let registered = self.machine.get("/v1/agent/services").unwrap().as_object().unwrap().len();
+        eventually(TIMEOUT, "all registrations are in the catalog", || {
+            // The catalog also has the service `consul`.
+            (self.machine.get("/v1/catalog/node/m1")?["Services"].as_object()?.len() > registered)
+                .then_some(())
+        });
+        let name = format!("marker{registered}");
+        self.register(&name, &name, instance(self.machine.address, &name), json!({}));
+        self.answers(&name, "/", &name);
+        let runs = |pid: &&Pid| {
+            fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+        };
+        eventually(TIMEOUT, "only one HAProxy runs", || {
+            (self.children().iter().filter(runs).count() == 1).then_some(())
         });
     }
 
@@ -156,7 +182,7 @@ fn services_are_reached_by_name_port_and_tags_in_any_domain() {
     let tags = [
         "urlprefix-shop.example.com/api strip=/api".to_owned(),
         format!("urlprefix-:{port} proto=tcp"),
-        "urlprefix-/x allow=ip:10.0.0.0/8".to_owned(),
+        "urlprefix-/x register=shop".to_owned(),
     ];
     proxy.register("shop", "shop", instance(address, "shop"), json!({ "Tags": tags }));
     let request = proxy.answers("shop.example.com", "/api/cart", "shop");
@@ -164,7 +190,7 @@ fn services_are_reached_by_name_port_and_tags_in_any_domain() {
     let (_, body) = HttpClient::new((address, port).into()).get("", "any", "/").unwrap();
     assert!(body.starts_with("shop\nGET / "), "{body}");
     eventually(TIMEOUT, "the unsupported option is logged", || {
-        proxy.log().contains("`allow=ip:10.0.0.0/8` is not supported").then_some(())
+        proxy.log().contains("`register=shop` is not supported").then_some(())
     });
 
     let check = json!({ "Check": { "CheckID": "ill", "TTL": "1h", "Status": "critical" } });
@@ -280,9 +306,14 @@ fn rejected_configuration_does_not_replace_the_working_one() {
     assert!(secure().starts_with("web\n"));
     proxy.refuses("new", 404, "No service has this name");
 
+    let restricted = json!({ "Tags": ["urlprefix-/a allow=ip:127.0.0.0/8"] });
+    proxy.register("web", "web", instance(address, "web"), restricted);
+    proxy.refuses("web", 403, "This service is closed");
+
     write_certificate(&certificate);
     proxy.process.signal(Signal::SIGHUP);
     proxy.answers("new", "/", "new");
+    proxy.settle();
     assert!(secure().starts_with("web\n"));
 }
 

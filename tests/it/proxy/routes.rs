@@ -75,7 +75,7 @@ fn runtime_commands_add_and_remove_instances_of_every_protocol() {
     // The service and path, its tag, its `bind` options, the proxy's port, and the HTTP version at the instance.
     for (name, tag, options, port, version) in [
         ("plain", "urlprefix-/plain", "", HTTP, "1.1"),
-        ("tls", "urlprefix-/tls proto=https tlsskipverify=true", tls.as_str(), HTTP, "1.1"),
+        ("tls", "urlprefix-/tls proto=https tlsskipverify=true host=a.test:1", tls.as_str(), HTTP, "1.1"),
         ("rpc", "urlprefix-/rpc proto=grpc", "proto h2", HTTP, "2.0"),
         ("stream", "urlprefix-:5432 proto=tcp", "", 5432, "1.1"),
         ("header", "urlprefix-:5433 proto=tcp pxyproto=true", "accept-proxy", 5433, "1.1"),

@@ -6,16 +6,16 @@ use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use super::build::{Build, IDLE_CLOSE};
-use super::groups::Kind;
+use super::groups::{CLOSED, Kind, UNKNOWN};
+use super::rules::HostHeader;
 use super::runtime::server;
 use super::site::{Backend, Site};
 use super::tags::Wire;
+use super::weights::WEIGHT_DEFAULT;
 use super::{Limits, Settings};
 
 /// Placeholder address for empty server slots. Nothing is sent there.
 const NOWHERE: &str = "127.0.0.1:1";
-/// The backend for URLs that match no route. No other backend name ends with a colon.
-const UNKNOWN: &str = "unknown:";
 /// File descriptors that HAProxy needs in addition to two per connection: listening sockets and pipes between
 /// its threads.
 const OTHER_FILES: u64 = 100;
@@ -75,6 +75,8 @@ fn write(
 ) -> fmt::Result {
     global(text, limits, process, build)?;
     http(text, settings, limits, build)?;
+    site.lookups.write_port(text)?;
+    forwarded(text, settings)?;
     routes(text, site, &quoted(&process.map))?;
     statistics(text, settings.stats)?;
     let (mut http, mut tcp) = (Vec::new(), Vec::new());
@@ -86,10 +88,7 @@ fn write(
     }
     for (name, backend, strip) in http {
         writeln!(text, "\nbackend {name}")?;
-        if strip > 0 {
-            // Strip the following slash too and prepend one, so that a fully stripped path becomes `/`.
-            writeln!(text, "    http-request set-path /%[path,bytes({})]", strip + 1)?;
-        }
+        backend.rules.write_http(text, strip, &backend.slots)?;
         servers(text, backend)?;
     }
     if !tcp.is_empty() {
@@ -106,6 +105,7 @@ fn write(
         // both, so statistics and metrics show the same name for each side.
         writeln!(text, "\nlisten {name}")?;
         binds(text, settings, port, "")?;
+        backend.rules.write_tcp(text)?;
         servers(text, backend)?;
     }
     Ok(())
@@ -173,7 +173,7 @@ fn http(text: &mut String, settings: &Settings, limits: &Limits, build: Build) -
     if settings.resends {
         writeln!(text, "    http-request disable-l7-retry unless METH_GET")?;
     }
-    forwarded(text, settings)
+    Ok(())
 }
 
 /// Writes the rules that redirect HTTP to HTTPS. HAProxy builds the new URL from the `Host` header, so the
@@ -212,26 +212,16 @@ fn forwarded(text: &mut String, settings: &Settings) -> fmt::Result {
     }
 }
 
-/// Writes the routing rules that end the HTTP frontend. The map key is `HOST./PATH/`; the host always ends
-/// with a dot, even without a domain.
+/// Writes the routing rules that end the HTTP frontend, and the backends for requests that reach no service.
 fn routes(text: &mut String, site: &Site, map: &str) -> fmt::Result {
-    const HOST: &str = "req.hdr(host),field(1,:),lower,rtrim(.)";
-    if site.reads_paths {
-        write!(
-            text,
-            "    http-request set-var(txn.path) path\n    \
-             http-request set-var(txn.backend) {HOST},concat(.,txn.path,/),map_beg({map})\n    \
-             http-request set-var(txn.backend) path,concat(/),map_beg({map}) unless {{ var(txn.backend) -m found }}\n    \
-             use_backend %[var(txn.backend)] if {{ var(txn.backend) -m found }}\n"
-        )?;
-    } else {
-        writeln!(text, "    use_backend %[{HOST},concat(./),map_beg({map},{UNKNOWN})]")?;
-    }
+    site.lookups.write(text, map)?;
     write!(
         text,
         "    default_backend {UNKNOWN}\n\
          \nbackend {UNKNOWN}\n    \
-         http-request return status 404 content-type text/plain string \"No service has this name.\\n\"\n"
+         http-request return status 404 content-type text/plain string \"No service has this name.\\n\"\n\
+         \nbackend {CLOSED}\n    \
+         http-request return status 403 content-type text/plain string \"This service is closed. The proxy's log has the reason.\\n\"\n"
     )
 }
 
@@ -262,12 +252,18 @@ fn binds(text: &mut String, settings: &Settings, port: u16, options: &str) -> fm
 
 fn servers(text: &mut String, backend: &Backend) -> fmt::Result {
     for (number, slot) in backend.slots.iter().enumerate() {
-        let options = match slot.wire {
+        let mut options = String::from(match slot.wire {
             Wire::Plain => "",
             Wire::Http2 => " proto h2",
             Wire::Tls => " ssl verify none",
             Wire::ProxyHeader => " send-proxy",
-        };
+        });
+        if let (Wire::Tls, Some(HostHeader::Fixed(host))) = (slot.wire, &backend.rules.rewrite.host) {
+            write!(options, " sni str({})", host.split(':').next().unwrap_or(host))?;
+        }
+        if slot.weight != WEIGHT_DEFAULT {
+            write!(options, " weight {}", slot.weight)?;
+        }
         // HAProxy compares the name of each server that has no id with the names of all others.
         let (name, id) = (server(number), number + 1);
         match &slot.holds {

@@ -42,7 +42,8 @@ pub fn answers(bytes: &[u8]) {
     let written = config(&site, &settings, &limits, &process);
     let is_backend = |line: &&str| line.starts_with("backend ") || line.starts_with("listen ");
     let backends = written.lines().filter(is_backend).count();
-    assert_eq!(backends, wanted.len() + 1, "one for each group, and one for unknown names: {written}");
+    let open = wanted.keys().filter(|name| *name != groups::CLOSED).count();
+    assert_eq!(backends, open + 2, "one for each open group, and two for unknown and closed URLs: {written}");
     assert!(map(&site).lines().all(|line| line.split(' ').count() == 2), "a URL and its backend");
     assert_eq!(site.change(&wanted), Change::default(), "a new configuration needs no further changes");
     let mut commands = site.change(&Groups::new()).commands;

@@ -1,20 +1,20 @@
-//! Maps URLs and ports to service instances.
+//! Merges the routes of the routing table into HAProxy backends.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::Settings;
 use super::instance::Instance;
-use super::tags::{self, HIDDEN, UDP, Wire, is_host};
+use super::route::Route;
+use super::rules::Rules;
+use super::table::{Label, Scope, Table, Target};
+use super::tags::Wire;
 
-/// The service that the servers register for themselves. It is not proxied, because its port is for agents
-/// only.
-const CONSUL: &str = "consul";
-/// The service that is also served at the apex of each domain.
-const APEX: &str = "www";
-/// A suffix of service names that may be omitted in URLs.
-const HTTP_SUFFIX: &str = "-80";
+/// The backends that every configuration has, for URLs without a route and for those of closed services. No
+/// other backend's name ends with a colon.
+pub(super) const UNKNOWN: &str = "unknown:";
+pub(super) const CLOSED: &str = "closed:";
 
 /// The instances of all services, keyed by service name.
 pub type Services = BTreeMap<String, Arc<[Instance]>>;
@@ -35,6 +35,8 @@ pub struct Member {
     pub wire: Wire,
     /// Whether it may get requests.
     pub healthy: bool,
+    /// Its fixed share of the requests, in millionths; 0 if it has none.
+    pub share: u32,
 }
 
 /// How requests are forwarded.
@@ -49,42 +51,12 @@ pub enum Kind {
     Tcp(u16),
 }
 
-/// A URL prefix or port that leads to instances.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Route {
-    /// A URL prefix: `HOST./PATH/`, `/PATH/` for any host, or `NAME.` for a name in any domain.
-    Url(String),
-    /// A TCP port.
-    Port(u16),
-}
-
-impl Route {
-    /// URLs at `host`, or at any host if it is empty. `path` begins and ends with a slash.
-    pub(super) fn url(host: &str, path: &str) -> Self {
-        Self::Url(if host.is_empty() { path.to_owned() } else { format!("{host}.{path}") })
-    }
-
-    /// A name for HAProxy's statistics.
-    fn label(&self) -> String {
-        let url = match self {
-            Self::Port(port) => return format!("tcp:{port}"),
-            Self::Url(url) => url.replace("./", ":"),
-        };
-        let allowed = |character: char| match character {
-            '/' => ':',
-            other if other.is_ascii_alphanumeric() || "-_.:".contains(other) => other,
-            _ => '_',
-        };
-        let label: String = url.trim_end_matches(['/', ':', '.']).chars().map(allowed).collect();
-        if label.is_empty() { "any".to_owned() } else { label }
-    }
-}
-
 /// An HAProxy backend: a set of instances that share the same URLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     /// How requests are forwarded.
     pub kind: Kind,
+    pub rules: Rules,
     /// The URL prefixes.
     pub urls: BTreeSet<String>,
     /// The instances, including unhealthy ones.
@@ -108,157 +80,58 @@ pub use self::DesiredRouting as Wanted;
 
 /// Computes the desired routing for these services.
 pub fn groups(services: &Services, settings: &Settings) -> DesiredRouting {
-    let mut served: BTreeMap<String, Vec<&Instance>> = BTreeMap::new();
-    for (name, instances) in services.iter().filter(|(name, _)| *name != CONSUL) {
-        let instances = instances.iter().filter(|instance| is_served(instance, settings));
-        served.entry(name.to_ascii_lowercase()).or_default().extend(instances);
-    }
-    served.retain(|_, instances| !instances.is_empty());
-    let names = served.keys().map(String::as_str).collect();
-    let mut planner = Planner { settings, names, places: BTreeMap::new(), faults: BTreeSet::new() };
-    for (name, instances) in &served {
-        let first = instances.first().map(|instance| instance.port);
-        let common = first.filter(|first| instances.iter().all(|instance| instance.port == *first));
-        for instance in instances {
-            planner.serve(name, instance, instance.container_port().or(common));
-        }
-    }
-    DesiredRouting { groups: grouped(planner.places), faults: planner.faults }
+    let Settings { domains, only_tag, bind, http_port, https_port, certificate, stats, .. } = settings;
+    let mut own_ports = vec![*http_port];
+    own_ports.extend(certificate.is_some().then_some(*https_port));
+    own_ports.extend(bind.contains(&stats.ip()).then_some(stats.port()));
+    let scope = Scope { domains, only_tag: only_tag.as_deref(), own_ports: &own_ports };
+    let Table { open, closed, problems } = Table::new(services, &scope);
+    let has_wildcards = open.keys().chain(closed.keys()).any(Route::is_wildcard);
+    let mut groups = grouped(open, has_wildcards);
+    close(&mut groups, closed.keys().flat_map(|route| route.keys(has_wildcards)));
+    DesiredRouting { groups, faults: problems.iter().map(ToString::to_string).collect() }
 }
 
-fn is_served(instance: &Instance, settings: &Settings) -> bool {
-    let is_chosen = settings.only_tag.as_ref().is_none_or(|tag| instance.has_tag(tag));
-    is_chosen && instance.port > 0 && !instance.has_tag(UDP) && !instance.has_tag(HIDDEN)
-}
-
-/// A rank and a candidate name for a backend. The service's own name ranks first.
-type Label = (u8, String);
-
-/// The target of a route.
-struct RouteTarget {
-    kind: Kind,
-    label: Label,
-    members: BTreeMap<InstanceId, Member>,
-}
-
-struct Planner<'a> {
-    settings: &'a Settings,
-    /// The names of all services that are served.
-    names: BTreeSet<&'a str>,
-    places: BTreeMap<Route, RouteTarget>,
-    faults: BTreeSet<String>,
-}
-
-impl Planner<'_> {
-    /// Adds an instance to all of its routes. `known_port` is the port number that users know the service by.
-    fn serve(&mut self, name: &str, instance: &Instance, known_port: Option<u16>) {
-        let Instance { node, id, address, port, tags, healthy } = instance;
-        let Some(ip) = address.parse::<IpAddr>().ok().filter(|ip| !ip.to_canonical().is_unspecified()) else {
-            self.faults.insert(format!(
-                "the instance {id:?} of {name:?} on {node:?} is not served: its address {address:?} is not a usable IP address"
-            ));
-            return;
-        };
-        let id = InstanceId { node: node.clone(), id: id.clone() };
-        let member = Member { address: SocketAddr::new(ip, *port), wire: Wire::of(tags), healthy: *healthy };
-        let http = Kind::Http { strip: 0 };
-        let is_name = is_host(name);
-        if is_name {
-            for (label, url) in self.urls(name, known_port) {
-                self.add(url, http, label, &id, member);
-            }
-        } else {
-            self.faults.insert(format!("the service {name:?} has no URL: its name is not a valid host name"));
-        }
-        for tag in tags {
-            if let Some(domain) = tags::domain(tag).filter(|_| is_name) {
-                let host = format!("{name}.{}", domain.as_str());
-                self.add(Route::url(&host, "/"), http, (1, host), &id, member);
-            }
-            match tags::route(tag) {
-                Some(Ok(wish)) if self.is_taken(&wish.route) => {
-                    self.faults.insert(format!(
-                        "the tag {tag:?} of {name:?} is not used: the proxy itself listens on this port"
-                    ));
-                }
-                Some(Ok(wish)) => {
-                    let label = (3, wish.route.label());
-                    self.add(wish.route, wish.kind, label, &id, Member { wire: wish.wire, ..member });
-                }
-                Some(Err(reason)) => {
-                    self.faults.insert(format!("the tag {tag:?} of {name:?} is not used: {reason}"));
-                }
-                None => {}
-            }
-        }
-    }
-
-    /// Whether the proxy itself listens on the route's port. HAProxy would bind the port twice, and the
-    /// kernel would split connections between the two sockets.
-    fn is_taken(&self, route: &Route) -> bool {
-        let Settings { bind, http_port, https_port, certificate, stats, .. } = self.settings;
-        let Route::Port(port) = route else { return false };
-        port == http_port
-            || (port == https_port && certificate.is_some())
-            || (*port == stats.port() && bind.contains(&stats.ip()))
-    }
-
-    /// Returns the URLs derived from the service's name. A real service takes precedence over an alias of the
-    /// same name.
-    fn urls(&self, name: &str, port: Option<u16>) -> Vec<(Label, Route)> {
-        let is_free = |name: &String| !self.names.contains(name.as_str());
-        let end = port.map(|port| format!("-{port}")).filter(|end| !name.ends_with(end));
-        let with_port = end.map(|end| format!("{name}{end}")).filter(is_free);
-        let without_port = name.strip_suffix(HTTP_SUFFIX).map(str::to_owned).filter(is_free);
-        let domains = &self.settings.domains;
-        let mut urls = Vec::new();
-        for (rank, name) in (0..).zip([Some(name.to_owned()), with_port, without_port]) {
-            let Some(name) = name.filter(|name| !name.is_empty()) else { continue };
-            let hosts = domains.iter().map(|domain| format!("{name}.{}", domain.as_str()));
-            let apex = domains.iter().filter(|_| name == APEX).map(|domain| domain.as_str().to_owned());
-            urls.extend(hosts.chain(apex).map(|host| ((rank, name.clone()), Route::url(&host, "/"))));
-            if domains.is_empty() {
-                urls.push(((rank, name.clone()), Route::Url(format!("{name}."))));
-            }
-        }
-        urls
-    }
-
-    fn add(&mut self, route: Route, kind: Kind, label: Label, id: &InstanceId, member: Member) {
-        let url = label.1.clone();
-        let place =
-            self.places.entry(route).or_insert_with(|| RouteTarget { kind, label, members: BTreeMap::new() });
-        if place.kind == kind {
-            place.members.insert(id.clone(), member);
-        } else {
-            self.faults.insert(format!(
-                "instances request the route {url} with conflicting options, so some are not served"
-            ));
-        }
+/// Adds URLs to the group [`CLOSED`].
+pub(super) fn close(groups: &mut Groups, urls: impl IntoIterator<Item = String>) {
+    let empty = || Group {
+        kind: Kind::Http { strip: 0 },
+        rules: Rules::default(),
+        urls: BTreeSet::new(),
+        members: BTreeMap::new(),
+    };
+    for url in urls {
+        groups.entry(CLOSED.to_owned()).or_insert_with(empty).urls.insert(url);
     }
 }
 
-/// Merges the routes that lead to the same instances.
-fn grouped(places: BTreeMap<Route, RouteTarget>) -> Groups {
+/// Merges the routes that lead to the same instances with the same rules.
+fn grouped(routes: BTreeMap<Route, Target<'_>>, has_wildcards: bool) -> Groups {
     let mut alike: BTreeMap<_, (Label, BTreeSet<String>)> = BTreeMap::new();
-    for (route, RouteTarget { kind, label, members }) in places {
-        let (first, urls) = alike.entry((kind, members)).or_insert_with(|| (label.clone(), BTreeSet::new()));
+    for (route, Target { kind, rules, label, mut members, .. }) in routes {
+        if rules.rewrite.redirect.is_some() {
+            // HAProxy responds itself, so the backend needs no servers.
+            members.clear();
+        }
+        let (first, urls) =
+            alike.entry((kind, rules, members)).or_insert_with(|| (label.clone(), BTreeSet::new()));
         if label < *first {
             *first = label;
         }
-        if let Route::Url(url) = route {
-            urls.insert(url);
-        }
+        urls.extend(route.keys(has_wildcards));
     }
     let mut alike: Vec<_> = alike.into_iter().collect();
     // Assign service names first, so that they take precedence over the sanitised labels of other routes.
     alike.sort_by(|(_, (one, _)), (_, (other, _))| one.cmp(other));
     let mut groups = Groups::new();
-    for ((kind, members), ((_, mut name), urls)) in alike {
+    for ((kind, rules, members), ((_, mut name), urls)) in alike {
         while groups.contains_key(&name) {
             name.push('_');
         }
-        groups.insert(name, Group { kind, urls, members });
+        let members = members
+            .into_iter()
+            .map(|((node, id), member)| (InstanceId { node: node.to_owned(), id: id.to_owned() }, member));
+        groups.insert(name, Group { kind, rules, urls, members: members.collect() });
     }
     groups
 }
@@ -322,6 +195,34 @@ mod tests {
         assert_eq!(faults.iter().collect::<Vec<_>>(), [fault]);
         let chosen = Settings { only_tag: Some("urlprefix-/css".to_owned()), ..settings() };
         assert_eq!(groups(&all, &chosen).groups.len(), 1);
+    }
+
+    #[test]
+    fn restriction_that_cannot_be_applied_closes_every_route_of_the_service() {
+        let too_long = format!("urlprefix-/a allow={}", ["ip:10.0.0.1"; 257].join(","));
+        for tag in [
+            "urlprefix-/a auth=staff",
+            " urlprefix- /a AUTH=staff",
+            "urlprefix-/a allow=",
+            "urlprefix-/a allow=10.0.0.0/8",
+            "urlprefix-/a alow=ip:10.0.0.0/8",
+            "urlprefix-/a deny=ip:10.0.0.0/33",
+            "urlprefix-/a deny=ip:10.0.0.1, ip:10.0.0.2",
+            "urlprefix-/a allow=ip:10.0.0.0/8 register=a",
+            "urlprefix-/a,allow=ip:10.0.0.0/8",
+            "urlprefix-{a,b}.test/ allow=ip:10.0.0.0/8",
+            "urlprefix-:25 proto=tcp auth=staff",
+            &too_long,
+        ] {
+            let other = Instance {
+                node: "m2".to_owned(),
+                ..tagged(&["a_test", "urlprefix-/b", "urlprefix-:26 proto=tcp"])
+            };
+            let found = groups(&services(&[("web", vec![tagged(&[tag]), other])]), &settings());
+            assert_eq!(Vec::from_iter(found.groups.keys()), ["closed:"], "{tag}");
+            assert!(urls(&found.groups)[0].ends_with("/b/ web-80. web. web.a.test./"), "{tag}");
+            assert!(found.faults.first().unwrap().contains("is closed on every route"), "{tag}");
+        }
     }
 
     #[test]

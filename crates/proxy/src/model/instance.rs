@@ -1,6 +1,9 @@
-//! Parses the instances of a service from `GET /v1/health/service/NAME`.
+//! Reads instances from `GET /v1/health/service/NAME`, or from an agent's own catalog.
 
+use corediscover_model::catalog::{self, Catalog, SERF_HEALTH, Status};
 use serde::Deserialize;
+
+use super::groups::Services;
 
 /// An instance of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -15,6 +18,8 @@ pub struct Instance {
     pub tags: Vec<String>,
     /// Whether all its checks are passing.
     pub healthy: bool,
+    /// Whether `serfHealth` is its only check that is not passing.
+    pub only_agent_failed: bool,
 }
 
 impl Instance {
@@ -64,6 +69,8 @@ struct ServicePart {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct CheckPart {
+    #[serde(rename = "CheckID", default)]
+    id: String,
     status: String,
 }
 
@@ -76,16 +83,37 @@ pub fn instances(body: &[u8]) -> serde_json::Result<Vec<Instance>> {
     let rows = serde_json::from_slice::<Option<Vec<Row>>>(body)?.unwrap_or_default();
     let instance = |row: Row| {
         let Row { node, service, checks } = row;
+        let mut failing = checks.unwrap_or_default();
+        failing.retain(|check| check.status != "passing");
         Instance {
             node: node.node,
             id: service.id,
             address: if service.address.is_empty() { node.address } else { service.address },
             port: u16::try_from(service.port).unwrap_or(0),
             tags: service.tags.unwrap_or_default(),
-            healthy: checks.unwrap_or_default().iter().all(|check| check.status == "passing"),
+            healthy: failing.is_empty(),
+            only_agent_failed: matches!(&failing[..], [check] if check.id == SERF_HEALTH),
         }
     };
     Ok(rows.into_iter().map(instance).collect())
+}
+
+/// The instances of all services in a catalog, for a [`super::Report`].
+pub fn services_of(catalog: &Catalog) -> Services {
+    let instance = |found: catalog::Instance<'_>| Instance {
+        node: found.node().node.clone(),
+        id: found.service.id.clone(),
+        address: found.address().to_owned(),
+        port: found.service.port,
+        tags: found.service.tags.clone(),
+        healthy: found.status() == Status::Passing,
+        // Only a running proxy has grace periods.
+        only_agent_failed: false,
+    };
+    catalog
+        .services()
+        .map(|row| (row.name.to_string(), catalog.instances_of(row).map(instance).collect()))
+        .collect()
 }
 
 #[cfg(test)]

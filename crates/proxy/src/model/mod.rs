@@ -4,19 +4,29 @@
 //! share a [`Group`], and a [`Site`] gives each group a backend with spare server slots. Instances can thus
 //! be added and removed with [`Command`]s, and only a new group needs a new configuration.
 
+mod access;
 mod build;
 mod config;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod grace;
 mod groups;
 mod instance;
 mod limits;
+mod lookups;
 mod loops;
+mod problem;
+mod redirect;
+mod report;
+mod route;
+mod rules;
 mod runtime;
 mod site;
+mod table;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod weights;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -24,10 +34,13 @@ use corediscover_provision::model::spec::Domain;
 
 pub use self::build::Build;
 pub use self::config::{Process, config, config_for, map};
+pub(crate) use self::grace::Grace;
 pub use self::groups::{DesiredRouting, Group, Groups, InstanceId, Kind, Member, Services, Wanted, groups};
-pub use self::instance::{Instance, instances};
+pub use self::instance::{Instance, instances, services_of};
 pub use self::limits::{LIMIT_KEYS, Limits};
 pub use self::loops::Listeners;
+pub use self::report::{AssumedFlags, Report};
+pub use self::rules::Rules;
 pub use self::runtime::{COMMANDS_MAX, Command, refusal, request};
 pub use self::site::{Change, Site};
 pub use self::tags::Wire;

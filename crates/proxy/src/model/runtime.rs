@@ -24,6 +24,13 @@ pub enum Command {
         /// Index of the server slot in the backend.
         slot: usize,
     },
+    /// Sets the weight of a server slot.
+    Weigh {
+        backend: String,
+        /// Index of the server slot in the backend.
+        slot: usize,
+        weight: u16,
+    },
     /// Maps a new URL prefix to a backend.
     Lead {
         /// The URL prefix.
@@ -61,6 +68,9 @@ pub fn request(commands: &[Command], map: &str) -> String {
             }
             Command::Rest { backend, slot } => {
                 format!("set server {backend}/{} state maint", server(*slot))
+            }
+            Command::Weigh { backend, slot, weight } => {
+                format!("set server {backend}/{} weight {weight}", server(*slot))
             }
             Command::Lead { url, backend } => format!("add map {map} {url} {backend}"),
             Command::Turn { url, backend } => format!("set map {map} {url} {backend}"),

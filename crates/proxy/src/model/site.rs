@@ -1,11 +1,16 @@
 //! Tracks the state of a running HAProxy: its backends with their server slots, and the URL map.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
-use super::groups::{Group, Groups, InstanceId, Kind, Member};
+use super::access::Access;
+use super::groups::{CLOSED, Group, Groups, InstanceId, Kind, Member, close};
+use super::lookups::Lookups;
+use super::rules::{HostHeader, Rules};
 use super::runtime::Command;
 use super::tags::Wire;
+use super::weights::{self, WEIGHT_DEFAULT};
 
 /// Minimum number of free slots per backend. With two, a new instance fits alongside the one that it replaces.
 const FREE_MIN: usize = 2;
@@ -17,13 +22,17 @@ pub(super) struct Slot {
     pub(super) wire: Wire,
     /// The instance that occupies the slot.
     pub(super) holds: Option<(InstanceId, SocketAddr)>,
+    pub(super) weight: u16,
 }
 
 /// An HAProxy backend and its server slots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Backend {
     pub(super) kind: Kind,
+    pub(super) rules: Rules,
     pub(super) slots: Vec<Slot>,
+    /// Whether the rules contain addresses or weights that have changed since they were written.
+    is_outdated: bool,
 }
 
 /// The state of a running HAProxy.
@@ -32,8 +41,7 @@ pub struct Site {
     pub(super) backends: BTreeMap<String, Backend>,
     /// Maps URL prefixes to backends.
     pub(super) urls: BTreeMap<String, String>,
-    /// Whether routing inspects request paths. That work is skipped if all URLs are whole hosts.
-    pub(super) reads_paths: bool,
+    pub(super) lookups: Lookups,
 }
 
 /// The update that brings a running HAProxy in line with the catalog.
@@ -50,11 +58,14 @@ pub struct Change {
 impl Site {
     /// The state of a freshly configured HAProxy for these groups.
     pub fn new(groups: &Groups) -> Self {
-        let backends = groups.iter().map(|(name, group)| (name.clone(), Backend::new(group)));
+        let backends = groups
+            .iter()
+            .filter(|(name, _)| *name != CLOSED)
+            .map(|(name, group)| (name.clone(), Backend::new(group)));
         let urls = groups
             .iter()
             .flat_map(|(name, group)| group.urls.iter().map(move |url| (url.clone(), name.clone())));
-        Self { backends: backends.collect(), urls: urls.collect(), reads_paths: has_paths(groups) }
+        Self { backends: backends.collect(), urls: urls.collect(), lookups: Lookups::of(groups) }
     }
 
     /// The TCP ports that are open.
@@ -69,34 +80,67 @@ impl Site {
     /// Updates the state to match `groups` as far as the current configuration allows, and returns the
     /// commands for that.
     pub fn change(&mut self, groups: &Groups) -> Change {
-        let mut change = Change { is_partial: !self.reads_paths && has_paths(groups), ..Change::default() };
+        let mut change =
+            Change { is_partial: !self.lookups.cover(&Lookups::of(groups)), ..Change::default() };
         let mut leaving = Vec::new();
         let mut urls = BTreeMap::new();
         for (name, group) in groups {
-            let backend = self.backends.get_mut(name).filter(|backend| backend.kind == group.kind);
-            let Some(backend) = backend else {
+            if let Some(backend) = self.backends.get_mut(name).filter(|backend| backend.suits(group)) {
+                change.is_partial |= !backend.update(name, group, &mut change.commands, &mut leaving);
+            } else if name != CLOSED {
                 change.is_partial = true;
                 // Until the new configuration is loaded, these URLs keep their old backend.
                 let old =
                     group.urls.iter().filter_map(|url| Some((url.clone(), self.urls.get(url)?.clone())));
                 urls.extend(old);
                 continue;
-            };
-            urls.extend(group.urls.iter().map(|url| (url.clone(), name.clone())));
-            change.is_partial |= !backend.fit(name, group, &mut change.commands, &mut leaving);
-        }
-        for (name, backend) in self.backends.iter_mut().filter(|(name, _)| !groups.contains_key(*name)) {
-            change.has_leftovers = true;
-            for (slot, place) in backend.slots.iter_mut().enumerate() {
-                if place.holds.take().is_some() {
-                    leaving.push(Command::Rest { backend: name.clone(), slot });
-                }
             }
+            urls.extend(group.urls.iter().map(|url| (url.clone(), name.clone())));
         }
+        change.has_leftovers = self.backends.keys().any(|name| !groups.contains_key(name));
+        self.drain(groups, &urls, &mut leaving);
         self.lead(urls, &mut change.commands);
         // Disable servers last, so that there is always one to take requests.
         change.commands.extend(leaving);
         change
+    }
+
+    /// Returns `groups` with those URLs and ports closed whose restrictions this configuration lacks. They
+    /// must not stay open if a new configuration cannot be loaded.
+    pub(crate) fn enforceable(&self, groups: &Groups) -> Groups {
+        let (mut kept, lacking): (Groups, Groups) = groups.clone().into_iter().partition(|(name, group)| {
+            group.rules.access == Access::default()
+                || self.backends.get(name).is_some_and(|backend| backend.suits(group))
+        });
+        close(&mut kept, lacking.into_values().flat_map(|group| group.urls));
+        kept
+    }
+
+    /// Disables the servers of the backends that suit no group. A backend that still receives requests until
+    /// the next configuration keeps its healthy instances.
+    fn drain(&mut self, groups: &Groups, urls: &BTreeMap<String, String>, leaving: &mut Vec<Command>) {
+        let in_use: BTreeSet<&String> = urls.values().chain(groups.keys()).collect();
+        let healthy = LazyCell::new(|| {
+            let members = groups.values().flat_map(|group| &group.members);
+            members
+                .filter(|(_, member)| member.healthy)
+                .map(|(id, member)| (id, member.address))
+                .collect::<BTreeMap<_, _>>()
+        });
+        for (name, backend) in &mut self.backends {
+            if groups.get(name).is_some_and(|group| backend.suits(group)) {
+                continue;
+            }
+            for (slot, place) in backend.slots.iter_mut().enumerate() {
+                if place
+                    .holds
+                    .take_if(|(id, address)| !in_use.contains(name) || healthy.get(&*id) != Some(address))
+                    .is_some()
+                {
+                    leaving.push(Command::Rest { backend: name.clone(), slot });
+                }
+            }
+        }
     }
 
     fn lead(&mut self, urls: BTreeMap<String, String>, commands: &mut Vec<Command>) {
@@ -114,13 +158,6 @@ impl Site {
     }
 }
 
-/// Whether any URL has a path, rather than being just a host (`NAME.` or `HOST./`).
-fn has_paths(groups: &Groups) -> bool {
-    let is_host =
-        |url: &str| url.split_once('/').is_none_or(|(host, path)| !host.is_empty() && path.is_empty());
-    !groups.values().flat_map(|group| &group.urls).all(|url| is_host(url))
-}
-
 impl Backend {
     fn new(group: &Group) -> Self {
         let wires: BTreeSet<Wire> = group.members.values().map(|member| member.wire).collect();
@@ -131,9 +168,50 @@ impl Backend {
             let held = healthy.map(|(id, member)| Some(((*id).clone(), member.address)));
             let places = members.len() + FREE_MIN.max(members.len() / 2);
             let all = held.chain(std::iter::repeat_with(|| None)).take(places);
-            slots.extend(all.map(|holds| Slot { wire, holds }));
+            slots.extend(all.map(|holds| Slot { wire, holds, weight: WEIGHT_DEFAULT }));
         }
-        Self { kind: group.kind, slots }
+        let mut backend = Self { kind: group.kind, rules: group.rules.clone(), slots, is_outdated: false };
+        for (slot, weight) in backend.new_weights(group) {
+            backend.slots[slot].weight = weight;
+        }
+        backend
+    }
+
+    fn suits(&self, group: &Group) -> bool {
+        self.kind == group.kind && self.rules == group.rules
+    }
+
+    /// Returns the occupied slots whose weight has to change, with the new weights.
+    fn new_weights(&self, group: &Group) -> Vec<(usize, u16)> {
+        let share = |slot: &Slot| Some(group.members.get(&slot.holds.as_ref()?.0)?.share);
+        let weight = weights::scale(self.slots.iter().filter_map(share));
+        let all =
+            self.slots.iter().enumerate().filter_map(|(number, slot)| Some((number, weight(share(slot)?))));
+        all.filter(|(number, weight)| self.slots[*number].weight != *weight).collect()
+    }
+
+    /// Updates the servers and their weights. Returns false if the group also needs a new configuration.
+    fn update(
+        &mut self,
+        name: &str,
+        group: &Group,
+        commands: &mut Vec<Command>,
+        leaving: &mut Vec<Command>,
+    ) -> bool {
+        let before = commands.len() + leaving.len();
+        let was_free: Vec<bool> = self.slots.iter().map(|slot| slot.holds.is_none()).collect();
+        let mut arriving = Vec::new();
+        let is_enough = self.fit(name, group, &mut arriving, leaving);
+        for (slot, weight) in self.new_weights(group) {
+            let old = std::mem::replace(&mut self.slots[slot].weight, weight);
+            // A server in use is lowered last, so that the weights are never all zero.
+            let phase = if weight > old || was_free[slot] { &mut *commands } else { &mut *leaving };
+            phase.push(Command::Weigh { backend: name.to_owned(), slot, weight });
+        }
+        commands.extend(arriving);
+        let has_changed = commands.len() + leaving.len() > before;
+        self.is_outdated |= has_changed && self.rules.rewrite.host == Some(HostHeader::Instance);
+        is_enough && !self.is_outdated
     }
 
     /// Assigns slots to the group's healthy instances. Returns false if there are not enough slots.
@@ -262,6 +340,16 @@ mod tests {
         let change = site.change(&web(vec![instance("m1:web:80", 2)]));
         assert_eq!(change.commands, [serve(0, 2), lead("web-80."), lead("web.")]);
         assert!(!change.has_leftovers);
+    }
+
+    #[test]
+    fn replaced_backend_keeps_its_healthy_instances_until_reload() {
+        let mut site = Site::new(&web(vec![tagged(&["urlprefix-/b host=a"])]));
+        let renamed = tagged(&["urlprefix-/a host=a", "urlprefix-/b host=a"]);
+        let change = site.change(&web(vec![renamed.clone()]));
+        assert_eq!((change.commands, change.is_partial), (Vec::new(), true));
+        let change = site.change(&web(vec![Instance { healthy: false, ..renamed }]));
+        assert_eq!(change.commands, [rest(0), Command::Rest { backend: ":b".to_owned(), slot: 0 }]);
     }
 
     #[test]

@@ -20,7 +20,15 @@ pub(super) fn settings() -> Settings {
 /// A healthy instance on the node `m1`.
 pub(super) fn instance(id: &str, port: u16) -> Instance {
     let (node, address) = ("m1".to_owned(), "10.0.0.1".to_owned());
-    Instance { node, id: id.to_owned(), address, port, tags: Vec::new(), healthy: true }
+    Instance {
+        node,
+        id: id.to_owned(),
+        address,
+        port,
+        tags: Vec::new(),
+        healthy: true,
+        only_agent_failed: false,
+    }
 }
 
 /// An instance with these tags.

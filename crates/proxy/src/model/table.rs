@@ -1,0 +1,277 @@
+//! Builds the routing table, which maps URLs and ports to service instances.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use corediscover_provision::model::spec::Domain;
+
+use super::access::ServiceAccess;
+use super::groups::{Kind, Member, Services};
+use super::instance::Instance;
+use super::problem::{Problem, ProblemKind, shortened};
+use super::route::Route;
+use super::rules::Rules;
+use super::tags::{self, HIDDEN, TagRoute, UDP, Wire, is_host};
+
+/// The service that the servers register for themselves. It is not proxied, because its port is for agents
+/// only.
+const CONSUL: &str = "consul";
+/// The service that is also served at the apex of each domain.
+const APEX: &str = "www";
+/// A suffix of service names that may be omitted in URLs.
+const HTTP_SUFFIX: &str = "-80";
+
+/// A rank and a candidate name for a backend. The service's own name ranks first.
+pub(super) type Label = (u8, String);
+
+/// The settings that affect the table.
+pub(super) struct Scope<'a> {
+    pub(super) domains: &'a [Domain],
+    pub(super) only_tag: Option<&'a str>,
+    /// The ports on which the proxy itself listens. HAProxy would bind such a port twice, and the kernel would
+    /// split connections between the two sockets.
+    pub(super) own_ports: &'a [u16],
+}
+
+/// The destination of a route.
+pub(super) struct Target<'a> {
+    pub(super) kind: Kind,
+    pub(super) rules: Rules,
+    pub(super) label: Label,
+    pub(super) services: BTreeSet<&'a str>,
+    /// The instances, by node and id.
+    pub(super) members: BTreeMap<(&'a str, &'a str), Member>,
+}
+
+#[derive(Default)]
+pub(super) struct Table<'a> {
+    pub(super) open: BTreeMap<Route, Target<'a>>,
+    /// The routes that only closed services have. Without them, requests would reach a less specific route.
+    pub(super) closed: BTreeMap<Route, Target<'a>>,
+    pub(super) problems: BTreeSet<Problem<'a>>,
+}
+
+/// The served instances of a service.
+struct Service<'a> {
+    /// The name for reports.
+    name: &'a str,
+    instances: Vec<&'a Instance>,
+}
+
+impl<'a> Table<'a> {
+    pub(super) fn new(services: &'a Services, scope: &Scope<'_>) -> Self {
+        let mut served = BTreeMap::new();
+        for (name, instances) in services.iter().filter(|(name, _)| *name != CONSUL) {
+            let empty = Service { name: shortened(name), instances: Vec::new() };
+            let instances = instances.iter().filter(|instance| is_served(instance, scope));
+            served.entry(name.to_ascii_lowercase()).or_insert(empty).instances.extend(instances);
+        }
+        served.retain(|_, service| !service.instances.is_empty());
+        let mut table = Self::default();
+        for (name, service) in &served {
+            let named = named_routes(name, &service.instances, scope, |alias| !served.contains_key(alias));
+            table.report_unusable(service);
+            table.add_service(service, named, scope);
+        }
+        table.closed.retain(|route, _| !table.open.contains_key(route));
+        table
+    }
+
+    fn report(&mut self, kind: ProblemKind, service: &Service<'a>, tag: &'a str, reason: String) {
+        self.problems.insert(Problem { kind, service: service.name, tag, reason });
+    }
+
+    fn report_unusable(&mut self, service: &Service<'a>) {
+        let name = service.name;
+        if !is_host(name) {
+            let reason = format!("the service {name:?} has no URL: its name is not a valid host name");
+            self.report(ProblemKind::NotServed, service, "", reason);
+        }
+        for Instance { node, id, address, .. } in service.instances.iter().filter(|one| socket(one).is_none())
+        {
+            let reason = format!(
+                "the instance {id:?} of {name:?} on {node:?} is not served: its address {address:?} is not a usable IP address"
+            );
+            self.report(ProblemKind::NotServed, service, "", reason);
+        }
+    }
+
+    fn add_service(&mut self, service: &Service<'a>, named: NamedRoutes<'a>, scope: &Scope<'_>) {
+        let tagged = by_tag(&service.instances);
+        let (mut wishes, mut is_closed) = (Vec::new(), false);
+        for (&tag, instances) in &tagged {
+            match tags::route(tag) {
+                Some(Ok(wish)) => wishes.push((tag, wish, instances)),
+                Some(Err(reason)) if tags::restricts(tag) => {
+                    is_closed = true;
+                    self.report(ProblemKind::Closed, service, tag, reason);
+                    wishes.extend(tags::without_options(tag).map(|wish| (tag, wish, instances)));
+                }
+                Some(Err(reason)) => self.report(ProblemKind::IgnoredTag, service, tag, reason),
+                None => {}
+            }
+        }
+        let lists = wishes.iter().flat_map(|(_, wish, _)| wish.lists.iter().map(|list| (&wish.route, list)));
+        let domains = tagged.keys().filter_map(|tag| tags::domain(tag)).count();
+        // This is `None` if the service is closed.
+        let access = match ServiceAccess::new(lists.collect(), wishes.len() + domains) {
+            Ok(access) => (!is_closed).then_some(access),
+            Err(reason) => {
+                self.report(ProblemKind::Closed, service, "", reason);
+                None
+            }
+        };
+        for (tag, TagRoute { route, kind, wire, share, rewrite, .. }, instances) in &wishes {
+            if matches!(route, Route::Port(port) if scope.own_ports.contains(port)) {
+                self.report(
+                    ProblemKind::IgnoredTag,
+                    service,
+                    tag,
+                    "the proxy itself listens on this port".to_owned(),
+                );
+                continue;
+            }
+            let members = instances.iter().map(|(instance, _)| (*instance, *wire));
+            let target = Target::new(service, *kind, (3, route.label()), members, *share);
+            let rules = access
+                .as_ref()
+                .map(|access| Rules { access: access.by_tag(route), rewrite: rewrite.clone() });
+            if let Err(reason) = self.add(route, target, rules) {
+                self.report(ProblemKind::IgnoredTag, service, tag, reason);
+            }
+        }
+        let explicit: BTreeSet<&Route> = wishes.iter().map(|(_, wish, _)| &wish.route).collect();
+        for (label, route, instances) in named {
+            // If one of the service's tags has the same route, the tag's options take precedence.
+            let is_explicit = explicit.contains(&route);
+            let rules = access.as_ref().map(|access| Rules {
+                access: if is_explicit { access.by_tag(&route) } else { access.by_name() },
+                ..Rules::default()
+            });
+            let target = Target::new(service, Kind::Http { strip: 0 }, label, instances.into_iter(), 0);
+            if let Err(reason) = self.add(&route, target, rules)
+                && !is_explicit
+            {
+                let reason = format!("a URL of the service {:?} is not served: {reason}", service.name);
+                self.report(ProblemKind::NotServed, service, "", reason);
+            }
+        }
+    }
+
+    /// Adds instances to a route. They have no rules if their service is closed.
+    fn add(&mut self, route: &Route, mut new: Target<'a>, rules: Option<Rules>) -> Result<(), String> {
+        if new.members.is_empty() {
+            return Ok(());
+        }
+        let routes = if rules.is_some() { &mut self.open } else { &mut self.closed };
+        new.rules = rules.unwrap_or_default();
+        let Some(target) = routes.get_mut(route) else {
+            routes.insert(route.clone(), new);
+            return Ok(());
+        };
+        if (target.kind, &target.rules.rewrite) != (new.kind, &new.rules.rewrite) {
+            return Err(format!(
+                "the route {route} already exists with conflicting options; use the same `strip=`, `prepend=`, \
+                 `host=` and `redirect=` for all its instances"
+            ));
+        }
+        target.rules.access.add(new.rules.access);
+        target.services.extend(new.services);
+        if new.label < target.label {
+            target.label = new.label;
+        }
+        for (id, member) in new.members {
+            target.members.entry(id).or_insert(member);
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Target<'a> {
+    fn new(
+        service: &Service<'a>,
+        kind: Kind,
+        label: Label,
+        instances: impl Iterator<Item = (&'a Instance, Wire)>,
+        share: u32,
+    ) -> Self {
+        let members = instances.filter_map(|(instance, wire)| {
+            let member = Member { address: socket(instance)?, wire, healthy: instance.healthy, share };
+            Some(((instance.node.as_str(), instance.id.as_str()), member))
+        });
+        Self {
+            kind,
+            rules: Rules::default(),
+            label,
+            services: [service.name].into(),
+            members: members.collect(),
+        }
+    }
+}
+
+fn is_served(instance: &Instance, scope: &Scope<'_>) -> bool {
+    let is_chosen = scope.only_tag.is_none_or(|tag| instance.has_tag(tag));
+    is_chosen && instance.port > 0 && !instance.has_tag(UDP) && !instance.has_tag(HIDDEN)
+}
+
+fn socket(instance: &Instance) -> Option<SocketAddr> {
+    let ip = instance.address.parse::<IpAddr>().ok().filter(|ip| !ip.to_canonical().is_unspecified())?;
+    Some(SocketAddr::new(ip, instance.port))
+}
+
+/// Instances, each with the protocol that it uses when it is reached by its service's name.
+type Instances<'a> = Vec<(&'a Instance, Wire)>;
+type NamedRoutes<'a> = Vec<(Label, Route, Instances<'a>)>;
+
+/// Groups instances by tag, so that each tag is parsed only once.
+fn by_tag<'a>(instances: &[&'a Instance]) -> BTreeMap<&'a str, Instances<'a>> {
+    let mut tagged: BTreeMap<&str, Instances<'_>> = BTreeMap::new();
+    for &instance in instances {
+        let wire = Wire::of(&instance.tags);
+        for tag in &instance.tags {
+            tagged.entry(tag).or_default().push((instance, wire));
+        }
+    }
+    tagged
+}
+
+/// Returns the routes that are derived from a service's name. An alias is used only if `is_free` reports that
+/// no real service has that name.
+fn named_routes<'a>(
+    name: &str,
+    instances: &[&'a Instance],
+    scope: &Scope<'_>,
+    is_free: impl Fn(&String) -> bool,
+) -> NamedRoutes<'a> {
+    if !is_host(name) {
+        return Vec::new();
+    }
+    let first = instances.first().map(|instance| instance.port);
+    let common = first.filter(|first| instances.iter().all(|instance| instance.port == *first));
+    let mut names: BTreeMap<Label, Instances<'_>> = BTreeMap::new();
+    for &instance in instances {
+        let end = instance.container_port().or(common).map(|port| format!("-{port}"));
+        let with_port = end.filter(|end| !name.ends_with(end)).map(|end| format!("{name}{end}"));
+        let without_port = name.strip_suffix(HTTP_SUFFIX).map(str::to_owned);
+        for (rank, name) in
+            (0..).zip([Some(name.to_owned()), with_port.filter(&is_free), without_port.filter(&is_free)])
+        {
+            let Some(name) = name.filter(|name| !name.is_empty()) else { continue };
+            names.entry((rank, name)).or_default().push((instance, Wire::of(&instance.tags)));
+        }
+    }
+    let mut routes = Vec::new();
+    for ((rank, name), instances) in names {
+        let hosts = scope.domains.iter().map(|domain| format!("{name}.{}", domain.as_str()));
+        let apex = scope.domains.iter().filter(|_| name == APEX).map(|domain| domain.as_str().to_owned());
+        let anywhere = scope.domains.is_empty().then(|| Route::Name(name.clone()));
+        let all = hosts.chain(apex).map(Route::host).chain(anywhere);
+        routes.extend(all.map(|route| ((rank, name.clone()), route, instances.clone())));
+    }
+    for (tag, instances) in by_tag(instances) {
+        let Some(domain) = tags::domain(tag) else { continue };
+        let host = format!("{name}.{}", domain.as_str());
+        routes.push(((1, host.clone()), Route::host(host), instances));
+    }
+    routes
+}
