@@ -41,6 +41,7 @@ mod near;
 mod new_member;
 mod operator;
 mod permission;
+mod proxy_routes;
 mod query;
 mod read;
 mod reboot;

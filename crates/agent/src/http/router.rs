@@ -151,6 +151,7 @@ routes! {
     GET    "/v1/catalog/node-services/*"        Indexed Visible       catalog::node_services.await;
     GET    "/v1/catalog/connect/*"              Indexed Visible       catalog::connect.await;
     GET    "/v1/catalog/gateway-services/*"     Indexed Visible       catalog::gateway.await;
+    GET    "/v1/catalog/proxy-routes"           Indexed Visible       proxy_routes::list.await;
     GET    "/v1/catalog/datacenters"            Plain   Anyone        catalog::datacenters;
     PUT    "/v1/catalog/register"               Plain   PerItem       catalog::register.await;
     PUT    "/v1/catalog/deregister"             Plain   PerItem       catalog::deregister.await;
