@@ -16,7 +16,8 @@ use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::spec::{DnsPort, Domain};
 use crate::model::resolved::{LINK_ADDRESS, Mode, Target};
 use crate::resolved::{
-    Containers, DesiredSetup, Lookup, Restart, Status, apply, check_bridge, remove, restore, status,
+    Containers, DesiredSetup, Lookup, Restart, Status, apply, check_bridge, container_problem, remove,
+    restore, status,
 };
 
 /// Arguments of `resolved`.
@@ -180,17 +181,36 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let (changes, notes) = remove(args.docker, !args.no_block)?;
             tell(&changes, &notes, output)?;
         }
-        ResolvedCommand::Status(args) => {
-            let found = status(&args.target.target()?)?;
-            let text = if args.json { format!("{:#}\n", as_json(&found)) } else { as_text(&found) };
-            output.data(&text)?;
-            if let Some(advice) = advice(&found).filter(|_| !args.json) {
-                output.note(&format!("hint: {advice}"));
-            }
-            return Ok(if found.works() { EXIT_FINE } else { EXIT_FAILED });
-        }
+        ResolvedCommand::Status(args) => return print_status(args, output),
     }
     Ok(EXIT_FINE)
+}
+
+fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let target = args.target.target()?;
+    let mut found = status(&target)?;
+    let mut fix = None;
+    // The test lookup only shows whether the resolver would answer containers, not whether they query it.
+    if found.container.is_some() {
+        let (domain, address, port) = (&target.domain, target.agent.ip(), target.agent.port());
+        let apply =
+            format!("corediscover resolved apply --domain {domain} --address {address} --dns-port {port}");
+        if let Some(problem) = container_problem(&apply)? {
+            found.container = Some(Lookup::Failed(problem.cause));
+            fix = Some(problem.fix);
+        }
+    }
+    if args.json {
+        output.data(&format!("{:#}\n", as_json(&found, fix.as_deref())))?;
+    } else {
+        output.data(&as_text(&found))?;
+        if let Some(fix) = fix.filter(|_| found.machine == Lookup::Found) {
+            output.note(&format!("hint: run as root: {fix}"));
+        } else if let Some(advice) = advice(&found) {
+            output.note(&format!("hint: {advice}"));
+        }
+    }
+    Ok(if found.works() { EXIT_FINE } else { EXIT_FAILED })
 }
 
 fn tell(changes: &[String], notes: &[String], output: &mut Output) -> anyhow::Result<()> {
@@ -242,7 +262,7 @@ fn as_text(found: &Status) -> String {
     rows.extend(found.settings.iter().map(|(place, value)| [place.clone(), value.clone()]));
     if !found.containers.is_empty() {
         let addresses: Vec<String> = found.containers.iter().map(ToString::to_string).collect();
-        let docker = if found.docker { "Docker points them to" } else { "Docker does not point them to" };
+        let docker = if found.docker { "Docker's settings list" } else { "Docker's settings do not list" };
         let text = format!("{} ({docker} {LINK_ADDRESS})", addresses.join(", "));
         rows.push(["for containers".to_owned(), text]);
     }
@@ -255,7 +275,7 @@ fn as_text(found: &Status) -> String {
     lay_out(&rows)
 }
 
-fn as_json(found: &Status) -> Value {
+fn as_json(found: &Status, container_fix: Option<&str>) -> Value {
     let settings: serde_json::Map<String, Value> =
         found.settings.iter().map(|(place, value)| (place.clone(), json!(value))).collect();
     json!({
@@ -269,6 +289,7 @@ fn as_json(found: &Status) -> Value {
         "Agent": lookup(&found.agent),
         "Machine": lookup(&found.machine),
         "Container": found.container.as_ref().map(lookup),
+        "ContainerFix": container_fix,
         "Works": found.works(),
     })
 }

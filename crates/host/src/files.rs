@@ -1,6 +1,7 @@
 //! Atomic file operations: a file always has either its old or its new content.
 
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -76,6 +77,24 @@ pub fn read_if_there_on(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<V
     }
 }
 
+/// As [`read_if_there`], for a file that this program did not write. It never reads much more than `bytes_max`,
+/// even from a device or a growing file.
+///
+/// # Errors
+/// If the file exists but cannot be read or is too large; names the path.
+pub fn read_at_most(path: &Path, bytes_max: u64) -> anyhow::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes)) {
+        Ok(length) if length as u64 > bytes_max => Err(fault(
+            format!("{} is larger than the limit of {bytes_max} bytes", path.display()),
+            "check that it is the intended file, and shorten or remove it",
+        )),
+        Ok(_) => Ok(Some(bytes)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
 /// Removes `path`; succeeds if it does not exist.
 ///
 /// # Errors
@@ -119,7 +138,7 @@ pub fn create_private_folder_on(disk: &dyn Disk, path: &Path) -> anyhow::Result<
 
 #[cfg(test)]
 mod tests {
-    use super::{MODE_PRIVATE, read_if_there, write_atomic};
+    use super::{MODE_PRIVATE, read_at_most, read_if_there, write_atomic};
 
     #[test]
     fn a_write_replaces_the_whole_file_and_leaves_no_temporary_file() {
@@ -137,5 +156,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let error = write_atomic(&dir.path().join("no/such/file"), b"", MODE_PRIVATE).unwrap_err();
         assert!(error.to_string().contains("no/such/file"), "{error}");
+    }
+
+    #[test]
+    fn a_limited_read_rejects_larger_and_endless_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        assert_eq!(read_at_most(&path, 4).unwrap(), None);
+        write_atomic(&path, b"1234", MODE_PRIVATE).unwrap();
+        assert_eq!(read_at_most(&path, 4).unwrap().unwrap(), b"1234");
+        for path in [path, "/dev/zero".into()] {
+            let error = crate::hint::causes(&read_at_most(&path, 3).unwrap_err());
+            assert_eq!(error, format!("{} is larger than the limit of 3 bytes", path.display()));
+        }
     }
 }

@@ -43,7 +43,7 @@ fn address() -> IpAddr {
 }
 
 fn read() -> anyhow::Result<String> {
-    let bytes = read_if_there(Path::new(DAEMON_FILE))?.unwrap_or_default();
+    let bytes = system::read_configuration(DAEMON_FILE)?;
     String::from_utf8(bytes).with_context(|| format!("{DAEMON_FILE} is not valid UTF-8")).hint(FILE_ADVICE)
 }
 
@@ -110,7 +110,7 @@ pub(super) fn bridges(asked: Option<IpAddr>, changes: &mut Changes) -> anyhow::R
 }
 
 /// Returns an id for the current run of dockerd, or `None` if dockerd is not running under systemd.
-fn started() -> anyhow::Result<Option<String>> {
+pub(super) fn started() -> anyhow::Result<Option<String>> {
     if !system::succeeds("systemctl", &["--quiet", "is-active", DOCKER])? {
         return Ok(None);
     }
@@ -119,7 +119,7 @@ fn started() -> anyhow::Result<Option<String>> {
 }
 
 /// Whether the dockerd run with this id started before our setting was written.
-fn is_unread_by(started: &str) -> anyhow::Result<bool> {
+pub(super) fn is_unread_by(started: &str) -> anyhow::Result<bool> {
     Ok(read_if_there(Path::new(UNREAD))?.is_some_and(|late| late == started.as_bytes()))
 }
 
@@ -202,7 +202,7 @@ pub(super) fn is_told() -> anyhow::Result<bool> {
 }
 
 /// Whether the running dockerd still gives our address to containers, although it was removed from the file.
-fn still_gives(started: &str) -> anyhow::Result<bool> {
+pub(super) fn still_gives(started: &str) -> anyhow::Result<bool> {
     Ok(read_if_there(Path::new(TOLD))?.is_some_and(|told| told == started.as_bytes()))
 }
 

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 
 use super::network::Namespace;
 use super::state::{Lookup, ask};
+use super::system;
 use crate::model::{LINK_ADDRESS, STANDARD_PORT};
 
 /// Result of a query inside a container.
@@ -34,8 +35,10 @@ pub use self::ContainerQuery as Asked;
 pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<ContainerQuery> {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let path = process.join("root/etc/resolv.conf");
-    let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let Some(server) = first_server(&text) else { bail!("{} lists no nameserver", path.display()) };
+    let text = String::from_utf8_lossy(&system::read_configuration(&path)?).into_owned();
+    let Some(server) = first_server(&text) else {
+        bail!("{} is missing or lists no nameserver", path.display())
+    };
     let name = name.to_owned();
     let network = Namespace::open(&process.join("ns/net"))?;
     network.within(move || {
@@ -46,7 +49,7 @@ pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<ContainerQuery> {
     })
 }
 
-fn first_server(text: &str) -> Option<IpAddr> {
+pub(super) fn first_server(text: &str) -> Option<IpAddr> {
     text.lines().find_map(|line| {
         let mut words = line.split_whitespace();
         if words.next() == Some("nameserver") { words.next()?.parse().ok() } else { None }

@@ -15,6 +15,7 @@ mod podman;
 mod probe;
 mod state;
 mod system;
+mod unused;
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -28,6 +29,7 @@ pub use self::docker::{Restart, check_bridge};
 pub use self::firewall::firewall;
 pub use self::inside::{Asked, ContainerQuery, ask_inside};
 pub use self::state::{Lookup, Status, status};
+pub use self::unused::{ContainerProblem, container_problem};
 use crate::model::docker::TOLD;
 use crate::model::{
     CONTAINERS, CONTAINERS_SINCE, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, Target, containers,

@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::files::read_if_there;
 use corediscover_host::hint::fault;
 
 use super::changes::{self, Changes};
@@ -27,11 +26,18 @@ fn operators_file() -> anyhow::Result<Option<PathBuf>> {
     drop_ins.retain(|path| path.extension() == Some("conf".as_ref()) && path != DROP_IN && path.is_file());
     drop_ins.sort();
     for path in std::iter::once(PathBuf::from(SETTINGS)).chain(drop_ins) {
-        if read_if_there(&path)?.is_some_and(|content| names_resolver(&String::from_utf8_lossy(&content))) {
+        if names_resolver(&String::from_utf8_lossy(&system::read_configuration(&path)?)) {
             return Ok(Some(path));
         }
     }
     Ok(None)
+}
+
+/// Whether Podman provides Docker's socket, but is not configured to give containers the resolver's address.
+pub(super) fn lacks_setting() -> anyhow::Result<bool> {
+    let is_engine =
+        std::fs::read_link("/run/docker.sock").is_ok_and(|socket| socket.ends_with("podman.sock"));
+    Ok(is_engine && !Path::new(DROP_IN).exists() && operators_file()?.is_none())
 }
 
 /// Fails if Podman would still give the resolver's address to containers after [`remove`].
@@ -79,6 +85,6 @@ fn is_in_use(had_setting: bool) -> anyhow::Result<bool> {
     let line = format!("nameserver {LINK_ADDRESS}");
     Ok(system::run_within(LIST_WAIT, "podman", &inspect)?
         .lines()
-        .filter_map(|path| std::fs::read_to_string(path).ok())
-        .any(|content| content.lines().any(|found| found == line)))
+        .filter_map(|path| system::read_configuration(path).ok())
+        .any(|content| String::from_utf8_lossy(&content).lines().any(|found| found == line)))
 }

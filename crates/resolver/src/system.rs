@@ -1,4 +1,4 @@
-//! Runs the machine's programs (systemctl, resolvectl, ip, docker) without a shell.
+//! Runs the machine's programs (systemctl, resolvectl, ip, docker) without a shell, and reads their configuration.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -9,6 +9,14 @@ use corediscover_host as host;
 use corediscover_host::hint::{WithHint as _, fault};
 
 use crate::model::{self as resolved, RESOLVER};
+
+/// Maximum size of a configuration file of Docker, Podman or a container. Podman's annotated example has 30 KB.
+const CONFIGURATION_BYTES_MAX: u64 = 1 << 20;
+
+/// Reads another program's configuration file. A missing file is empty.
+pub(super) fn read_configuration(path: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
+    Ok(host::files::read_at_most(path.as_ref(), CONFIGURATION_BYTES_MAX)?.unwrap_or_default())
+}
 
 /// Runs a program and returns its output.
 ///

@@ -1,5 +1,6 @@
 //! Tests `corediscover resolved` with the real systemd-resolved and a real agent.
 
+mod engines;
 mod firewall;
 mod machine;
 mod old_units;
