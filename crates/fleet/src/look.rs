@@ -1,4 +1,4 @@
-//! The queries that `fleet status` and `fleet doctor` run on a machine.
+//! The queries that `fleet up`, `fleet status` and `fleet doctor` run on a machine.
 
 use std::io::{Read, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{Answer, Connection, Machine};
 use crate::model::examination::Clock;
-use crate::model::formation::flag_in_unit;
+use crate::model::formation::{Facts, flag_in_unit};
 use crate::model::overview::{CONTAINERS_SCRIPT, Runs};
 
 /// The agent's HTTP port, unless its unit sets a different one.
@@ -117,6 +117,26 @@ impl Machine {
         let script = ["sh", "-c", CONTAINERS_SCRIPT];
         let words = if self.check_root().is_ok() { self.words_as_root(&script) } else { script.to_vec() };
         Ok(Runs { services, checks, containers: self.connection.look(&words)?.text() })
+    }
+
+    /// Returns a warning with the fix if the resolver is ready for the machine's containers, but they do not use
+    /// it. That happens when dockerd was not restarted, because a container was running.
+    ///
+    /// # Errors
+    /// If the connection is lost.
+    pub fn container_dns_warning(&self, facts: &Facts) -> anyhow::Result<Option<String>> {
+        // `Facts::left_out` reports each of these cases.
+        if !facts.docker || !facts.resolved || facts.podman_lacks_dns {
+            return Ok(None);
+        }
+        let settings = facts.in_force().unwrap_or_default();
+        let (domain, port) = (settings.domain.as_str(), settings.dns_port.number().to_string());
+        let words = [self.program(), "resolved", "status", "--json", "--domain", domain, "--dns-port", &port];
+        let answer = self.connection.look(&self.words_as_root(&words))?;
+        let status: Value = serde_json::from_slice(&answer.stdout).unwrap_or_default();
+        Ok(status["Container"].as_str().zip(status["ContainerFix"].as_str()).map(|(cause, fix)| {
+            format!("warning: containers cannot resolve names in the domain {domain}: {cause}. Run there as root: {fix}")
+        }))
     }
 
     /// Runs `corediscover doctor` on the machine. Returns its report and the offset of the machine's clock

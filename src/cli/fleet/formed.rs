@@ -53,26 +53,32 @@ pub(super) fn until_formed(
 }
 
 /// Waits until our units are running on all machines. A machine with a unit that is down is marked as failed.
+/// Warns about machines whose containers do not use the resolver yet.
 pub(super) fn until_units_run(fleet: &mut Fleet, output: &mut Output) {
     let end = Instant::now() + UNITS_WAIT;
     let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
     let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
     let mut starting = Vec::new();
-    let work = |_, machine: &Machine| -> anyhow::Result<Facts> {
+    let work = |_, machine: &Machine| -> anyhow::Result<(Facts, Option<String>)> {
         let mut facts = machine.read_facts()?;
         while !facts.starting.is_empty() && Instant::now() < end {
             std::thread::sleep(LOOK_INTERVAL);
             facts = machine.read_facts()?;
         }
         let down = [&facts.down[..], &facts.restarting].concat();
-        let Some(unit) = down.first() else { return Ok(facts) };
+        let Some(unit) = down.first() else {
+            let warning = machine.container_dns_warning(&facts)?;
+            return Ok((facts, warning));
+        };
         let journal = machine.journal(unit, JOURNAL_LINES)?;
         Err(fault(
             format!("{} is not running; its log ends with:\n{}", down.join(" and "), journal.trim_end()),
             "run `corediscover doctor` on that machine to find the cause, then run this command again",
         ))
     };
-    for (number, Facts { starting: units, .. }) in fleet.on(&awaited, work, |_| None, output) {
+    for (number, (Facts { starting: units, .. }, _)) in
+        fleet.on(&awaited, work, |(_, warning)| warning.clone(), output)
+    {
         starting.extend(units.iter().map(|unit| format!("{}: {unit}", fleet.machines[number].target.name)));
     }
     if !starting.is_empty() {
@@ -81,7 +87,7 @@ pub(super) fn until_units_run(fleet: &mut Fleet, output: &mut Output) {
 }
 
 /// Prints the member list from one of the machines, followed by next steps.
-pub(super) fn tell_members(fleet: &Fleet, output: &mut Output) -> anyhow::Result<()> {
+pub(super) fn tell_members(fleet: &Fleet, status_command: &str, output: &mut Output) -> anyhow::Result<()> {
     for machine in &fleet.machines {
         if let Some(table) = machine.ask_agent(&["members"])? {
             output.data(&table)?;
@@ -91,13 +97,13 @@ pub(super) fn tell_members(fleet: &Fleet, output: &mut Output) -> anyhow::Result
             let program = machine.program_name()?;
             output.note(&format!(
                 "next: on any of these machines, `{program} status` shows the cluster and \
-                 `{program} catalog services` its services; from here, `corediscover fleet status` shows both.\n\
-                 To add a machine, append it to the list and run `corediscover fleet up` again."
+                 `{program} catalog services` its services; from here, `{status_command}` shows both.\n\
+                 To add a machine, append it to the list and run this command again."
             ));
             return Ok(());
         }
     }
-    Err(fault("no agent returned the member list", "run `corediscover fleet up` again"))
+    Err(fault("no agent returned the member list", "run this command again"))
 }
 
 /// Extracts the warnings and the advice for two-machine clusters from a machine's `status` output.

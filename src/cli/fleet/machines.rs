@@ -115,6 +115,12 @@ impl MachineArgs {
         command_line(&line)
     }
 
+    /// Like [`Self::command`], but selects `hosts` if the machines were given as positional arguments.
+    pub(super) fn command_for(&self, hosts: &[String], words: &[&str]) -> String {
+        let machines = if hosts.is_empty() { self.machines.clone() } else { Some(hosts.join(",")) };
+        Self { machines, ..self.clone() }.command(words)
+    }
+
     /// Builds the command line that runs `fleet up` on this machine alone, with the same login flags. Returns
     /// `None` for Vagrant machines.
     pub(super) fn up_alone(&self, target: &Target) -> Option<String> {

@@ -157,7 +157,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
         return Ok(EXIT_FAILED);
     }
     until_units_run(&mut fleet, output);
-    tell_members(&fleet, output)?;
+    tell_members(&fleet, &machines.command_for(&args.hosts, &["status"]), output)?;
     Ok(fleet.code())
 }
 

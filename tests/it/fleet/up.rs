@@ -111,6 +111,9 @@ fn plain_machines_form_a_cluster_and_another_joins_as_client() {
     let line = "agent \\\n  -server \\\n  -bootstrap-expect 3 \\\n  -join 10.77.0.1 \\\n  -join 10.77.0.2 \\\n  -join 10.77.0.3 \\\n  \
                 -advertise 10.77.0.2 \\\n";
     assert!(unit.contains(line), "{unit}");
+    let hint = stderr.split_once("from here, `").unwrap().1.split('`').next().unwrap();
+    let (code, overview, errors) = site.run_shell(hint);
+    assert!(code == 0 && overview.contains("2-host"), "{hint}: {overview}{errors}");
     let log = site.machines[0].read("lib/systemctl.log");
     let (code, again, stderr) = site.up(3, &[]);
     assert_eq!((code, again), (0, stdout), "{stderr}");
@@ -436,4 +439,30 @@ fn if_one_machine_cannot_be_set_up_nothing_is_changed() {
     assert!(!changed(&site));
     let (code, _, stderr) = site.up(1, &["--binary", "/etc/hostname"]);
     assert!(code == 1 && stderr.contains("cannot use /etc/hostname as the binary"), "{stderr}");
+}
+
+#[test]
+fn warns_until_dockerd_is_restarted_with_the_new_dns_setting() {
+    let site = Site::new(1);
+    // The state that the resolver's unit leaves if a container is running. The mock systemctl has no start ids.
+    let busy = r#"set -e
+        mkdir -p /var/lib/state /etc/docker /run/systemd/resolved.conf.d
+        for unit in systemd-resolved docker; do echo active >/var/lib/state/$unit.service; done
+        python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("/run/docker.sock")'
+        for program in resolvectl docker; do ln -s /bin/true /usr/local/bin/$program; done
+        printf '#!/bin/sh\n[ "$1" = --version ] && echo systemd 252 || exec /usr/bin/systemctl "$@"\n' >/usr/local/bin/systemctl
+        chmod +x /usr/local/bin/systemctl
+        ip address add 169.254.53.1/32 dev lo
+        echo '{"dns": ["169.254.53.1"]}' >/etc/docker/daemon.json
+        cd /run/systemd/resolved.conf.d
+        echo DNSStubListenerExtra=169.254.53.1 >01-consul-containers.conf
+        touch 01-consul-containers.dockerd"#;
+    site.ssh(0, &["sh", "-c", busy]);
+    let warning = "10.77.0.1: warning: containers cannot resolve names in the domain consul: dockerd has not been \
+                   restarted since its DNS setting changed. Run there as root: systemctl restart docker #";
+    let (code, _, stderr) = site.up(1, &[]);
+    assert!(code == 0 && stderr.contains(warning), "{stderr}");
+    site.ssh(0, &["sh", "-c", "echo earlier >/run/systemd/resolved.conf.d/01-consul-containers.dockerd"]);
+    let (code, _, stderr) = site.up(1, &[]);
+    assert!(code == 0 && !stderr.contains("containers cannot resolve"), "{stderr}");
 }
