@@ -1,12 +1,14 @@
 //! `fleet list-machines`, `list-units` and `list-unit-files`: the same tables as fleetctl prints.
 
+use std::io::IsTerminal as _;
+
 use super::Fleet;
 use super::machines::MachineArgs;
 use crate::cli::{Output, Usage};
 use crate::fleet::Machine;
 use crate::model::fleet::requirements::Requirements;
 use crate::model::fleet::survey::{Desired, UnitRecord};
-use crate::model::fleet::tables::{self, MachineRow, NoColumn, UnitFileRow, UnitRow, View};
+use crate::model::fleet::tables::{self, MachineRow, NamedUnitRow, NoColumn, UnitFileRow, UnitRow, View};
 
 /// Arguments of the list commands.
 #[derive(clap::Args)]
@@ -26,6 +28,11 @@ pub(super) struct Args {
 }
 
 impl Args {
+    /// Whether a person reads the table. Scripts rely on fleetctl's columns and on its order of rows.
+    fn is_interactive(&self) -> bool {
+        !self.json && !self.no_legend && self.fields.is_empty() && std::io::stdout().is_terminal()
+    }
+
     fn print<Row: serde::Serialize>(
         self,
         rows: &[Row],
@@ -41,7 +48,7 @@ impl Args {
     }
 }
 
-pub(super) fn machines(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
+pub(super) fn machines(machines: &MachineArgs, mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = Fleet::reach(machines, output)?;
     let row = |machine: &Machine| MachineRow {
         place: machine.place(),
@@ -50,6 +57,9 @@ pub(super) fn machines(machines: &MachineArgs, args: Args, output: &mut Output) 
     };
     let mut rows: Vec<MachineRow> = fleet.machines.iter().map(row).collect();
     rows.sort_by(|one, other| (&one.place.id, &one.place.name).cmp(&(&other.place.id, &other.place.name)));
+    if args.is_interactive() {
+        args.fields = ["machine", "ip", "metadata", "hostname"].map(str::to_owned).into();
+    }
     args.print(&rows, tables::machines, output)?;
     Ok(fleet.code())
 }
@@ -67,21 +77,31 @@ fn sorted<'a, Units: Iterator<Item = &'a UnitRecord>>(
 }
 
 /// Runs `list-units`, which shows both the units submitted with `fleet` and corediscover's own units.
-pub(super) fn units(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
+pub(super) fn units(machines: &MachineArgs, mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = Fleet::reach(machines, output)?;
-    let rows: Vec<UnitRow> = sorted(&fleet, |machine| machine.survey.all_units())
+    let units = if args.is_interactive() {
+        args.fields = ["unit", "machine", "active", "sub", "hostname"].map(str::to_owned).into();
+        let submitted = sorted(&fleet, |machine| machine.survey.units.iter());
+        [submitted, sorted(&fleet, |machine| machine.survey.own.iter())].concat()
+    } else {
+        sorted(&fleet, |machine| machine.survey.all_units())
+    };
+    let rows: Vec<NamedUnitRow> = units
         .into_iter()
         .filter(|(unit, _)| unit.desired > Desired::Inactive)
-        .map(|(unit, machine)| UnitRow {
-            unit: unit.name.clone(),
-            machine: machine.place(),
-            load: unit.load.clone(),
-            active: unit.active.clone(),
-            sub: unit.sub.clone(),
-            hash: unit.hash(),
+        .map(|(unit, machine)| NamedUnitRow {
+            state: UnitRow {
+                unit: unit.name.clone(),
+                machine: machine.place(),
+                load: unit.load.clone(),
+                active: unit.active.clone(),
+                sub: unit.sub.clone(),
+                hash: unit.hash(),
+            },
+            hostname: machine.survey.hostname.clone(),
         })
         .collect();
-    args.print(&rows, tables::units, output)?;
+    args.print(&rows, tables::named_units, output)?;
     Ok(fleet.code())
 }
 

@@ -4,6 +4,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use super::machine::{Machine, User};
+use super::terminal::at_prompt;
+use crate::support::binary;
 
 /// Three machines, two of them with metadata, and the file that lists them.
 struct Site {
@@ -309,4 +311,22 @@ fn corediscover_units_are_listed_but_read_only() {
     let (code, _, stderr) = site.fleet(&["destroy", "corediscover-registrator"]);
     assert!(code == 1 && stderr.contains("this unit belongs to corediscover"), "{stderr}");
     assert_eq!(site.machines[1].read("system/corediscover-registrator.service"), text);
+}
+
+#[test]
+fn only_a_terminal_gets_host_names_and_the_users_units_first() {
+    let site = Site::new();
+    site.machines[1].put("system/corediscover-registrator.service", SLEEPS, 0o644);
+    site.run_ok(&["start", &site.unit("web.service", SLEEPS)]);
+    let rows = |table: &str| -> Vec<String> {
+        let rows = table.lines().filter(|line| line.contains(".service"));
+        rows.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+    };
+    let ours = format!("corediscover-registrator.service {} inactive dead", site.place(1));
+    let web = format!("web.service {} active running", site.place(0));
+    let line = format!("{} fleet --machines {} list-units", binary().display(), site.file);
+    let (_, shown) = at_prompt(&site.user, &line, "UNIT", |_, _| {});
+    assert_eq!(rows(&shown), [format!("{web} alpha"), format!("{ours} bravo")], "{shown}");
+    assert_eq!(rows(&site.run_ok(&["list-units"])), [ours, web]);
+    assert_eq!(site.run_ok(&["list-units", "--fields", "hostname"]), "HOSTNAME\nbravo\nalpha\n");
 }

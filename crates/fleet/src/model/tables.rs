@@ -45,6 +45,14 @@ pub struct UnitRow {
     pub hash: String,
 }
 
+/// A row of `list-units` with the host name of its machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct NamedUnitRow {
+    #[serde(flatten)]
+    pub state: UnitRow,
+    pub hostname: String,
+}
+
 /// A row of `list-unit-files`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UnitFileRow {
@@ -106,13 +114,23 @@ pub fn machines(rows: &[MachineRow], view: &View) -> Result<String, NoColumn> {
 /// # Errors
 /// When a requested column does not exist.
 pub fn units(rows: &[UnitRow], view: &View) -> Result<String, NoColumn> {
-    let columns: [Column<UnitRow>; 6] = [
-        ("unit", |row, _| row.unit.clone()),
-        ("machine", |row, view| place(&row.machine, view)),
-        ("active", |row, _| text(&row.active)),
-        ("sub", |row, _| text(&row.sub)),
-        ("load", |row, _| text(&row.load)),
-        ("hash", |row, view| short_hash(&row.hash, view)),
+    let unnamed = |row: &UnitRow| NamedUnitRow { state: row.clone(), hostname: String::new() };
+    named_units(&rows.iter().map(unnamed).collect::<Vec<_>>(), view)
+}
+
+/// The table of `list-units`, with values in the optional column `hostname`.
+///
+/// # Errors
+/// When a requested column does not exist.
+pub fn named_units(rows: &[NamedUnitRow], view: &View) -> Result<String, NoColumn> {
+    let columns: [Column<NamedUnitRow>; 7] = [
+        ("unit", |row, _| row.state.unit.clone()),
+        ("machine", |row, view| place(&row.state.machine, view)),
+        ("active", |row, _| text(&row.state.active)),
+        ("sub", |row, _| text(&row.state.sub)),
+        ("load", |row, _| text(&row.state.load)),
+        ("hash", |row, view| short_hash(&row.state.hash, view)),
+        ("hostname", |row, _| text(&row.hostname)),
     ];
     table(rows, &columns, 4, view)
 }
