@@ -244,6 +244,12 @@ fn machines_stop_when_up_is_killed_and_their_data_can_be_reused() {
     let arguments = ["--no-docker", "--data-dir", &dir];
     let mut process = up.start(&arguments);
     eventually(TIMEOUT, "up is ready", || up.said().contains("Ready after ").then_some(()));
+    let said = up.said();
+    let first_leader = said.lines().find(|line| line.starts_with("Leader ")).unwrap();
+    assert!(
+        !first_leader.starts_with("Leader none") || said.starts_with("The cluster is not ready"),
+        "{said}"
+    );
     let running = up.processes();
     assert!(running.len() == 4 && running.contains(&process.id()), "up and three machines: {running:?}");
     let put = request((up.base, 8500).into(), "PUT", "/v1/kv/kept", b"value").unwrap();

@@ -151,7 +151,10 @@ async fn watch(
     loop {
         cluster.check_running()?;
         if let Some(status) = look(addresses).await {
-            screen.show(output, &status)?;
+            // A cluster that is still forming has no leader, which the table would show as a problem.
+            if args.json || ready || told || is_ready(&status, addresses.len()) {
+                screen.show(output, &status)?;
+            }
             if !ready && is_ready(&status, addresses.len()) {
                 ready = true;
                 screen.next_commands(output, addresses, docker, args.proxy, started.elapsed())?;
