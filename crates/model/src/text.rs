@@ -53,6 +53,30 @@ pub fn is_wrong_quote(character: char) -> bool {
     matches!(character, '\'' | '“' | '”' | '„' | '‟' | '«' | '»' | '″' | '‘' | '’' | '‚' | '‛' | '′')
 }
 
+/// The characters that end a line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LineEnds {
+    /// LF, CR LF, or CR alone, as an editor shows them.
+    Any,
+    /// LF or CR LF. Stored ACL policies are read in this way.
+    LineFeed,
+}
+
+impl LineEnds {
+    pub(crate) fn contains(self, character: char) -> bool {
+        character == '\n' || character == '\r' && self == Self::Any
+    }
+
+    /// Replaces each CR that ends a line by itself with LF. All bytes keep their position.
+    pub(crate) fn normalize(self, text: &str) -> Cow<'_, str> {
+        if self == Self::LineFeed || !text.contains('\r') {
+            return Cow::Borrowed(text);
+        }
+        let lines: Vec<String> = text.split("\r\n").map(|line| line.replace('\r', "\n")).collect();
+        Cow::Owned(lines.join("\r\n"))
+    }
+}
+
 fn utf8(bytes: &[u8]) -> Result<&str, NotText> {
     std::str::from_utf8(bytes).map_err(|error| {
         let (good, bad) = bytes.split_at(error.valid_up_to());

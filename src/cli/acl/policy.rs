@@ -5,6 +5,7 @@ use super::rows::{Policy, PolicySummary};
 use super::{Agent, CommonArgs, Selector, failed};
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::{Output, source};
+use crate::model::acl::rules;
 
 /// Arguments of `acl policy`.
 #[derive(clap::Args)]
@@ -102,12 +103,17 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             let agent = Agent::new(&connection)?;
             let created: Policy = agent.put("/v1/acl/policy", &policy, "Failed to create new policy")?;
+            warn(&created, output);
             shape.print(output, &created)
         }
         PolicyCommand::Read { common: CommonArgs { connection, shape }, which } => {
             let agent = Agent::new(&connection)?;
             match agent.find::<Policy>(&which, output)? {
-                Ok(id) => shape.print(output, &agent.read::<Policy>(&id)?),
+                Ok(id) => {
+                    let policy: Policy = agent.read(&id)?;
+                    warn(&policy, output);
+                    shape.print(output, &policy)
+                }
                 Err(code) => Ok(code),
             }
         }
@@ -129,6 +135,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 return Ok(failed(output, &error));
             }
             let updated: Policy = agent.put(&path::<Policy>(&id), &policy, "Failed to update policy")?;
+            warn(&updated, output);
             shape.print(output, &updated)
         }
         PolicyCommand::Delete { connection, which } => {
@@ -140,5 +147,11 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let policies: Vec<Policy> = Agent::new(&connection)?.list()?;
             shape.print(output, &policies.iter().map(PolicySummary::from).collect::<Vec<_>>())
         }
+    }
+}
+
+fn warn(policy: &Policy, output: &mut Output) {
+    for warning in rules::warnings(&policy.rules) {
+        output.note(&format!("warning: {warning}"));
     }
 }

@@ -10,6 +10,7 @@ use crate::configuration::item::Item;
 use crate::configuration::json::{self, Repeated};
 use crate::hcl;
 use crate::lines::Lines;
+use crate::text::LineEnds;
 
 /// Resource kinds whose rules take a name, with their keywords.
 const NAMED: [(&str, Kind); 7] = [
@@ -41,6 +42,7 @@ pub struct RulesError(String);
 
 /// One parsed rule.
 struct Rule {
+    line: usize,
     kind: Kind,
     /// The keyword for `kind`.
     word: &'static str,
@@ -64,8 +66,70 @@ enum Target {
 /// Returns the first error. Unknown rules are errors here. Consul ignores them, so that a misspelled denial
 /// has no effect.
 pub fn parse(text: &str) -> Result<Rules, RulesError> {
+    parse_with_line_ends(text, LineEnds::Any)
+}
+
+/// Parses the rules of a stored policy, in which a CR does not end a comment. Servers of all releases must derive
+/// the same permissions from the log, and an upgrade must not activate a rule.
+pub(crate) fn parse_stored(text: &str) -> Result<Rules, RulesError> {
+    parse_with_line_ends(text, LineEnds::LineFeed)
+}
+
+/// Returns the rules as they must be stored: with LF line ends if CR line ends would hide a rule, and otherwise
+/// unchanged.
+pub fn for_storage(text: String) -> String {
+    if is_misread_when_stored(&text) { LineEnds::Any.normalize(&text).into_owned() } else { text }
+}
+
+fn is_misread_when_stored(text: &str) -> bool {
+    text.contains('\r') && parse(text) != parse_stored(text)
+}
+
+/// Returns a warning for each rule of a stored policy that is valid, but does not do what it appears to do.
+pub fn warnings(text: &str) -> Vec<String> {
+    if is_misread_when_stored(text) {
+        let warning = "the rules after a comment have no effect, because the policy was stored with CR line ends. \
+                       Save the rules again, with LF line ends";
+        return vec![warning.to_owned()];
+    }
+    let mut rules = written(text, LineEnds::Any).unwrap_or_default();
+    rules.sort_by_key(|rule| rule.line);
+    rules.iter().filter_map(warning).collect()
+}
+
+fn warning(rule: &Rule) -> Option<String> {
+    let Rule { line, word, .. } = rule;
+    let (suffix, name) = match &rule.target {
+        Target::All => return None,
+        Target::Exact(name) => ("", name),
+        Target::Prefix(name) => (PREFIX, name),
+    };
+    let is_key = rule.kind == Kind::Key;
+    let is_exact_denial = suffix.is_empty() && rule.access == Access::Deny;
+    // Among intentions, `*` is the name of the entry for all services.
+    let problem = if name.contains('*') && !(name == "*" && rule.intentions.is_some()) {
+        format!(
+            "`*` is not a wildcard, so the rule matches only names that contain this character. Write a \
+             `{word}{PREFIX}` rule without `*` for each prefix"
+        )
+    } else if is_key && name.starts_with('/') {
+        let key = quoted(name.trim_start_matches('/'));
+        format!(
+            "the slash after /v1/kv is not part of a key, so the rule does not match {key}. Remove the leading slash"
+        )
+    } else if is_exact_denial && (name.is_empty() || is_key && name.ends_with('/')) {
+        format!(
+            "the rule denies only this exact name. Use `{word}{PREFIX}` to deny all names that begin with it"
+        )
+    } else {
+        return None;
+    };
+    Some(format!("line {line}: {word}{suffix} {}: {problem}", quoted(name)))
+}
+
+fn parse_with_line_ends(text: &str, line_ends: LineEnds) -> Result<Rules, RulesError> {
     let mut rules = Rules::default();
-    for Rule { kind, target, access, .. } in written(text)? {
+    for Rule { kind, target, access, .. } in written(text, line_ends)? {
         match target {
             Target::All => rules.add_prefix(kind, "", access),
             Target::Exact(name) => rules.add_exact(kind, &name, access),
@@ -90,7 +154,7 @@ pub fn translate(text: &str) -> Result<String, RulesError> {
         let intentions = intentions.unwrap_or_default();
         format!("{word}{PREFIX} {name} {{\n  policy = \"{access}\"\n{intentions}}}\n")
     };
-    Ok(written(text)?.into_iter().map(rule).collect())
+    Ok(written(text, LineEnds::Any)?.into_iter().map(rule).collect())
 }
 
 /// Quotes a string for HCL.
@@ -109,8 +173,8 @@ fn word_of(access: Access) -> &'static str {
 }
 
 /// Parses `text` into a list of rules, ordered by name.
-fn written(text: &str) -> Result<Vec<Rule>, RulesError> {
-    let (value, lines) = values_of(text)?;
+fn written(text: &str, line_ends: LineEnds) -> Result<Vec<Rule>, RulesError> {
+    let (value, lines) = values_of(text, line_ends)?;
     let whole = Item { value: &value, lines: &lines };
     let mut rules = Vec::new();
     for (key, item) in whole.members().map_err(RulesError)? {
@@ -118,7 +182,7 @@ fn written(text: &str) -> Result<Vec<Rule>, RulesError> {
         let word = key.to_ascii_lowercase();
         if let Some((word, kind)) = SINGLE.into_iter().find(|(name, _)| *name == word) {
             let access = access_of(item, false).map_err(wrong)?;
-            rules.push(Rule { kind, word, target: Target::All, access, intentions: None });
+            rules.push(Rule { line: item.line(), kind, word, target: Target::All, access, intentions: None });
             continue;
         }
         let (name, is_prefix) = match word.strip_suffix(PREFIX) {
@@ -134,18 +198,20 @@ fn written(text: &str) -> Result<Vec<Rule>, RulesError> {
                     .map_err(|(line, problem)| at(line, &format!("{key} {}", quoted(name)), &problem))?;
                 let name = name.to_owned();
                 let target = if is_prefix { Target::Prefix(name) } else { Target::Exact(name) };
-                rules.push(Rule { kind, word, target, access, intentions });
+                rules.push(Rule { line: rule.line(), kind, word, target, access, intentions });
             }
         }
     }
     Ok(rules)
 }
 
-fn values_of(text: &str) -> Result<(Value, Lines), RulesError> {
+fn values_of(text: &str, line_ends: LineEnds) -> Result<(Value, Lines), RulesError> {
     if text.trim_start().starts_with('{') {
-        return json::parse(text, Repeated::Merged).map_err(|error| RulesError(error.to_string()));
+        return json::parse_with_line_ends(text, Repeated::Merged, line_ends)
+            .map_err(|error| RulesError(error.to_string()));
     }
-    let (object, lines) = hcl::parse_with_lines(text).map_err(|error| RulesError(error.to_string()))?;
+    let (object, lines) =
+        hcl::parse_with_line_ends(text, line_ends).map_err(|error| RulesError(error.to_string()))?;
     Ok((Value::Object(object), lines))
 }
 
@@ -197,7 +263,7 @@ fn no_name(key: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{parse, translate};
+    use super::{for_storage, parse, parse_stored, translate, warnings};
     use crate::acl::{Access, DefaultPolicy, Permissions, Resource};
 
     fn permissions(text: &str) -> Permissions {
@@ -282,5 +348,48 @@ mod tests {
         assert!(permissions.allows(Resource::Service("website"), Access::Write));
         let odd = translate(r#"{"key": {"${\u0001": {"policy": "read"}}}"#).unwrap();
         assert!(parse(&odd).is_ok(), "{odd}");
+    }
+
+    #[test]
+    fn warns_about_rules_that_match_less_than_they_appear_to() {
+        for (rule, policy, problem) in [
+            (r#"key_prefix "config/*/y""#, "deny", Some("not a wildcard")),
+            (r#"service "web-*""#, "write", Some("`service_prefix` rule without `*`")),
+            (r#"key_prefix "/top""#, "deny", Some(r#"does not match "top""#)),
+            (r#"key "/top""#, "read", Some("leading slash")),
+            (r#"key "private/""#, "deny", Some("Use `key_prefix`")),
+            (r#"node """#, "deny", Some("Use `node_prefix`")),
+            (r#"key_prefix "private/""#, "deny", None),
+            (r#"key "private/a""#, "deny", None),
+            (r#"key "public/""#, "read", None),
+        ] {
+            let found = warnings(&format!("acl = \"read\"\n{rule} {{ policy = \"{policy}\" }}"));
+            assert_eq!(found.len(), usize::from(problem.is_some()), "{rule}: {found:?}");
+            for (found, problem) in found.iter().zip(problem) {
+                assert!(
+                    found.starts_with(&format!("line 2: {rule}: ")) && found.contains(problem),
+                    "{found}"
+                );
+            }
+        }
+        assert_eq!(warnings(r#"{"key_prefix": {"/top": {"policy": "deny"}}}"#).len(), 1);
+    }
+
+    #[test]
+    fn new_rules_with_cr_line_ends_take_effect() {
+        for text in ["# a\racl = \"read\"\r", "// a\r\nacl = \"read\"\r\n", "{ // a\r\"acl\": \"read\"\n}"] {
+            assert_eq!(parse_stored(&for_storage(text.to_owned())), parse("acl = \"read\""), "{text:?}");
+        }
+        let windows = "# a\r\nacl = \"read\"\r\n";
+        assert_eq!(for_storage(windows.to_owned()), windows);
+    }
+
+    #[test]
+    fn stored_rules_with_cr_line_ends_keep_their_meaning_and_get_a_warning() {
+        for hidden in ["operator = \"write\"", "not a rule"] {
+            let text = format!("acl = \"read\"\r# a\r{hidden}\r");
+            assert_eq!(parse_stored(&text), parse("acl = \"read\""));
+            assert!(warnings(&text)[0].contains("CR line ends"));
+        }
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 use crate::hcl;
 use crate::lines::Lines;
-use crate::text::is_wrong_quote;
+use crate::text::{LineEnds, is_wrong_quote};
 
 /// Maximum nesting depth, which bounds stack use. Real configurations have five levels.
 const DEPTH_MAX: usize = 64;
@@ -71,7 +71,16 @@ pub enum JsonError {
 /// # Errors
 /// Returns the first error in the input.
 pub fn parse(text: &str, repeated: Repeated) -> Result<(Value, Lines), JsonError> {
-    let text = without_comments(text)?;
+    parse_with_line_ends(text, repeated, LineEnds::Any)
+}
+
+pub(crate) fn parse_with_line_ends(
+    text: &str,
+    repeated: Repeated,
+    line_ends: LineEnds,
+) -> Result<(Value, Lines), JsonError> {
+    let text = line_ends.normalize(text);
+    let text = without_comments(&text)?;
     let whole: &RawValue = match serde_json::from_str(&text) {
         Ok(whole) => whole,
         // Parsing into a `Value` gives better messages, for example for a trailing comma.

@@ -6,7 +6,7 @@ use std::str::Chars;
 use serde_json::Number;
 
 use super::{HclError, number};
-use crate::text::is_wrong_quote;
+use crate::text::{LineEnds, is_wrong_quote};
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token {
@@ -48,13 +48,14 @@ pub(super) struct Lexer<'a> {
     begin: usize,
     /// The 1-based line of the last token.
     line: usize,
+    line_ends: LineEnds,
 }
 
 impl<'a> Lexer<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
+    pub(super) fn new(text: &'a str, line_ends: LineEnds) -> Self {
         // Windows editors may write a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        Self { text, rest: text.chars(), begin: 0, line: 1 }
+        Self { text, rest: text.chars(), begin: 0, line: 1, line_ends }
     }
 
     /// Returns the 1-based line of the last token.
@@ -66,7 +67,8 @@ impl<'a> Lexer<'a> {
     pub(super) fn fault(&self, message: impl Into<String>) -> HclError {
         let before = self.text.get(..self.begin).unwrap_or(self.text);
         let line = self.line;
-        let column = before.chars().rev().take_while(|character| *character != '\n').count() + 1;
+        let column =
+            before.chars().rev().take_while(|character| !self.line_ends.contains(*character)).count() + 1;
         HclError { line, column, message: message.into() }
     }
 
@@ -80,6 +82,11 @@ impl<'a> Lexer<'a> {
         let (taken, after) = rest.split_at(end);
         self.rest = after.chars();
         taken
+    }
+
+    fn rest_of_line(&mut self) -> &'a str {
+        let line_ends = self.line_ends;
+        self.take_while(|character| !line_ends.contains(character))
     }
 
     fn strip(&mut self, prefix: &str) -> bool {
@@ -96,10 +103,10 @@ impl<'a> Lexer<'a> {
             self.take_while(char::is_whitespace);
             let begin = self.text.len() - self.rest.as_str().len();
             let passed = self.text.get(self.begin..begin).unwrap_or_default();
-            self.line += passed.matches('\n').count();
+            self.line += self.line_ends.normalize(passed).matches('\n').count();
             self.begin = begin;
             if self.strip("#") || self.strip("//") {
-                self.take_while(|character| character != '\n');
+                self.rest_of_line();
             } else if self.strip("/*") {
                 match self.rest.as_str().split_once("*/") {
                     Some((_, after)) => self.rest = after.chars(),
@@ -205,14 +212,18 @@ impl<'a> Lexer<'a> {
     /// all lines.
     fn heredoc(&mut self) -> Result<Token, HclError> {
         let indented = self.strip("-");
-        let word = self.take_while(|character| character != '\n').trim_end_matches('\r');
+        let word = self.rest_of_line().trim_end_matches('\r');
         if word.is_empty() || !word.chars().all(|character| character.is_alphanumeric() || character == '_') {
             return Err(self.fault("`<<` must be followed by a heredoc delimiter and a line break"));
         }
-        self.strip("\n");
+        // In a file whose lines end with LF, a CR within a line belongs to the heredoc's content.
+        let has_line_feed = self.rest.as_str().trim_start_matches('\r').starts_with('\n');
+        let line_end = if has_line_feed { '\n' } else { '\r' };
+        self.take_while(|character| character != line_end);
+        self.rest.next();
         let mut lines: Vec<&str> = Vec::new();
         while !self.rest.as_str().is_empty() {
-            let line = self.take_while(|character| character != '\n');
+            let line = self.take_while(|character| character != line_end);
             let content = line.trim_end_matches('\r');
             if content.trim_start() == word {
                 let blanks = if indented { content.len() - content.trim_start().len() } else { 0 };
@@ -222,7 +233,7 @@ impl<'a> Lexer<'a> {
                 return Ok(Token::Text(shown.collect()));
             }
             lines.push(content);
-            self.strip("\n");
+            self.rest.next();
         }
         Err(self.fault(format!("the heredoc <<{word} is not closed: a line with only {word} is missing")))
     }

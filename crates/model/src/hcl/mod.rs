@@ -10,6 +10,7 @@ use serde_json::{Map, Number, Value};
 
 use self::lexer::{Lexer, Token};
 use super::lines::Lines;
+use super::text::LineEnds;
 
 /// Maximum nesting depth, which bounds stack use. Real configurations have five levels.
 const DEPTH_MAX: usize = 64;
@@ -38,7 +39,14 @@ pub fn parse(text: &str) -> Result<Map<String, Value>, HclError> {
 /// # Errors
 /// Returns the first syntax error.
 pub fn parse_with_lines(text: &str) -> Result<(Map<String, Value>, Lines), HclError> {
-    let mut parser = Parser { lexer: Lexer::new(text), ahead: None };
+    parse_with_line_ends(text, LineEnds::Any)
+}
+
+pub(crate) fn parse_with_line_ends(
+    text: &str,
+    line_ends: LineEnds,
+) -> Result<(Map<String, Value>, Lines), HclError> {
+    let mut parser = Parser { lexer: Lexer::new(text, line_ends), ahead: None };
     parser.items(None, 0)
 }
 
@@ -299,5 +307,18 @@ mod tests {
         refused("/* a", "a comment is not closed");
         refused(&"a {".repeat(100), "nested");
         refused(&format!("a = {}", "[".repeat(100)), "nested");
+    }
+
+    #[test]
+    fn lines_may_end_with_lf_crlf_or_cr() {
+        for end in ["\n", "\r\n", "\r"] {
+            let text = "# one\na = 1 // two\nb = <<EOT\n\nx\nEOT\nc = \"\r\"\n".replace('\n', end);
+            let (object, lines) = super::parse_with_lines(&text).unwrap();
+            assert_eq!(json!(object), json!({"a": 1, "b": "\nx\n", "c": "\r"}), "{end:?}");
+            assert_eq!(lines.of("c").line(), 7, "{end:?}");
+            let error = parse(&format!("# one{end}a = ?")).unwrap_err();
+            assert_eq!((error.line, error.column), (2, 5), "{end:?}");
+        }
+        assert_eq!(parse("a = <<EOT\nx\ry\nEOT\n").unwrap()["a"], "x\ry\n");
     }
 }

@@ -1,5 +1,6 @@
 //! `/v1/acl/policy`: creates, reads, updates and deletes ACL policies.
 
+use corediscover_model::acl::rules;
 use corediscover_model::api::acl::{PolicyRow, PolicyStub, check_id, check_policy, decode_policy};
 use corediscover_model::catalog::TableCommand;
 use corediscover_model::catalog::tables::acl::{AclPolicyCommand, AclQuery, AclRow, Policy};
@@ -63,6 +64,7 @@ async fn set(
     policy: Policy,
     command: impl FnOnce(Box<Policy>) -> AclPolicyCommand,
 ) -> Result<ApiResponse, HttpError> {
+    let policy = Policy { rules: rules::for_storage(policy.rules), ..policy };
     check_policy(&policy).map_err(HttpError::Internal)?;
     let written = write(api, TableCommand::AclPolicies(command(Box::new(policy)))).await?;
     ApiResponse::value(&found(&written).map(PolicyRow::from))

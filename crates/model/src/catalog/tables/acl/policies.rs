@@ -167,7 +167,7 @@ impl AclPolicies {
         self.by_name.insert(key_of(&policy.name), id.clone());
         // Agents reject invalid rules before they reach the log, so unparsable rules may come from a later
         // release.
-        let rules = rules::parse(&policy.rules).unwrap_or_else(|_| Rules::closed());
+        let rules = rules::parse_stored(&policy.rules).unwrap_or_else(|_| Rules::closed());
         self.by_id.insert(id, Arc::new(Row { policy, rules }));
     }
 
