@@ -24,6 +24,9 @@ use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 /// Milliseconds without contact to the leader after which a voter counts as unavailable. A healthy voter
 /// responds several times a second.
 const CONTACT_MILLIS_MAX: u64 = 10_000;
+/// Milliseconds within which a voter must have responded to the leader to be certainly running. Gossip needs
+/// longer to mark a stopped server as failed.
+const RUNNING_MILLIS_MAX: u64 = 500;
 /// Smallest number of servers that tolerates a failure.
 const SERVERS_USUAL: usize = 3;
 /// Maximum number of instances listed under "Not in DNS".
@@ -132,6 +135,7 @@ pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
             Ok(report) => {
                 status.servers = super::operator::server_lines(&report);
                 status.advise_more_servers(&report, &members);
+                status.recognize_running_voters(&report);
                 unable.extend(unheard(&report));
             }
             Err(error) => status.disagreements.push(Disagreement::NoReport(error.to_string())),
@@ -360,6 +364,24 @@ impl Status {
         };
         let working = self.voters.iter().filter(works).count();
         working.saturating_sub(self.voters.len() / 2 + 1)
+    }
+
+    /// Distinguishes the voters that only gossip has lost, so that nobody is advised to start a running server.
+    fn recognize_running_voters(&mut self, report: &Value) {
+        let is_running = |name: &str| {
+            let servers = report["Servers"].as_array().into_iter().flatten();
+            servers.filter(|server| server["Node"] == name && server["Voter"] == true).any(|server| {
+                server["Leader"] == true
+                    || server["LastContactMs"].as_u64().is_some_and(|millis| millis < RUNNING_MILLIS_MAX)
+            })
+        };
+        for found in &mut self.disagreements {
+            if let Disagreement::Voter { name: Some(name), .. } = found
+                && is_running(name)
+            {
+                *found = Disagreement::RunningVoter { name: name.clone() };
+            }
+        }
     }
 
     /// Adds advice about the risks of having fewer than three servers, unless an operator set that number.

@@ -12,14 +12,21 @@ use corediscover_host::timers;
 use corediscover_model::membership::{Member, MemberStatus};
 use corediscover_model::sync::{Blocked, GossipPort, plan_gossip_port};
 use futures_util::future::join_all;
+use tokio::time::timeout;
 
-use crate::handle::{AgentHandle, Order};
+use crate::handle::{AgentHandle, Order, ReadMode};
+use crate::leader::Connectivity;
 
 /// Interval between two checks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(2048);
-/// Consecutive equal results required for a report. One or two occur normally right after this machine, or
+const CHECK_INTERVAL: Duration = Duration::from_millis(1024);
+/// Consecutive equal results required for a report. A few occur normally right after this machine, or
 /// its only peer, has started.
-const CONFIRMATIONS_MIN: u32 = 3;
+const CONFIRMATIONS_MIN: u32 = 5;
+/// How long all gossip probes may fail before outgoing packets are tested. The test must end before gossip marks
+/// the other members as failed, which takes 4 s when no member confirms the suspicion.
+const UNANSWERED_MAX: Duration = Duration::from_secs(1);
+/// Timeout for another agent's response on its gossip port while all gossip probes fail.
+const RESPONSE_WAIT_SHORT: Duration = Duration::from_secs(1);
 /// How long the port may receive nothing before it is considered blocked. Normally a member is probed about
 /// once a second, and also receives a response to each of its own probes.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -34,13 +41,28 @@ pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
     let (mut last, mut looks) = (None, 0);
     loop {
         look.tick().await;
-        let found = examine(&agent, last.is_some()).await;
+        let unanswered = has_only_rpc(&agent);
+        let found = examine(&agent, last.is_some(), unanswered).await;
         looks = if found == last { looks + 1 } else { 1 };
         last = found;
-        if last.is_none() || looks >= CONFIRMATIONS_MIN {
+        let is_urgent = unanswered && last.as_ref().is_some_and(|found| found.blocked.outgoing());
+        if last.is_none() || looks >= CONFIRMATIONS_MIN || is_urgent && is_confirmed_by_rpc(&agent).await {
             report(&agent, last.as_ref()).await;
         }
     }
+}
+
+/// Whether all gossip probes have been failing for a while, although messages from the leader arrive.
+fn has_only_rpc(agent: &AgentHandle) -> bool {
+    let unanswered_for = agent.members.unanswered_for().filter(|time| *time >= UNANSWERED_MAX);
+    Connectivity::of(unanswered_for, agent.consensus.freshness()) == Connectivity::RpcOnly
+}
+
+/// Whether a majority of the servers responds to RPC now, while gossip probes still fail. Then the servers did not
+/// merely stop during the test, and no further confirmation is needed.
+async fn is_confirmed_by_rpc(agent: &AgentHandle) -> bool {
+    let barrier = timeout(CHECK_INTERVAL, agent.consensus.barrier(ReadMode::Consistent)).await;
+    matches!(barrier, Ok(Ok(_))) && has_only_rpc(agent)
 }
 
 /// The observations that the diagnosis is based on.
@@ -59,14 +81,14 @@ fn judge(facts: Observations) -> Option<Blocked> {
     (facts.answered || facts.alive).then(|| Blocked::of(facts.silent, !facts.answered)).flatten()
 }
 
-async fn examine(agent: &AgentHandle, suspected: bool) -> Option<GossipPort> {
+async fn examine(agent: &AgentHandle, suspected: bool, unanswered: bool) -> Option<GossipPort> {
     let own = &agent.identity.node_name;
     let members = agent.members.members();
     let silent = agent.members.silent_for() > SILENCE_MAX;
     let sees_others =
         members.iter().any(|member| member.name != *own && member.status == MemberStatus::Alive);
     // The common case sends no probes, so its cost does not depend on the cluster size.
-    if sees_others && !silent && !suspected {
+    if sees_others && !silent && !suspected && !unanswered {
         return None;
     }
     let is_other = |member: &&Member| {
@@ -87,7 +109,15 @@ async fn examine(agent: &AgentHandle, suspected: bool) -> Option<GossipPort> {
     // Probe the agents that RPC shows to be alive first: the leader, then the other servers.
     others.sort_by_key(|member| (raft.leader_name.as_ref() != Some(&member.name), !member.is_server()));
     let asked = others.iter().take(ASKED_MAX).map(|member| SocketAddr::new(member.address, member.port));
-    let answers = join_all(asked.map(|address| agent.members.answers(address))).await;
+    let responds = |address| async move {
+        let response = agent.members.answers(address);
+        if unanswered {
+            timeout(RESPONSE_WAIT_SHORT, response).await.unwrap_or(false)
+        } else {
+            response.await
+        }
+    };
+    let answers = join_all(asked.map(responds)).await;
     let blocked = judge(Observations { silent, answered: answers.contains(&true), alive })?;
     let port = members.get(own).map_or(0, |member| member.port);
     let only_other = if let [other] = &others[..] { Some(other.name.clone()) } else { None };

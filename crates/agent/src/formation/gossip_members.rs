@@ -145,6 +145,10 @@ impl Members for GossipMembers {
         self.gossip.silent_for()
     }
 
+    fn unanswered_for(&self) -> Option<Duration> {
+        self.gossip.unanswered_for()
+    }
+
     async fn answers(&self, address: SocketAddr) -> bool {
         self.gossip.answers(address).await
     }

@@ -52,6 +52,11 @@ pub trait Members: Send + Sync {
         Duration::ZERO
     }
 
+    /// How long all of this agent's probes have been failing; `None` if the last one succeeded.
+    fn unanswered_for(&self) -> Option<Duration> {
+        None
+    }
+
     /// Whether an agent responds over TCP at this gossip address.
     async fn answers(&self, _address: SocketAddr) -> bool {
         true

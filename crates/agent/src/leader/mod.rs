@@ -5,6 +5,7 @@
 
 mod acl;
 mod acl_policy;
+mod dead_nodes;
 #[cfg(test)]
 mod tests;
 mod tombstones;
@@ -14,18 +15,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use arc_swap::ArcSwap;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::catalog::{Autopilot, Command, Key, Reply, ServersCommand, key_of};
 use corediscover_model::membership::MemberList;
 use corediscover_model::pace;
-use corediscover_model::sync::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
+use corediscover_model::sync::{LeaderView, UNHEARD_GRACE, plan_members};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 pub use self::acl::AclDuty;
 pub(super) use self::acl_policy::AclPolicyTask;
+pub use self::dead_nodes::follow_dead_nodes;
+pub(crate) use self::dead_nodes::{Connectivity, follow_dead_nodes_with};
 use self::tombstones::Tombstones;
 use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
@@ -62,36 +64,6 @@ pub fn start(
     let (seen, heard) = (MemberList::default(), BTreeSet::new());
     let duties = LeaderTasks { settings, replica, consensus, members, leading, seen, heard };
     spawner.start("leader", duties.run(spawner.stop_token()));
-}
-
-/// Starts a task that keeps `dead` in sync with the members that gossip has marked as failed. Runs on every
-/// agent; `own_name` is never included.
-pub fn follow_dead_nodes(
-    own_name: String,
-    replica: Arc<Replica>,
-    mut members: MembersReceiver,
-    dead: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
-    spawner: &Spawner,
-) {
-    let stop = spawner.stop_token();
-    spawner.start("dead nodes", async move {
-        loop {
-            let now_dead = dead_nodes(&members.borrow_and_update(), &own_name);
-            if **dead.load() != now_dead {
-                dead.store(Arc::new(now_dead));
-                replica.touch();
-            }
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return Ok(()),
-                changed = members.changed() => if changed.is_err() {
-                    // Gossip only stops when the agent does.
-                    stop.cancelled().await;
-                    return Ok(());
-                },
-            }
-        }
-    });
 }
 
 struct LeaderTasks {

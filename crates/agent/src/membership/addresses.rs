@@ -4,13 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_host::hint::WithHint as _;
+use corediscover_host::hint::{causes, fault};
 use corediscover_host::names;
 
 /// Timeout of a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of addresses joined per name. One is enough; the others help when some machines are down.
 const ADDRESSES_PER_NAME_MAX: usize = 64;
+const ADVICE: &str = "list each machine as HOST or HOST:PORT, or use a DNS name that resolves to all of them";
 
 /// A parsed host and port.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,11 +38,31 @@ pub(super) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec
     Ok(addresses)
 }
 
+/// Returns a warning if no agent can ever be joined at `text`. Host names are not resolved.
+pub(crate) fn join_warning(text: &str) -> Option<String> {
+    let error = parse(text, super::PORT).err()?;
+    Some(format!("retry_join: {}, so the agent cannot join through this entry; {ADVICE}", causes(&error)))
+}
+
+/// Returns `text` without the arguments of cloud auto-join, which may include credentials.
+pub(crate) fn without_credentials(text: &str) -> &str {
+    provider(text).unwrap_or(text)
+}
+
+fn provider(text: &str) -> Option<&str> {
+    text.split_whitespace().find(|word| word.starts_with("provider="))
+}
+
 fn parse(text: &str, default_port: u16) -> anyhow::Result<HostPort<'_>> {
     let text = text.trim();
-    if text.starts_with("provider=") {
-        return Err(anyhow::anyhow!("cloud auto-join (`{text}`) is not supported"))
-            .hint("list the addresses, or use a DNS name that resolves to all of them");
+    if let Some(provider) = provider(text) {
+        return Err(fault(format!("cloud auto-join (`{provider}`) is not supported"), ADVICE));
+    }
+    if text.contains("{{") {
+        return Err(fault(format!("templates (`{text}`) are not supported in join addresses"), ADVICE));
+    }
+    if text.contains([' ', ',', '/']) {
+        return Err(fault(format!("`{text}` is not a single address"), ADVICE));
     }
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let (host, rest) =

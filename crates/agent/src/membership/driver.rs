@@ -45,6 +45,15 @@ pub(super) enum Command {
     Fire { event: UserEvent, reply: oneshot::Sender<()> },
 }
 
+/// Evidence of whether gossip traffic passes in each direction.
+#[derive(Debug)]
+pub(super) struct Traffic {
+    /// When a datagram or request last arrived at the gossip port.
+    pub(super) received: Instant,
+    /// See [`Swim::unanswered_since`].
+    pub(super) unanswered_since: Option<Instant>,
+}
+
 /// The state machine and its sockets.
 pub(super) struct Driver {
     swim: Swim,
@@ -53,8 +62,7 @@ pub(super) struct Driver {
     streams: Streams,
     members: watch::Sender<MemberList>,
     round_trips: RoundTrips,
-    /// When something last arrived from another agent.
-    heard: Arc<Mutex<Instant>>,
+    traffic: Arc<Mutex<Traffic>>,
     user_events: UserEvents,
     notes: watch::Receiver<Note>,
     secured: GossipSecurity,
@@ -82,7 +90,7 @@ impl Driver {
         members: watch::Sender<MemberList>,
         round_trips: RoundTrips,
         user_events: UserEvents,
-        heard: Arc<Mutex<Instant>>,
+        traffic: Arc<Mutex<Traffic>>,
     ) -> Self {
         let secured = GossipSecurity::default();
         Self {
@@ -95,7 +103,7 @@ impl Driver {
             keys: secured.keys.changes(),
             secured,
             round_trips,
-            heard,
+            traffic,
             user_events,
             joins: BTreeMap::new(),
             questions: BTreeMap::new(),
@@ -123,6 +131,7 @@ impl Driver {
     ) -> anyhow::Result<()> {
         self.step(Input::SetSecrets(self.secured.secrets()));
         loop {
+            self.traffic.lock().unanswered_since = self.swim.unanswered_since().map(|at| self.started + at);
             let deadline = self.started + self.swim.next_deadline();
             tokio::select! {
                 biased;
@@ -161,7 +170,7 @@ impl Driver {
         for _ in 0..DATAGRAMS_PER_TURN {
             match self.udp.try_receive(&mut buffer) {
                 Ok((length, from)) => {
-                    *self.heard.lock() = Instant::now();
+                    self.traffic.lock().received = Instant::now();
                     UDP_RECEIVED.add(length as u64);
                     self.step(Input::Datagram { from, bytes: buffer[..length].to_vec() });
                 }
@@ -177,7 +186,7 @@ impl Driver {
     fn report(&mut self, report: Report) {
         match report {
             Report::Request { bytes, reply } => {
-                *self.heard.lock() = Instant::now();
+                self.traffic.lock().received = Instant::now();
                 // The request's connection has timed out. An agent this busy would never catch up if it
                 // handled such requests too.
                 if reply.is_closed() {

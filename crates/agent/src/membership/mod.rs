@@ -36,7 +36,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-use self::driver::{Command, Driver};
+pub(crate) use self::addresses::{join_warning, without_credentials};
+use self::driver::{Command, Driver, Traffic};
 use self::secured::GossipSecurity;
 pub use self::secured::{Found, PeerIdentity};
 use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
@@ -121,8 +122,7 @@ pub struct Gossip {
     looked: watch::Sender<bool>,
     other_clusters: Arc<Mutex<BTreeMap<SocketAddr, OtherCluster>>>,
     round_trips: RoundTrips,
-    /// When a datagram or request last arrived at the gossip port.
-    heard: Arc<Mutex<Instant>>,
+    traffic: Arc<Mutex<Traffic>>,
     user_events: UserEvents,
     network: Network,
     secured: GossipSecurity,
@@ -205,7 +205,7 @@ impl Gossip {
         let streams = streams::Streams::new(bound.network, bound.address.ip(), spawner.clone(), reports);
         spawner.start("gossip connections", streams.clone().accept(bound.tcp));
         let (round_trips, user_events) = (RoundTrips::default(), UserEvents::default());
-        let heard = Arc::new(Mutex::new(Instant::now()));
+        let traffic = Arc::new(Mutex::new(Traffic { received: Instant::now(), unanswered_since: None }));
         let driver = Driver::new(
             (swim, started),
             bound.udp,
@@ -213,7 +213,7 @@ impl Gossip {
             members_sender,
             round_trips.clone(),
             user_events.clone(),
-            heard.clone(),
+            traffic.clone(),
         )
         .secured(secured.clone());
         spawner.start("gossip", driver.run(commands_receiver, reports_receiver, spawner.stop_token()));
@@ -224,7 +224,7 @@ impl Gossip {
             looked: watch::channel(false).0,
             other_clusters: Arc::default(),
             round_trips,
-            heard,
+            traffic,
             user_events,
             network,
             secured,
@@ -256,7 +256,12 @@ impl Gossip {
 
     /// Time since a datagram or a request last arrived at the port; since the start if none has.
     pub fn silent_for(&self) -> Duration {
-        self.heard.lock().elapsed()
+        self.traffic.lock().received.elapsed()
+    }
+
+    /// How long all of this agent's probes have been failing; `None` if the last one succeeded.
+    pub fn unanswered_for(&self) -> Option<Duration> {
+        self.traffic.lock().unanswered_since.map(|since| since.elapsed())
     }
 
     /// Whether an agent responds over TCP at `to`. The response arrives on an ephemeral port, so this works
@@ -300,7 +305,7 @@ impl Gossip {
         let outcomes = join_all(addresses.iter().map(|text| async move {
             match addresses::resolve(text, default_port).await {
                 Ok(found) => join_all(found.into_iter().map(|to| self.join_address(to))).await,
-                Err(error) => vec![Err((text.clone(), format!("{error:#}")))],
+                Err(error) => vec![Err((without_credentials(text).to_owned(), format!("{error:#}")))],
             }
         }))
         .await;

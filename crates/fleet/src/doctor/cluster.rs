@@ -39,6 +39,11 @@ pub enum Disagreement {
         /// Its node name, if it is a gossip member.
         name: Option<String>,
     },
+    /// A voter is not alive in this agent's gossip, although it takes part in Raft and so is running.
+    RunningVoter {
+        /// Its node name.
+        name: String,
+    },
     /// The gossip pool contains members of this many different clusters. Only release 0.1 agents allow that.
     Clusters(usize),
     /// The agent is configured to join another cluster.
@@ -75,6 +80,9 @@ impl fmt::Display for Disagreement {
             Self::NoLeader => f.write_str("there is no leader: writes and non-stale reads fail"),
             Self::Voter { address, .. } => {
                 write!(f, "{address} is a Raft voter, but is not alive in gossip")
+            }
+            Self::RunningVoter { name } => {
+                write!(f, "the server {name} is running, but gossip from this machine does not reach it")
             }
             Self::Clusters(count) => {
                 write!(f, "members of {count} different clusters share one gossip pool")
@@ -225,9 +233,13 @@ pub fn judge(facts: &Facts) -> Check {
 /// Whether a server only appears dead because a firewall blocks its gossip traffic or this machine's.
 /// Starting or restarting the server would not help.
 fn is_explained(disagreement: &Disagreement, told: &AgentView, facts: &Facts) -> bool {
-    let Disagreement::Voter { name, .. } = disagreement else { return false };
+    let name = match disagreement {
+        Disagreement::Voter { name, .. } => name.as_ref(),
+        Disagreement::RunningVoter { name } => Some(name),
+        _ => return false,
+    };
     told.disagreements.iter().any(|other| match other {
-        Disagreement::CutOff(found) => found.node == facts.here.node || Some(&found.node) == name.as_ref(),
+        Disagreement::CutOff(found) => found.node == facts.here.node || Some(&found.node) == name,
         _ => false,
     })
 }
@@ -272,6 +284,7 @@ fn finding(disagreement: &Disagreement, told: &AgentView, facts: &Facts) -> Find
             };
             Finding::error(symptom, cause, format!("{start} # on {}", host(address, name.as_deref())))
         }
+        Disagreement::RunningVoter { name } => gossip_port::unreachable(symptom, name, &facts.here),
         Disagreement::Clusters(_) => {
             let own = told.cluster.as_ref();
             let alive = told.peers.iter().filter(|peer| peer.alive);
@@ -396,6 +409,18 @@ mod tests {
             assert_eq!((finding.level, &finding.symptom), (Level::Error, &text));
             assert!(finding.fix.starts_with(fix), "{finding:?}");
         }
+    }
+
+    #[test]
+    fn running_voter_that_gossip_cannot_reach_points_to_the_firewall() {
+        let mut facts = told("10.0.0.1:8300", &["10.0.0.1:8300"], peers());
+        (facts.here.port, facts.here.others) = (8301, vec!["10.0.0.2".to_owned()]);
+        let Ok(told) = &mut facts.told else { panic!() };
+        told.disagreements.push(Disagreement::RunningVoter { name: "b".to_owned() });
+        let check = judge(&facts);
+        let [finding] = &check.findings[..] else { panic!("{check:?}") };
+        assert!(finding.cause.contains("firewall"), "{finding:?}");
+        assert!(finding.fix.starts_with("iptables -I OUTPUT -d 10.0.0.2 -p udp --dport 8301"), "{finding:?}");
     }
 
     #[test]

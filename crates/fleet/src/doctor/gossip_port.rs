@@ -53,6 +53,16 @@ pub(super) fn finding(found: &CutOff, here: &LocalMachine, program: &str) -> Fin
     Finding::error(found.text.clone(), cause, fix)
 }
 
+/// Builds the finding for a running server that gossip does not reach, while no machine reports a blocked port.
+pub(super) fn unreachable(symptom: String, server: &str, here: &LocalMachine) -> Finding {
+    let cause = format!(
+        "a firewall on this machine, on {server} or between them drops packets for port {} (UDP and TCP)",
+        here.port
+    );
+    let fix = format!("{} # if the firewall is on this machine", here.allow(Blocked::Outgoing));
+    Finding::error(symptom, cause, fix)
+}
+
 impl LocalMachine {
     /// Returns a command that allows the blocked traffic, but only to and from the cluster's other machines.
     fn allow(&self, blocked: Blocked) -> String {

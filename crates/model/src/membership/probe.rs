@@ -54,6 +54,12 @@ pub(super) struct Relay {
 }
 
 impl Swim {
+    /// When the first probe failed after the last successful one. While this member can reach any other member,
+    /// the next probe of that member resets it to `None`.
+    pub fn unanswered_since(&self) -> Option<Duration> {
+        self.unanswered_since
+    }
+
     /// Starts, advances and finishes probes.
     pub(super) fn run_probes(&mut self) {
         if self.probe_at <= self.now && self.departure == Departure::Done {
@@ -146,6 +152,10 @@ impl Swim {
         let (missing, evidence) = (probe.helpers.saturating_sub(probe.nacks), probe.evidence);
         let lonely = probe.helpers == 0;
         self.probes.remove(&sequence);
+        // A stalled target has accepted the connection, so packets do reach it.
+        if evidence != Evidence::Stalled {
+            self.unanswered_since.get_or_insert(self.now);
+        }
         // Missing nacks suggest that this member is not receiving packets, unless the TCP connection showed
         // otherwise.
         if evidence == Evidence::Silent {
@@ -185,6 +195,7 @@ impl Swim {
     /// Handles an ack for one of our own probes or for an indirect probe.
     pub(super) fn acked(&mut self, sequence: u32) {
         if self.probes.remove(&sequence).is_some() {
+            self.unanswered_since = None;
             self.awareness.improve();
         } else if let Some(relay) = self.relays.remove(&sequence) {
             self.send(relay.asker, Message::Ack { sequence: relay.sequence }, None);

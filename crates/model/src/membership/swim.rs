@@ -59,6 +59,8 @@ pub struct Swim {
     pub(super) news: Broadcasts,
     pub(super) probes: BTreeMap<u32, Probe>,
     pub(super) relays: BTreeMap<u32, Relay>,
+    /// See [`Swim::unanswered_since`].
+    pub(super) unanswered_since: Option<Duration>,
     pub(super) exchanges: BTreeMap<u64, Exchange>,
     pub(super) rotation: Vec<String>,
     /// The number of periodic probe rounds so far.
@@ -117,6 +119,7 @@ impl Swim {
             news: Broadcasts::default(),
             probes: BTreeMap::new(),
             relays: BTreeMap::new(),
+            unanswered_since: None,
             exchanges: BTreeMap::new(),
             rotation: Vec::new(),
             probe_turns: 0,
