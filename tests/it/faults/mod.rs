@@ -6,6 +6,7 @@ mod disk;
 mod dns_connections;
 mod engine;
 mod floods;
+mod gossip_firewall;
 mod hoarders;
 mod scarcity;
 

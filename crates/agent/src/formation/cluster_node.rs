@@ -195,7 +195,16 @@ impl ClusterNode {
         self.spawner.start("role", roles.clone().run(running));
         let dead_nodes = Arc::<ArcSwap<BTreeSet<Arc<str>>>>::default();
         let (name, members) = (self.settings.node_name.clone(), gossip.changes());
-        leader::follow_dead_nodes(name, self.replica.clone(), members, dead_nodes.clone(), &self.spawner);
+        let (prober, consensus) = (gossip.clone(), roles.consensus());
+        let connectivity = move || leader::Connectivity::of(prober.unanswered_for(), consensus.freshness());
+        leader::follow_dead_nodes_with(
+            connectivity,
+            name,
+            self.replica.clone(),
+            members,
+            dead_nodes.clone(),
+            &self.spawner,
+        );
         let stop = self.spawner.stop_token();
         if let Some(data_dir) = self.settings.data_dir.clone() {
             let (disk, platform) = (self.site.disk.clone(), self.site.platform.clone());
