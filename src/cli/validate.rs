@@ -1,4 +1,5 @@
-//! `corediscover validate`: checks configuration files exactly as the agent does at startup.
+//! `corediscover validate`: checks configuration files as the agent does at startup, except that this machine
+//! need not have the addresses that they select.
 
 use std::path::PathBuf;
 
@@ -38,7 +39,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if paths.is_empty() {
         return Ok(output.refuse("Must specify at least one config file or directory"));
     }
-    let read = || Settings::check(read_paths(&paths, dialect)?, &crate::host::name()?);
+    let read = || {
+        let mut fragment = read_paths(&paths, dialect)?;
+        fragment.assume_missing_addresses()?;
+        Settings::check(fragment, &crate::host::name()?)
+    };
     let settings = match read() {
         Ok(settings) => settings,
         Err(error) => {

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::disk::Disk;
 use super::{assert_data_intact, refused, server};
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{eventually, loopback};
+use crate::support::{bare_command, binary, eventually, loopback, said};
 
 #[test]
 fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
@@ -172,5 +172,41 @@ fn bootstrap_waits_for_etcd_and_logs_unresponsive_endpoints() {
         machine.signal(Signal::SIGINT);
         assert_eq!(machine.ended(), Some(0), "{}", machine.log());
         assert!(!machine.data().join("raft").exists(), "no Raft state may be created");
+    }
+}
+
+#[test]
+fn bootstrap_may_be_combined_with_one_expected_server() {
+    let machine = Machine::agent("m1", &["-server", "-bootstrap", "-bootstrap-expect", "1"]).started();
+    eventually(TIMEOUT, "the server leads", || machine.leader());
+}
+
+#[test]
+fn validate_warns_about_unusable_join_addresses_and_addresses_that_this_machine_lacks() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("agent.hcl");
+    for (setting, code, message) in [
+        ("", 0, "advertise_addr: an agent would not start on this machine: "),
+        (r#"advertise_addr = "{{ GetPrivateIP }}""#, 0, "advertise_addr: an agent would not start"),
+        (r#"bind_addr = "{{ GetInterfaceIP `eth7` }}""#, 0, "bind_addr: an agent would not start"),
+        (r#"client_addr = "{{ GetPrivateIP }}""#, 0, "client_addr: an agent would not start"),
+        (r#"bind_addr = "{{ GetPrivatIP }}""#, 1, "there is no function `GetPrivatIP`"),
+        (r#"advertise_addr = "{{ GetPrivatIP }}""#, 1, "there is no function `GetPrivatIP`"),
+        (r#"advertise_addr = "0.0.0.0""#, 1, "cannot be 0.0.0.0"),
+        ("server = true\nbootstrap = true\nbootstrap_expect = 3", 1, "mutually exclusive"),
+        (r#"retry_join = ["provider=aws secret_access_key=SECRET"]"#, 0, "(`provider=aws`) is not supported"),
+        (r#"start_join = ["api_token=SECRET provider=linode"]"#, 0, "(`provider=linode`) is not supported"),
+        (r#"retry_join = ["{{ GetPrivateIP }}"]"#, 0, "not supported in join addresses"),
+        (r#"retry_join = ["10.0.0.1,10.0.0.2"]"#, 0, "is not a single address"),
+        (r#"retry_join = ["m1:83o1"]"#, 0, "`83o1` is not a port"),
+    ] {
+        fs::write(&file, format!("data_dir = \"data\"\n{setting}\n")).unwrap();
+        // A new network namespace has no address.
+        let output = bare_command("unshare").arg("--net").arg(binary()).arg("validate").arg(&file).output();
+        let (status, _, errors) = said(&output.unwrap());
+        assert!(
+            status == code && errors.contains(message) && !errors.contains("SECRET"),
+            "{setting}: {errors}"
+        );
     }
 }

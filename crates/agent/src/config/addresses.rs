@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use corediscover_host::address;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::hint::{WithHint as _, causes, fault};
 use corediscover_model::address::{
     AddressSource, Choice, Facts, Refusal, choose, choose_default, choose_public_v6, is_container_interface,
     template,
@@ -15,6 +15,7 @@ use corediscover_model::address::{
 
 use super::HttpAddress;
 use super::fragment::Fragment;
+use crate::membership::join_warning;
 
 /// The agent's listen and advertise addresses.
 pub(super) struct Addresses {
@@ -30,6 +31,7 @@ pub(super) struct Addresses {
 impl Addresses {
     /// Determines the addresses from `fragment`, appending any warnings to `warnings`.
     pub(super) fn of(fragment: &Fragment, dev: bool, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
+        warnings.extend(fragment.retry_join.iter().filter_map(|text| join_warning(text)));
         let machine = Machine::default();
         let bind = machine.bind(fragment.bind_addr.as_deref(), dev)?;
         let (advertise, advertise_reason) =
@@ -67,6 +69,45 @@ impl Addresses {
             https,
             dns: machine.ip_only(dns_key, &dns)?,
         })
+    }
+}
+
+impl Fragment {
+    /// Replaces each address that cannot be detected on this machine with a placeholder and a warning, so that a
+    /// configuration can be validated on a machine that will not run it. Invalid values are kept, for
+    /// [`Settings::check`](super::Settings::check) to reject.
+    ///
+    /// # Errors
+    /// If this machine's addresses cannot be read.
+    pub fn assume_missing_addresses(&mut self) -> anyhow::Result<()> {
+        let machine = Machine::default();
+        let mut assume = |key: &str, value: &mut Option<String>, problem: &str| {
+            self.warnings.push(format!("{key}: an agent would not start on this machine: {problem}"));
+            *value = Some(Ipv4Addr::LOCALHOST.to_string());
+        };
+        for (key, value) in [
+            ("bind_addr", &mut self.bind_addr),
+            ("client_addr", &mut self.client_addr),
+            ("addresses.http", &mut self.addresses_http),
+            ("addresses.https", &mut self.addresses_https),
+            ("addresses.dns", &mut self.addresses_dns),
+        ] {
+            let Some(text) = value.as_deref().filter(|text| text.contains("{{")) else { continue };
+            let Ok(parsed) = template::parse(text) else { continue };
+            if !parsed.expand(machine.facts()?).is_ok_and(|addresses| !addresses.trim().is_empty()) {
+                let problem = format!("the template {text} yields no address");
+                assume(key, value, &problem);
+            }
+        }
+        let text = self.advertise_addr.as_deref().unwrap_or_default();
+        let is_detected = text.is_empty() || text.parse::<AddressSource>().is_ok();
+        if is_detected
+            && let Ok(bind) = machine.bind(self.bind_addr.as_deref(), self.dev == Some(true))
+            && let Err(error) = machine.advertise(Some(text), bind, &mut Vec::new())
+        {
+            assume("advertise_addr", &mut self.advertise_addr, &causes(&error));
+        }
+        Ok(())
     }
 }
 

@@ -110,8 +110,12 @@ pub(super) fn bootstrap_settings(
     if bootstrap && !server {
         return Err(fault("'bootstrap = true' requires 'server = true'", "add -server"));
     }
-    if expect > 0 && bootstrap {
-        bail!("'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive");
+    // With one server, both settings mean the same.
+    if expect > 1 && bootstrap {
+        return Err(fault(
+            "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive",
+            "remove -bootstrap, which makes this server form a cluster alone",
+        ));
     }
     match expect {
         0 => Ok((bootstrap, None)),
