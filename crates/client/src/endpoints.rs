@@ -159,6 +159,14 @@ impl Client {
         self.get(&kv_path(key), query).await
     }
 
+    /// Like [`Client::kv_get`], with the timeout of [`Client::kv_list`].
+    ///
+    /// # Errors
+    /// [`ClientError::Unreachable`].
+    pub async fn kv_get_tree(&self, prefix: &str, query: Query<'_>) -> Result<Reply, ClientError> {
+        self.ask(Method::GET, &kv_path(prefix), query, Bytes::new(), SNAPSHOT_TIME_MAX).await
+    }
+
     /// All KV entries with this prefix. Uses the snapshot timeout, because the response can take long on a
     /// slow link.
     ///
@@ -170,7 +178,7 @@ impl Client {
         query: Query<'_>,
     ) -> Result<Vec<T>, ClientError> {
         let (path, query) = (kv_path(prefix), [&[("recurse", "")][..], query].concat());
-        let reply = self.ask(Method::GET, &path, &query, Bytes::new(), SNAPSHOT_TIME_MAX).await?;
+        let reply = self.kv_get_tree(prefix, &query).await?;
         if reply.status == 404 {
             return Ok(Vec::new());
         }

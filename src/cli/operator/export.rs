@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::cli::connection::{ConnectionArgs, TOKEN_ADVICE, explain};
 use crate::cli::{EXIT_FINE, Output, block_on};
 use crate::client::{Client, ClientError, Query, escape};
-use crate::hint::{HINT_PREFIX, fault};
+use crate::hint::{HINT_PREFIX, fault, split_answer};
 use crate::host::files::{MODE_PRIVATE, write_atomic};
 use crate::host::versioned::Format;
 use crate::model::catalog::SERF_HEALTH;
@@ -61,6 +61,16 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let is_whole = exported.is_err() || client.reads_all().await.unwrap_or(true);
         Ok((exported, is_whole))
     })?;
+    if let Err(ClientError::Status { body, .. }) = &exported
+        && let (cause, _) = split_answer(body)
+        && cause.ends_with(" bytes is too long")
+    {
+        // The agent's own hint suggests a narrower read, which an export cannot make.
+        return Err(fault(
+            format!("Error reading the cluster: {cause}"),
+            "this client agent cannot relay so much data: run the command on a server, or point -http-addr at one",
+        ));
+    }
     let exported = explain(exported, "Error reading the cluster")?;
     write_atomic(&args.file, &FORMAT.encode(&exported)?, MODE_PRIVATE)?;
     let services: usize = exported.nodes.iter().map(|node| node.registrations.len().saturating_sub(1)).sum();

@@ -132,6 +132,11 @@ impl Handler for FakeServer {
             Method::Read => {
                 let read: ServerRead = decode(&request.body).unwrap();
                 self.state.lock().read += 1;
+                if matches!(&read.query, ServerQuery::Keys(KvQuery::List { prefix }) if prefix == "oversized")
+                {
+                    // The pages are never touched, so they take no memory.
+                    return Answer::One(Ok(vec![0; (1 << 30) + 1].into()));
+                }
                 if let Some(blocking) = read.blocking {
                     self.state.lock().last_wait = Some(blocking.wait);
                     if blocking.wait >= BLOCKING_WAIT {
@@ -291,7 +296,7 @@ async fn concurrent_kv_reads_share_requests_and_get_their_own_results() {
 }
 
 #[tokio::test]
-async fn oversized_kv_list_fails_with_a_size_error() {
+async fn kv_list_may_exceed_a_frame_but_not_the_response_limit() {
     let (tasks, stage) = (Tasks::default(), FakeServer::new());
     let value = vec![b'v'; FRAME_BYTES_MAX].into();
     let write = KvWrite { key: "long".to_owned(), value, flags: 0, condition: Condition::None };
@@ -299,6 +304,11 @@ async fn oversized_kv_list_fails_with_a_size_error() {
     let address = stage.start(&tasks, cluster()).await;
     let (client, _replica, _servers) = open(&tasks, None, None, vec![address]);
     let query = ServerQuery::Keys(KvQuery::List { prefix: String::new() });
+    let expected = stage.state.lock().catalog.server_query(&query);
+    let (found, _) = client.read(ServerRead::new(query, ReadMode::Default)).await.unwrap();
+    assert!(found == expected, "the value arrives intact");
+    stage.state.lock().read = 0;
+    let query = ServerQuery::Keys(KvQuery::List { prefix: "oversized".to_owned() });
     let error = client.read(ServerRead::new(query, ReadMode::Default)).await.unwrap_err();
     assert!(error.to_string().ends_with(" bytes is too long"), "{error}");
     assert_eq!(stage.state.lock().read, 1, "the read is not retried");

@@ -10,10 +10,12 @@ use bytes::Bytes;
 use corediscover_host::tasks::Spawner;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE, read, write_all,
+    FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE, RESPONSE_BYTES_MAX,
+    read, write_all,
 };
 use super::handshake::{Established, connect};
 use super::{FRAME_BYTES_MAX, Hello, Identity, Method, RemoteError, RpcError, decode};
@@ -24,7 +26,8 @@ use crate::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
 const STREAM_WAITING_MAX: usize = 64;
 
 enum Waiter {
-    One(oneshot::Sender<Result<Bytes, RpcError>>),
+    /// Waits for a single response, and holds the parts of it that have arrived.
+    One(oneshot::Sender<Result<Bytes, RpcError>>, Vec<u8>),
     Many(mpsc::Sender<Bytes>),
 }
 
@@ -49,6 +52,15 @@ struct Pending<'a> {
 }
 
 impl Pending<'_> {
+    /// The number of bytes of a split response that have arrived.
+    fn received(&self) -> usize {
+        let waiting = self.shared.waiting.lock();
+        match self.id.and_then(|id| waiting.get(&id)) {
+            Some(Waiter::One(_, parts)) => parts.len(),
+            _ => 0,
+        }
+    }
+
     /// Keeps the request open for its stream of responses.
     fn keep(mut self) {
         self.id = None;
@@ -143,22 +155,33 @@ impl Connection {
         self.shared.closed.is_cancelled()
     }
 
-    /// Sends a request and waits for its single response.
+    /// Sends a request and waits for its single response. The timeout `wait` starts again if parts of a
+    /// large response have arrived meanwhile.
     ///
     /// # Errors
     /// See [`RpcError`].
     pub async fn call(&self, method: Method, body: Bytes, wait: Duration) -> Result<Bytes, RpcError> {
-        let asked = async {
-            let (answer, answered) = oneshot::channel();
-            let _pending = self.send(method, body, Waiter::One(answer)).await?;
-            answered.await.unwrap_or_else(|_| Err(RpcError::Lost("closed".to_owned())))
-        };
-        let answered = tokio::time::timeout(wait, asked).await.unwrap_or(Err(RpcError::Timeout(wait)));
+        let answered = self.exchange(method, body, wait).await;
         if !method.is_raft() {
             CLIENT_RPC.count();
             CLIENT_RPC_FAILED.add(answered.is_err().into());
         }
         answered
+    }
+
+    async fn exchange(&self, method: Method, body: Bytes, wait: Duration) -> Result<Bytes, RpcError> {
+        let begin = Instant::now();
+        let (answer, mut answered) = oneshot::channel();
+        let sent = timeout(wait, self.send(method, body, Waiter::One(answer, Vec::new()))).await;
+        let pending = sent.map_err(|_| RpcError::Timeout(wait))??;
+        let (mut remaining, mut received) = (wait.saturating_sub(begin.elapsed()), 0);
+        loop {
+            match timeout(remaining, &mut answered).await {
+                Ok(result) => return result.unwrap_or_else(|_| Err(RpcError::Lost("closed".to_owned()))),
+                Err(_) if pending.received() == received => return Err(RpcError::Timeout(wait)),
+                Err(_) => (remaining, received) = (wait, pending.received()),
+            }
+        }
     }
 
     /// Closes the connection for all clones; pending requests fail.
@@ -204,11 +227,15 @@ impl Connection {
 
 impl Shared {
     async fn deliver(&self, frame: Frame) {
-        if frame.kind == KIND_MORE {
-            let sender = match self.waiting.lock().get(&frame.id) {
-                Some(Waiter::Many(sender)) => sender.clone(),
-                _ => return,
-            };
+        let stream = match self.waiting.lock().get_mut(&frame.id).filter(|_| frame.kind == KIND_MORE) {
+            Some(Waiter::Many(sender)) => Some(sender.clone()),
+            Some(Waiter::One(_, parts)) if parts.len() + frame.body.len() <= RESPONSE_BYTES_MAX => {
+                parts.extend_from_slice(&frame.body);
+                return;
+            }
+            _ => None,
+        };
+        if let Some(sender) = stream {
             if sender.send(frame.body).await.is_err() {
                 self.waiting.lock().remove(&frame.id);
                 // The stream's receiver was dropped. If the queue is full, the next response causes another
@@ -218,9 +245,17 @@ impl Shared {
             return;
         }
         let Some(waiter) = self.waiting.lock().remove(&frame.id) else { return };
-        let Waiter::One(answer) = waiter else { return };
+        let Waiter::One(answer, mut parts) = waiter else { return };
         let result = match frame.kind {
-            KIND_ANSWER => Ok(frame.body),
+            KIND_ANSWER if parts.is_empty() => Ok(frame.body),
+            KIND_ANSWER => {
+                parts.extend_from_slice(&frame.body);
+                Ok(parts.into())
+            }
+            KIND_MORE => {
+                let reason = format!("a response of more than {RESPONSE_BYTES_MAX} bytes is too long");
+                Err(RemoteError::Failed(reason).into())
+            }
             KIND_ERROR => Err(decode(&frame.body).unwrap_or_else(std::convert::identity).into()),
             KIND_END => {
                 Err(RemoteError::Malformed("got a stream instead of a single response".to_owned()).into())
@@ -234,7 +269,7 @@ impl Shared {
     fn fail_all(&self, reason: &str) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         for waiter in waiting.into_values() {
-            if let Waiter::One(answer) = waiter {
+            if let Waiter::One(answer, _) = waiter {
                 drop(answer.send(Err(RpcError::Lost(reason.to_owned()))));
             }
         }

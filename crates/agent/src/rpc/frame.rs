@@ -27,6 +27,13 @@ const HEADER_BYTES: usize = 9;
 /// Maximum size of a frame body in bytes. A larger one would make the peer close the connection.
 pub(super) const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_BYTES;
 
+/// The protocol version from which a single response may be split: all parts but the last have [`KIND_MORE`].
+pub(super) const PARTS_PROTOCOL: u32 = 4;
+/// Size of each of those parts in bytes.
+pub(super) const PART_BYTES: usize = 1 << 20;
+/// Maximum size of a split response in bytes. The limit exists because the parts are joined in memory.
+pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 30;
+
 /// Kinds of response frames.
 pub(super) const KIND_ANSWER: u8 = 0;
 pub(super) const KIND_ERROR: u8 = 0x81;

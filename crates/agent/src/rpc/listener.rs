@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use super::frame::{
     BODY_BYTES_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE,
-    read, write_all,
+    PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, read, write_all,
 };
 use super::handshake::{Established, accept};
 use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode};
@@ -263,12 +263,19 @@ async fn answer(router: &Router, peer: &Hello, frame: Frame, out: &mpsc::Sender<
         RPC_QUERY.add(method.is_read().into());
         RPC_ERROR.add(matches!(answer, Answer::One(Err(_))).into());
     }
+    let may_split = peer.protocol >= PARTS_PROTOCOL;
+    let bytes_max = if may_split { RESPONSE_BYTES_MAX } else { BODY_BYTES_MAX };
     match answer {
-        Answer::One(Ok(body)) if body.len() > BODY_BYTES_MAX => {
+        Answer::One(Ok(body)) if body.len() > bytes_max => {
             let reason = format!("a response of {} bytes is too long", body.len());
             send(out, error(id, &RemoteError::Failed(reason))).await;
         }
-        Answer::One(Ok(body)) => send(out, Frame { id, kind: KIND_ANSWER, body }).await,
+        Answer::One(Ok(mut body)) => {
+            while may_split && body.len() > PART_BYTES {
+                send(out, Frame { id, kind: KIND_MORE, body: body.split_to(PART_BYTES) }).await;
+            }
+            send(out, Frame { id, kind: KIND_ANSWER, body }).await;
+        }
         Answer::One(Err(reason)) => send(out, error(id, &reason)).await,
         Answer::Many(mut stream) => {
             while let Some(body) = stream.recv().await {

@@ -50,8 +50,7 @@ const DEPTH_MAX: usize = 64;
 /// Version of the frame format, which must match on both sides. [`Hello::protocol`] determines which requests
 /// are supported.
 pub const PROTOCOL_VERSION: u32 = 1;
-/// Maximum frame size in bytes: enough for a recursive KV read, or for a batch of log entries with values of
-/// 512 KiB.
+/// Maximum frame size in bytes: enough for a batch of log entries with values of 512 KiB.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Timeout for the other side's handshake.
 pub const HANDSHAKE_WAIT: Duration = Duration::from_secs(3);

@@ -12,9 +12,10 @@ use corediscover_model::names::ClusterId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
+use super::frame::{self, Frame, KIND_ANSWER, KIND_MORE, PART_BYTES, RESPONSE_BYTES_MAX};
 use super::{
-    Answer, Channel, Connection, FRAME_BYTES_MAX, Handler, Hello, Identity, Listener, Method, RemoteError,
-    Request, Router, RpcError,
+    Answer, Channel, Connection, Handler, Hello, Identity, Listener, Method, RemoteError, Request, Router,
+    RpcError,
 };
 
 pub(super) const WAIT: Duration = Duration::from_mins(1);
@@ -39,7 +40,7 @@ impl Handler for Echo {
                 Answer::Many(receiver)
             }
             Method::KvRead => std::future::pending().await,
-            Method::Read => Answer::One(Ok(Bytes::from(vec![0; FRAME_BYTES_MAX]))),
+            Method::Read => Answer::One(Ok(Bytes::from(vec![0; RESPONSE_BYTES_MAX + 1]))),
             _ => Answer::One(Err(RemoteError::Failed("no".to_owned()))),
         }
     }
@@ -94,6 +95,39 @@ async fn stream_delivers_responses_in_order_and_ends() {
         assert_eq!(stream.recv().await.unwrap(), vec![count]);
     }
     assert_eq!(stream.recv().await, None);
+}
+
+#[tokio::test]
+async fn concurrent_split_responses_arrive_intact() {
+    let tasks = Tasks::default();
+    let address = start(&tasks, None).await;
+    let channel = Channel::new(address, None, Identity::new(2, "two", None), tasks.spawner());
+    let calls = [PART_BYTES, PART_BYTES + 1, 3 * PART_BYTES].map(async |length| {
+        let body: Bytes = (0..251).cycle().take(length).collect();
+        assert!(channel.call(Method::Propose, body.clone(), WAIT).await.unwrap() == body, "{length}");
+    });
+    futures_util::future::join_all(calls).await;
+}
+
+/// An earlier release would skip the first parts, and take the last one for the whole response.
+#[tokio::test]
+async fn responses_are_split_only_for_peers_with_protocol_4() {
+    let tasks = Tasks::default();
+    let address = start(&tasks, None).await;
+    for (protocol, first_frame) in [(3, (KIND_ANSWER, PART_BYTES + 1)), (4, (KIND_MORE, PART_BYTES))] {
+        let (reader, mut writer) = tokio::net::TcpStream::connect(address).await.unwrap().into_split();
+        let mut reader = frame::reader(reader);
+        let hello = Hello { protocol, ..Identity::new(2, "two", None).hello() };
+        frame::shake_hands(&mut reader, &mut writer, &hello).await.unwrap();
+        let (out, frames) = mpsc::channel(1);
+        let body = vec![0; PART_BYTES + 1].into();
+        out.send(Frame { id: 1, kind: Method::Propose as u8, body }).await.unwrap();
+        let response = tokio::select! {
+            ended = frame::write_all(frames, writer, || false) => panic!("{ended:?}"),
+            response = frame::read(&mut reader) => response.unwrap().unwrap(),
+        };
+        assert_eq!((response.kind, response.body.len()), first_frame);
+    }
 }
 
 #[tokio::test]
