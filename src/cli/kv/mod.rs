@@ -140,8 +140,10 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
         query.push(("recurse", ""));
     }
     let client = get.connection.client()?;
-    let reply =
-        explain(block_on(async { Ok(client.kv_get(key, &query).await) })?, "Error querying Consul agent")?;
+    let reply = block_on(async {
+        Ok(if get.recurse { client.kv_get_tree(key, &query).await } else { client.kv_get(key, &query).await })
+    })?;
+    let reply = explain(reply, "Error querying Consul agent")?;
     if reply.status == NOT_FOUND {
         if get.keys || get.recurse {
             return Ok(EXIT_FINE);
