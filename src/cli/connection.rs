@@ -51,7 +51,7 @@ impl ConnectionArgs {
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
         let token = token::read(self.token_file.as_deref(), self.token.as_deref())?;
-        self.tls.client(address, token)
+        Ok(self.tls.client(address, token)?.with_token_file(self.token_file.as_deref()))
     }
 
     /// Whether a token or a token file was given.

@@ -5,27 +5,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-use crate::hint::fault;
-use crate::host::files::read_text;
+use crate::client::read_token_file;
 use crate::model::acl::Secret;
 
 /// Returns the token from `file`, or else `text`, or else an empty token. As in Consul, the file takes
 /// precedence.
 pub(super) fn read(file: Option<&Path>, text: Option<&str>) -> anyhow::Result<Secret> {
-    const UNUSABLE: &str = "cannot use the ACL token file";
     // Unit files unset a variable by setting it to the empty string.
     let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) else {
         return Ok(text.unwrap_or_default().into());
     };
-    let token = read_text(path).context(UNUSABLE)?.trim().to_owned();
-    if token.contains(char::is_control) {
-        let error = fault(
-            format!("{} has more than one line", path.display()),
-            "the file must contain only the token's secret",
-        );
-        return Err(error.context(UNUSABLE));
-    }
-    Ok(token.into())
+    read_token_file(path).context("cannot use the ACL token file")
 }
 
 /// Like [`read`], with `CONSUL_HTTP_TOKEN` as the fallback.
@@ -33,9 +23,9 @@ pub(super) fn of_file(file: Option<&Path>) -> anyhow::Result<Secret> {
     read(file, std::env::var("CONSUL_HTTP_TOKEN").ok().as_deref())
 }
 
-/// Like [`read`], using only the environment, for commands without token flags.
-pub(super) fn of_environment() -> anyhow::Result<Secret> {
-    of_file(std::env::var_os("CONSUL_HTTP_TOKEN_FILE").map(PathBuf::from).as_deref())
+/// The token file of commands without token flags.
+pub(super) fn file_of_environment() -> Option<PathBuf> {
+    std::env::var_os("CONSUL_HTTP_TOKEN_FILE").map(PathBuf::from)
 }
 
 #[cfg(test)]

@@ -1,14 +1,16 @@
 //! A client for the HTTP API of corediscover agents and other Consul-compatible agents.
 //!
-//! Commands and the registrator use it for all access to agents. It neither logs nor retries; the caller decides how
-//! to handle an error.
+//! Commands and the registrator use it for all access to agents. It does not log, and repeats a request only with
+//! a replaced token; the caller decides how to handle an error.
 
 mod address;
 mod endpoints;
 mod stream;
+mod token;
 mod types;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,13 +21,15 @@ use corediscover_host::names;
 use corediscover_host::tls::{self, Trust};
 use corediscover_model::acl::Secret;
 pub use corediscover_model::url::escape;
-use reqwest::Method;
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
 
 pub use self::address::{Address, AddressError, HTTP_PORT_DEFAULT};
 pub use self::endpoints::KeyChange;
 pub use self::stream::Parts;
+use self::token::Token;
+pub use self::token::read_token_file;
 pub use self::types::null_is_default;
 pub use self::types::{AgentCheck, AgentService, Member};
 
@@ -175,7 +179,7 @@ pub struct Client {
     base: Arc<str>,
     /// Basic auth credentials for a proxy in front of the agent.
     login: Option<HeaderValue>,
-    has_token: bool,
+    token: Token,
 }
 
 impl Client {
@@ -204,15 +208,9 @@ impl Client {
         tls: rustls::ClientConfig,
         name: Option<&str>,
     ) -> Result<Self, ClientError> {
-        let mut headers = reqwest::header::HeaderMap::new();
-        if !token.is_empty() {
-            let mut value = HeaderValue::from_str(token.expose()).map_err(|_| ClientError::Token)?;
-            value.set_sensitive(true);
-            headers.insert(TOKEN_HEADER, value);
-        }
+        let token = Token::new(&token)?;
         let mut builder = names::http_client()
             .tls_backend_preconfigured(tls)
-            .default_headers(headers)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIME_MAX);
@@ -228,7 +226,20 @@ impl Client {
         }
         let http = builder.build().map_err(ClientError::Build)?;
         let base = base.into();
-        Ok(Self { http, address, base, login: None, has_token: !token.is_empty() })
+        Ok(Self { http, address, base, login: None, token })
+    }
+
+    /// Sets the file that the token came from, if there is one. After a 403 response, the client reads the file
+    /// again, and repeats the request if the token has changed.
+    #[must_use]
+    pub fn with_token_file(mut self, path: Option<&Path>) -> Self {
+        self.token.file = path.map(Path::to_owned);
+        self
+    }
+
+    /// How often this client has switched to a new token from its token file.
+    pub fn token_replacements(&self) -> u64 {
+        self.token.replacements()
     }
 
     /// Adds basic auth credentials (RFC 7617) for a proxy in front of the agent.
@@ -247,7 +258,7 @@ impl Client {
         if reply.is_filtered() {
             return Some("the token lacks permission to read some results");
         }
-        (is_empty && !self.has_token && reply.denies_by_default())
+        (is_empty && self.token.current().is_none() && reply.denies_by_default())
             .then_some("ACLs are enabled and there is no token (set CONSUL_HTTP_TOKEN_FILE)")
     }
 
@@ -326,24 +337,22 @@ impl Client {
         }
         let lacks_length = body.is_empty() && method == Method::PUT;
         let is_fleet_lock = method == Method::POST && path != endpoints::KEYRING_PATH;
-        let mut request = self.http.request(method, format!("{}{path}", self.base)).timeout(time_max);
-        if !query.is_empty() {
-            request = request.query(query);
-        }
-        if !body.is_empty() {
-            request = request.body(body);
-        }
-        if let Some(login) = &self.login {
-            request = request.header(AUTHORIZATION, login.clone());
-        }
-        if is_fleet_lock {
-            request = request.header("fleet-lock-protocol", "true");
-        }
-        if lacks_length {
-            // Without `Content-Length`, a proxy in front of the agent may respond with 411.
-            request = request.header(CONTENT_LENGTH, 0);
-        }
-        let response = request.send().await.map_err(unreachable)?;
+        let request = || {
+            let mut request =
+                self.http.request(method.clone(), format!("{}{path}", self.base)).timeout(time_max);
+            if !body.is_empty() {
+                request = request.body(body.clone());
+            }
+            if is_fleet_lock {
+                request = request.header("fleet-lock-protocol", "true");
+            }
+            if lacks_length {
+                // Without `Content-Length`, a proxy in front of the agent may respond with 411.
+                request = request.header(CONTENT_LENGTH, 0);
+            }
+            request
+        };
+        let response = self.send(request, query).await.map_err(unreachable)?;
         let status = response.status().as_u16();
         let headers = response
             .headers()
@@ -354,6 +363,35 @@ impl Client {
             .collect();
         let body = response.bytes().await.map_err(unreachable)?;
         Ok(Reply { status, headers, body })
+    }
+
+    /// Sends a request with this client's credentials. A write may be repeated too, because 403 means that the
+    /// agent did not apply it.
+    async fn send(
+        &self,
+        request: impl Fn() -> RequestBuilder,
+        query: Query<'_>,
+    ) -> reqwest::Result<Response> {
+        let send = |token: Option<&HeaderValue>, query: Query<'_>| {
+            let mut request = request().query(query);
+            if let Some(token) = token {
+                request = request.header(TOKEN_HEADER, token);
+            }
+            if let Some(login) = &self.login {
+                request = request.header(AUTHORIZATION, login);
+            }
+            request.send()
+        };
+        let token = self.token.current();
+        let response = send(token.as_ref(), query).await?;
+        if response.status() == StatusCode::FORBIDDEN
+            && let Some(token) = self.token.replace(token.as_ref())
+        {
+            // The new token may see other results at the same index, so the query must not block.
+            let query: Vec<_> = query.iter().copied().filter(|(name, _)| *name != "index").collect();
+            return send(Some(&token), &query).await;
+        }
+        Ok(response)
     }
 }
 

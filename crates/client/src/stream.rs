@@ -1,7 +1,6 @@
 //! Streaming responses, such as an agent's log.
 
 use bytes::Bytes;
-use reqwest::header::AUTHORIZATION;
 
 use super::{Address, Client, ClientError, Query};
 
@@ -30,11 +29,8 @@ impl Client {
     /// [`ClientError::Unreachable`], or [`ClientError::Status`] for a status other than 200.
     pub async fn stream(&self, path: &str, query: Query<'_>) -> Result<Parts, ClientError> {
         let unreachable = |source| ClientError::Unreachable { address: self.address.clone(), source };
-        let mut request = self.http.get(format!("{}{path}", self.base)).query(query);
-        if let Some(login) = &self.login {
-            request = request.header(AUTHORIZATION, login.clone());
-        }
-        let response = request.send().await.map_err(unreachable)?;
+        let request = || self.http.get(format!("{}{path}", self.base));
+        let response = self.send(request, query).await.map_err(unreachable)?;
         let code = response.status().as_u16();
         if code == 200 {
             return Ok(Parts { response, address: self.address.clone() });

@@ -32,6 +32,8 @@ pub(super) struct Reconciler {
     cleanup: bool,
     afresh_interval: Duration,
     sent: BTreeMap<String, Service>,
+    /// The value of [`Registry::token_replacements`] when `sent` was last cleared.
+    token_replacements: u64,
     refusals: Refusals,
     /// Services that this registrator removed although they had another owner id, mapped to that id.
     evicted: BTreeMap<String, String>,
@@ -68,6 +70,7 @@ impl Reconciler {
             cleanup: settings.cleanup,
             afresh_interval: settings.resync.unwrap_or(READ_AFRESH_INTERVAL).min(READ_AFRESH_INTERVAL),
             sent: BTreeMap::new(),
+            token_replacements: 0,
             refusals: Refusals::default(),
             evicted: BTreeMap::new(),
             others: BTreeSet::new(),
@@ -112,6 +115,12 @@ impl Reconciler {
         // Read the registered services after the containers, so that the service list is at least as recent
         // as the container list.
         let registered = self.registry.registered().await?;
+        let replacements = self.registry.token_replacements();
+        if std::mem::replace(&mut self.token_replacements, replacements) != replacements {
+            // The agent syncs a service and its checks with the token of their registration.
+            tracing::info!("the ACL token was replaced; registering all services again");
+            self.sent.clear();
+        }
         if self.rules.forced_address.is_none() && (afresh || self.rules.machine_address.is_none()) {
             let found = machine_address(&*self.registry, &self.rules.hostname).await?;
             if found != self.rules.machine_address

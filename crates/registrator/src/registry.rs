@@ -24,6 +24,11 @@ pub trait Registry: Send + Sync {
         true
     }
 
+    /// How often the token that services are registered with has been replaced.
+    fn token_replacements(&self) -> u64 {
+        0
+    }
+
     /// Refreshes the TTL of this process's services, in registries where services expire.
     async fn renew(&self) -> anyhow::Result<()> {
         Ok(())

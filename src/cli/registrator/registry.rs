@@ -93,7 +93,9 @@ fn client(address: &str, is_encrypted: bool) -> anyhow::Result<Client> {
     let address = if address.is_empty() { usual() } else { address.to_owned() };
     let address = if address.is_empty() { Address::default() } else { address.parse()? };
     let address = if is_encrypted { address.with_tls() } else { address };
-    TlsArgs::of_environment().client(address, token::of_environment()?)
+    let file = token::file_of_environment();
+    let client = TlsArgs::of_environment().client(address, token::of_file(file.as_deref())?)?;
+    Ok(client.with_token_file(file.as_deref()))
 }
 
 /// The registrator's key store, backed by etcd.
