@@ -95,6 +95,10 @@ impl Registry for Consul {
         Ok(Registered { services: services.collect(), checks: checks.collect() })
     }
 
+    fn token_replacements(&self) -> u64 {
+        self.client.token_replacements()
+    }
+
     async fn carry_out(&self, command: &Command) -> Result<(), CommandError> {
         self.request(command).await.map_err(|error| {
             let is_final = is_final(&error);

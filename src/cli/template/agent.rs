@@ -55,6 +55,7 @@ impl AgentDraft {
         tls.client_key = tls.client_key.or_else(|| tls.client_cert.clone());
         let client = tls.client_at(address, token, self.verifies.unwrap_or(true));
         let client = client.hint("check -consul-addr and the -consul-ssl-* flags")?;
+        let client = client.with_token_file(self.token_file.as_deref());
         Ok(match &self.login {
             Some((name, password)) => client.with_login(name, password),
             None => client,
