@@ -6,6 +6,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
+use crate::registrator::engine::Engine;
 use crate::support::machine::{Machine, TIMEOUT, exchange};
 use crate::support::{Running, corediscover, eventually, said};
 
@@ -256,4 +257,84 @@ fn lock_needs_only_kv_and_session_permissions() {
     let (code, output, errors) = lock(MANAGEMENT);
     let number = output.trim().strip_prefix("number=").and_then(|number| number.parse::<u64>().ok());
     assert!(code == 0 && number.is_some_and(|number| number > 1), "{output}{errors}");
+}
+
+#[test]
+fn running_commands_switch_to_a_replaced_token_file() {
+    let machine = machine("s1", &["-server", "-bootstrap"]).started();
+    manage(&machine, "PUT", "/v1/acl/policy", &json!({"Name": "web", "Rules": RULES}));
+    let token = json!({"AccessorID": WEB.1, "SecretID": WEB.0, "Policies": [{"Name": "web"}]});
+    manage(&machine, "PUT", "/v1/acl/token", &token);
+    let path = |name: &str| machine.home().join(name);
+    let read = |name: &str| fs::read_to_string(path(name)).unwrap_or_default();
+    fs::write(path("token"), WEB.0).unwrap();
+    fs::write(path("input"), r#"{{ range ls "web" }}{{ .Key }} {{ end }}"#).unwrap();
+    let _running = [
+        "exec corediscover template -template input:rendered 2>/dev/null",
+        "exec corediscover watch -type=keyprefix -prefix=web/ 'cat >watched' 2>errors",
+    ]
+    .map(|line| Running::start(line, machine.shell(line).env("CONSUL_HTTP_TOKEN_FILE", path("token"))));
+    let put = |key: &str| manage(&machine, "PUT", &format!("/v1/kv/web/{key}"), &json!(1));
+    let reaches_both = |key: &str| {
+        put(key);
+        eventually(TIMEOUT, key, || {
+            (read("rendered").contains(key) && read("watched").contains(key)).then_some(())
+        });
+    };
+    reaches_both("first");
+
+    // A file that is being rewritten is empty, which must not select the anonymous token.
+    fs::write(path("token"), "").unwrap();
+    manage(&machine, "DELETE", &format!("/v1/acl/token/{}", WEB.1), &Value::Null);
+    put("second");
+    eventually(TIMEOUT, "the token is rejected", || read("errors").contains("ACL not found").then_some(()));
+    fs::write(path("token"), MANAGEMENT).unwrap();
+    reaches_both("third");
+}
+
+#[test]
+fn policy_with_cr_line_ends_is_enforced_and_ineffective_rules_get_a_warning() {
+    let machine = machine("s1", &["-server", "-bootstrap"]).started();
+    manage(&machine, "PUT", "/v1/kv/a", &json!(1));
+    let rules = "# web\rkey_prefix \"\" { policy = \"write\" }\rkey_prefix \"db/\" { policy = \"deny\" }\r\
+                 key_prefix \"/top\" { policy = \"deny\" }\r";
+    for words in [&["create", "-rules", rules][..], &["update"], &["read"]] {
+        let (code, _, errors) =
+            machine.command(&[&["acl", "policy"], words, &["-name=web", "-token", MANAGEMENT]].concat());
+        assert!(
+            code == 0 && errors.starts_with("warning: line 4: key_prefix \"/top\": "),
+            "{words:?}: {errors}"
+        );
+    }
+    manage(&machine, "PUT", "/v1/acl/token", &json!({"SecretID": WEB.0, "Policies": [{"Name": "web"}]}));
+    for (path, status) in [("/v1/kv/web/a", 200), ("/v1/kv/db/a", 403)] {
+        assert_eq!(ask(&machine, WEB.0, "PUT", path, &json!(1)).unwrap().0, status, "{path}");
+    }
+}
+
+#[test]
+fn registrator_registers_its_services_again_with_a_replaced_token() {
+    let machine = machine("s1", &["-server", "-bootstrap"]).started();
+    let token = json!({"AccessorID": WEB.1, "SecretID": WEB.0, "Policies": [{"Name": "global-management"}]});
+    manage(&machine, "PUT", "/v1/acl/token", &token);
+    let file = machine.home().join("token");
+    fs::write(&file, WEB.0).unwrap();
+    let engine = Engine::podman();
+    let mut command =
+        machine.shell("exec corediscover registrator -ip 10.0.0.1 consul:// >registrator.log 2>&1");
+    command.env("DOCKER_HOST", engine.host()).env("CONSUL_HTTP_TOKEN_FILE", &file);
+    let _registrator = Running::start("registrator", &mut command);
+    let until_added = |id: &str, times: usize| {
+        eventually(TIMEOUT, &format!("{id} was registered {times} times"), || {
+            let log = fs::read_to_string(machine.home().join("registrator.log")).ok()?;
+            (log.lines().filter(|line| line.contains("added: ") && line.contains(id)).count() == times)
+                .then_some(())
+        });
+    };
+    let first = engine.service_of(&engine.run());
+    until_added(&first, 1);
+    fs::write(&file, MANAGEMENT).unwrap();
+    manage(&machine, "DELETE", &format!("/v1/acl/token/{}", WEB.1), &Value::Null);
+    engine.run();
+    until_added(&first, 2);
 }
