@@ -25,6 +25,7 @@ use corediscover_model::sync::servers::ServerMember;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::members::TAG_INCARNATION;
 use crate::handle::Replica;
 use crate::rpc::{Answer, Channel, Handler, Hello, Identity, Method, RemoteError, Request, decode, encode};
 
@@ -263,12 +264,12 @@ fn seen(members: &MemberList) -> Vec<SeenServer> {
     members
         .servers()
         .filter(|member| member.status == MemberStatus::Alive)
-        .filter_map(ServerMember::of)
-        .filter_map(|server| {
+        .filter_map(|member| {
+            let server = ServerMember::of(member)?;
             Some(SeenServer {
                 node_id: server.id,
                 name: server.name,
-                incarnation: server.incarnation.parse().ok()?,
+                incarnation: member.tags.get(TAG_INCARNATION).unwrap_or(&server.incarnation).parse().ok()?,
                 address: server.address.to_string(),
                 expect: server.expect,
                 cluster: server.cluster,

@@ -227,6 +227,7 @@ impl ClusterNode {
     fn tag_source(&self, rpc: Option<SocketAddr>) -> TagSource {
         let settings = &self.settings;
         TagSource {
+            incarnation: self.incarnation.to_string(),
             datacenter: settings.datacenter.to_string(),
             node_id: self.node_id.clone(),
             rpc_port: rpc.map_or(settings.ports.server, |address| address.port()),

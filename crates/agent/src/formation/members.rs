@@ -38,11 +38,16 @@ const PEERS_MAX: usize = 64;
 /// would otherwise cause a save.
 const SAVE_PACE: Duration = Duration::from_millis(10);
 
+/// Tag with the incarnation of a server that has a configured `node_id`. Without that setting, the node id is
+/// the incarnation.
+pub(crate) const TAG_INCARNATION: &str = "inc";
+
 /// The inputs from which this agent's gossip tags are built.
 #[derive(Debug, Clone)]
 pub(crate) struct TagSource {
     pub(crate) datacenter: String,
     pub(crate) node_id: String,
+    pub(crate) incarnation: String,
     pub(crate) rpc_port: u16,
     /// Whether this agent could become a server.
     pub(crate) spare: bool,
@@ -101,6 +106,10 @@ impl TagSource {
             AnnouncedRole::None => {}
             AnnouncedRole::ByFlags { raft_id } => {
                 self.server_tags(raft_id, &mut tags);
+                // Only the bootstrap needs this tag, and the size of all tags is limited.
+                if belonging.cluster.is_none() && self.incarnation != self.node_id {
+                    tags.insert(TAG_INCARNATION, self.incarnation.clone());
+                }
                 if let Some(expect) = self.expect {
                     tags.insert(TAG_EXPECT, expect.to_string());
                 }
