@@ -18,8 +18,8 @@ use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLockCommand}
 use corediscover_model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
 use corediscover_model::catalog::{
     Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead,
-    KvRows, KvWrite, NodeRegistration, Purpose, RowVerb, ServersCommand, Settlement, Status, TableCommand,
-    TxnOp,
+    KvRows, KvWrite, NodeRegistration, Purpose, Reply, RowVerb, ServersCommand, Settlement, Status,
+    TableCommand, TxnOp,
 };
 use corediscover_model::protocol;
 use openraft::EntryPayload;
@@ -292,12 +292,29 @@ fn the_acl_policy_keeps_the_format_of_protocol_3() {
     assert_eq!((catalog.protocol(), catalog.table::<AclEnforcement>().policy), (3, policy));
 }
 
+#[test]
+fn node_lookup_by_id_keeps_the_format_of_protocol_4() {
+    let node = NodeRegistration {
+        id: "aaaaaaaa-1111-4111-8111-111111111111".to_owned(),
+        datacenter: "dc1".to_owned(),
+        ..NodeRegistration::default()
+    };
+    let wanted = Command::Txn(vec![TxnOp::Node(RowVerb::Get, node)]);
+    let bytes = recorded_by(4, "log/txn.node-by-id");
+    assert_eq!(decode::<Command>(&bytes).unwrap(), wanted);
+    assert_eq!((encode(&wanted).unwrap(), wanted.protocol()), (bytes, 4));
+    let mut catalog = Catalog::from_bytes(&recorded_by(4, "catalog")).unwrap();
+    assert_eq!((catalog.protocol(), &*catalog.service("web").unwrap().name), (4, "Web"));
+    let result = catalog.apply(catalog.index() + 1, &wanted).result;
+    assert!(matches!(&result, Ok(Reply::Txn(answer)) if answer.rows.len() == 1), "{result:?}");
+}
+
 /// All releases in a cluster must use the same timeouts: the leader serves reads locally for as long as the
 /// other servers' election timeouts guarantee that no other leader is elected.
 #[test]
 fn heartbeat_election_and_lease_times_are_fixed_by_the_protocol() {
     let times = match protocol::CURRENT {
-        1..=3 => [130, 160, 400],
+        1..=4 => [130, 160, 400],
         later => {
             panic!("protocol {later}: check that its timeouts suit protocol {}, then add it here", later - 1)
         }

@@ -109,19 +109,21 @@ fn is_unreadable_tree(request: &Request, op: &TxnOp) -> bool {
 fn is_known(catalog: &Catalog, op: &TxnOp) -> bool {
     match op {
         TxnOp::SessionDelete(id) => catalog.table::<Sessions>().get(&id.to_ascii_lowercase()).is_some(),
-        TxnOp::Node(_, node) => catalog.node(&node.node).is_some(),
+        TxnOp::Node(_, node) => op.is_lookup_by_id() || catalog.node(&node.node).is_some(),
         TxnOp::Service(_, node, service) => has(catalog, node, Some(&service.id), []),
         TxnOp::Check(_, check) => has(catalog, &check.node, None, [&check.check_id]),
         TxnOp::Invalid(_) | TxnOp::KvRead(_) | TxnOp::KvWrite(_) | TxnOp::KvDelete(_) => true,
     }
 }
 
-/// Removes the KV entries that the caller may not read. Other rows were authorized with their operation.
+/// Removes the KV entries and nodes that the caller may not read. Other rows were authorized with their
+/// operation.
 fn keep_readable(request: &Request, result: &mut TxnAnswer) {
     let count = result.rows.len();
     result.rows.retain(|row| match row {
         TxnRow::Kv(entry) => request.caller.allows(Resource::Key(&entry.key), Access::Read),
-        TxnRow::Node(_) | TxnRow::Service(_) | TxnRow::Check(_) => true,
+        TxnRow::Node(node) => request.caller.allows(Resource::Node(&node.node), Access::Read),
+        TxnRow::Service(_) | TxnRow::Check(_) => true,
     });
     request.hide(|| result.rows.len() < count);
 }

@@ -169,7 +169,8 @@ impl CatalogAuthorizer<'_> {
         Ok(())
     }
 
-    /// Authorizes one operation of a transaction. Reads of several keys are filtered afterwards instead.
+    /// Authorizes one operation of a transaction. Reads of several keys, and of a node by its id, are
+    /// filtered afterwards instead.
     pub(super) fn operation(&self, op: &TxnOp) -> Result<(), Denied> {
         let key = |key: &str, access| self.caller.check(Resource::Key(key), access);
         match op {
@@ -186,6 +187,7 @@ impl CatalogAuthorizer<'_> {
                 self.caller.check(Resource::KeyPrefix(&delete.key), Access::Write)
             }
             TxnOp::KvDelete(delete) => key(&delete.key, Access::Write),
+            TxnOp::Node(..) if op.is_lookup_by_id() => Ok(()),
             TxnOp::Node(RowVerb::Set | RowVerb::Cas(_), node) => self.node_content(node),
             TxnOp::Node(verb, node) => self.node_access(&node.node, needed(*verb)),
             TxnOp::Service(verb, node, service) => {

@@ -113,10 +113,9 @@ fn decode_operation(operation: &Fields<'_>, datacenter: &str) -> Decoded {
             meta: node.text_map("Meta")?,
         };
         return row("Node", &fields, &node, |verb| {
-            if registration.node.is_empty() {
-                return TxnOp::Invalid("Must provide node".to_owned());
-            }
-            TxnOp::Node(verb, registration)
+            let is_named = !registration.node.is_empty();
+            let op = TxnOp::Node(verb, registration);
+            if is_named || op.is_lookup_by_id() { op } else { TxnOp::Invalid("Must provide node".to_owned()) }
         });
     }
     if let Some(value) = operation.get("Service") {

@@ -77,6 +77,7 @@ impl Command {
             Self::Table(command) => command.protocol(),
             Self::Batch(commands) => commands.iter().map(Self::protocol).max().unwrap_or(protocol::FIRST),
             Self::KvWrite(write) if write.condition.is_lock() => Sessions::PROTOCOL,
+            Self::Txn(ops) if ops.iter().any(TxnOp::is_lookup_by_id) => txn::PROTOCOL_WITH_NODE_IDS,
             Self::Txn(_) => Sessions::PROTOCOL,
             _ => protocol::FIRST,
         }

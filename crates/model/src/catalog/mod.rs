@@ -74,7 +74,7 @@ pub struct NodeRow {
 /// All instances of one service name.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServiceRow {
-    /// The name as first registered.
+    /// The name as first registered, for as long as an instance has that spelling.
     pub name: Arc<str>,
     /// Its instances as (node key, service id). Every list of instances has this order.
     pub instances: OrdMap<(Key, Arc<str>), ()>,

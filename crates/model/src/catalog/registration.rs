@@ -3,6 +3,7 @@
 //! The rules and error messages are those of Consul's `PUT /v1/catalog/register` and `…/deregister`. They
 //! were checked against a running Consul 1.10.11; Consul 1.21 was only read, not run.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -11,6 +12,13 @@ use super::change::Changes;
 use super::command::{CatalogError, Deregistration, NodeRegistration, Registration, Reply};
 use super::rows::{Check, Node, Service, Status};
 use super::{Catalog, CheckRows, Key, NodeRow, SERF_HEALTH, ServiceRow, SharedTags, key_of};
+
+/// From this protocol version on, a check that moves raises the index of its former service, and a service
+/// name follows the spelling of its instances.
+///
+/// These rules depend on the catalog's version and not on the command's, because older clients do not receive
+/// commands of a later version and would miss the registration.
+const PROTOCOL_WITH_MOVES: u32 = 4;
 
 impl Catalog {
     pub(super) fn register(
@@ -36,8 +44,14 @@ impl Catalog {
         // sessions, so both run once after the loop instead of once per check.
         let (mut node_check_changed, mut critical) = (false, Vec::new());
         let written = registration.checks.iter().try_for_each(|check| {
+            let moved = self.moved_check(&key, check);
             if self.put_check(&key, check, changes)? {
                 node_check_changed |= check.is_node_level();
+                match moved {
+                    Some(old) if old.is_node_level() => node_check_changed = true,
+                    Some(old) => self.touch_service(key_of(&old.service_name), changes),
+                    None => {}
+                }
                 critical.extend((check.status == Status::Critical).then_some(check.check_id.as_str()));
             }
             Ok(())
@@ -182,6 +196,7 @@ impl Catalog {
         }
         if let Some(old_name) = renamed_from {
             self.drop_instance(&old_name, key, &id, changes);
+            self.respell(&old_name);
         }
         let service_key = key_of(&name);
         let entry = self.services.entry(service_key.clone()).or_insert_with(|| {
@@ -190,11 +205,34 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         entry.instances.insert((key.clone(), id), ());
         entry.index = index;
+        if *entry.name != *name {
+            self.respell(&service_key);
+        }
         self.indexes.services = index;
         changes.service_table = true;
         changes.services.insert(service_key);
         changes.nodes.insert(key.clone());
         Ok(())
+    }
+
+    /// Gives a service the spelling of its first instance, if no instance has the current spelling.
+    fn respell(&mut self, service: &Key) {
+        let Some(row) = self.services.get(service).filter(|_| self.protocol >= PROTOCOL_WITH_MOVES) else {
+            return;
+        };
+        let spellings = || self.instances_of(row).map(|instance| instance.service.name.as_str());
+        if spellings().any(|name| name == &*row.name) {
+            return;
+        }
+        let Some(name) = spellings().next().map(Arc::from) else { return };
+        let row = ServiceRow { name, ..ServiceRow::clone(row) };
+        self.services.insert(service.clone(), Arc::new(row));
+    }
+
+    /// The stored check that `wanted` takes away from another service instance or from the node.
+    fn moved_check(&self, key: &Key, wanted: &Check) -> Option<Arc<Check>> {
+        let old = self.nodes.get(key)?.checks.get(&wanted.check_id)?;
+        (self.protocol >= PROTOCOL_WITH_MOVES && old.service_id != wanted.service_id).then(|| old.clone())
     }
 
     /// Writes a check and returns whether it changed. The caller must record the change of a node-level
@@ -270,7 +308,9 @@ impl Catalog {
             changes.check_table = true;
         }
         changes.nodes.insert(key.clone());
-        self.drop_instance(&key_of(&service.name), key, service_id, changes);
+        let name = key_of(&service.name);
+        self.drop_instance(&name, key, service_id, changes);
+        self.respell(&name);
         let checks: Vec<&str> = checks.iter().map(String::as_str).collect();
         self.end_sessions_of_checks(key, &checks, changes);
     }
@@ -279,8 +319,14 @@ impl Catalog {
         let index = self.index;
         let Some(row) = self.nodes.remove(key) else { return };
         self.nodes_by_id.remove(row.node.id.as_str());
+        let mut names = BTreeSet::new();
         for service in row.services.values() {
-            self.drop_instance(&key_of(&service.name), key, &service.id, changes);
+            let name = key_of(&service.name);
+            self.drop_instance(&name, key, &service.id, changes);
+            names.insert(name);
+        }
+        for name in &names {
+            self.respell(name);
         }
         if !row.checks.is_empty() {
             self.indexes.checks = index;

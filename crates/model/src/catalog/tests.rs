@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     Catalog, CatalogError, Changes, Check, Command, Condition, Depth, Deregistration, KvDelete, KvQuery,
-    KvRows, KvWrite, NodeRegistration, Outcome, Registration, Reply, Service, Status,
+    KvRows, KvWrite, NodeRegistration, Outcome, Registration, Reply, RowVerb, Service, Status, TxnOp,
 };
 
 /// A catalog that applies each command at the next index, so that tests need not specify indexes.
@@ -272,4 +272,51 @@ fn node_id_maps_to_one_name_even_across_snapshots() {
     assert_eq!(put("b", "3"), ["b=3", "c=1"], "another machine has taken the name");
     assert_eq!(put("d", "2"), ["b=3", "c=1", "d=2"], "the id of a machine that was replaced is free");
     assert_eq!(put("b", "2"), ["b=2", "c=1"]);
+}
+
+#[test]
+fn moved_check_raises_the_index_of_its_former_service_from_protocol_4_on() {
+    for (number, is_raised) in [(3, false), (4, true)] {
+        for (from, in_transaction) in [("web", false), ("web", true), ("", false), ("", true)] {
+            let mut catalog = TestCatalog::default();
+            catalog.apply(Command::Protocol { number });
+            catalog.register("n1", Some(("db", "db")), &[]);
+            catalog.register("n1", Some(("web", "web")), &[("c", from, Status::Critical)]);
+            let moved = registration("n1", None, &[("c", "db", Status::Critical)]);
+            let command = if in_transaction {
+                let check = Check { node: "n1".into(), ..moved.checks[0].clone() };
+                Command::Txn(vec![TxnOp::Check(RowVerb::Set, Box::new(check))])
+            } else {
+                Command::Register(Box::new(moved))
+            };
+            let outcome = catalog.apply(command.clone());
+            let raised =
+                (outcome.changes.services.contains("web"), catalog.0.service_index("web") == outcome.index);
+            assert_eq!(raised, (is_raised, is_raised), "protocol {number}, from {from:?}, {command}");
+            let streamed = command.for_every_agent(&outcome.result).unwrap_or(command);
+            assert_eq!(streamed.protocol(), 1, "clients of every release receive the change");
+        }
+    }
+}
+
+#[test]
+fn service_name_follows_the_spelling_of_its_instances_from_protocol_4_on() {
+    let renamed = |name| Command::Register(Box::new(registration("n1", Some(("w", name)), &[])));
+    let removed =
+        |service_id| Command::Deregister(Deregistration { node: "n1".into(), service_id, check_id: None });
+    for (number, wanted) in [(3, "web"), (4, "Web")] {
+        for command in [renamed("Web"), renamed("db"), removed(Some("w".into())), removed(None)] {
+            let mut catalog = TestCatalog::default();
+            catalog.apply(Command::Protocol { number });
+            catalog.register("n1", Some(("w", "web")), &[]);
+            catalog.register("n0", Some(("w", "Web")), &[]);
+            assert_eq!(
+                &*catalog.0.service("web").unwrap().name,
+                "web",
+                "an instance still has this spelling"
+            );
+            catalog.apply(command.clone());
+            assert_eq!(&*catalog.0.service("web").unwrap().name, wanted, "protocol {number}, {command:?}");
+        }
+    }
 }

@@ -13,6 +13,9 @@ use super::tables::sessions::{SessionCommand, Sessions, session_id};
 use super::txn_result::Rows;
 use super::{Catalog, TableCommand};
 
+/// The first protocol version in which a transaction can read a node by its id.
+pub(super) const PROTOCOL_WITH_NODE_IDS: u32 = 4;
+
 /// One operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnOp {
@@ -96,6 +99,11 @@ pub struct TxnAnswer {
 }
 
 impl TxnOp {
+    /// Whether the operation reads a node by its id instead of its name.
+    pub fn is_lookup_by_id(&self) -> bool {
+        matches!(self, Self::Node(RowVerb::Get, node) if node.node.is_empty() && !node.id.is_empty())
+    }
+
     /// The equivalent standalone command, if the operation changes a table that every agent holds.
     fn as_command(&self) -> Option<Command> {
         let on = |node: &str| NodeRegistration { node: node.to_owned(), ..NodeRegistration::default() };
@@ -189,6 +197,10 @@ impl Catalog {
                 if !self.kv_delete(delete, changes) {
                     return Err(format!("failed to delete key {:?}, index is stale", delete.key));
                 }
+            }
+            TxnOp::Node(_, NodeRegistration { id, .. }) if op.is_lookup_by_id() => {
+                let row = self.node_with_id(id).ok_or_else(|| format!("node {id:?} doesn't exist"))?;
+                rows.push(TxnRow::Node(row.node.clone()));
             }
             TxnOp::Node(verb, node) => {
                 let found = |catalog: &Self| catalog.node(&node.node).map(|row| row.node.clone());
