@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_host::timers::next_tick;
-use corediscover_model::catalog::Depth;
-use corediscover_model::pace;
+use corediscover_model::catalog::{Command, Depth};
+use corediscover_model::{pace, protocol};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::feed::CatchUp;
+use super::feed::{AppliedCommand, CatchUp};
 use super::state::ServerState;
 use crate::rpc::encode;
 use crate::rpc::messages::FollowEvent;
@@ -79,8 +79,7 @@ pub(super) async fn stream(
                 have = have.max(Some(upto));
                 if !commands.is_empty() {
                     let given = commands.len();
-                    let readable = commands.into_iter().filter(|command| command.protocol <= speaks);
-                    let readable: Vec<_> = readable.map(|command| (command.index, command.bytes)).collect();
+                    let readable = readable(commands, speaks)?;
                     // The follower must also learn the index of an omitted command, because fresh reads wait for it.
                     alive |= readable.len() < given;
                     if !readable.is_empty() {
@@ -118,6 +117,22 @@ pub(super) async fn stream(
     }
 }
 
+/// The commands for a follower with the protocol version `speaks`, each with its index.
+///
+/// A cluster can skip versions. The follower would then never see a raise to its own version, and would reject
+/// the commands of that version. Such a raise therefore takes the place of each command of a later version.
+fn readable(commands: Vec<AppliedCommand>, speaks: u32) -> anyhow::Result<Vec<(u64, Bytes)>> {
+    let mut readable = Vec::with_capacity(commands.len());
+    for command in commands {
+        if command.protocol <= speaks {
+            readable.push((command.index, command.bytes));
+        } else if speaks > protocol::FIRST {
+            readable.push((command.index, encode(&Command::Protocol { number: speaks })?));
+        }
+    }
+    Ok(readable)
+}
+
 /// Whether this server's replica is complete enough to be sent as a snapshot. The snapshot of a new server
 /// that is still receiving the log would empty the follower's replica, and that of a server that is still
 /// installing a snapshot would roll it back.
@@ -139,4 +154,21 @@ async fn snapshot(state: &ServerState) -> anyhow::Result<(u64, Bytes)> {
     let bytes = Bytes::from(encoded);
     state.feed.keep_snapshot(index, bytes.clone());
     Ok((index, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AppliedCommand, Command, encode, readable};
+
+    #[test]
+    fn follower_reaches_its_own_protocol_version_when_the_cluster_skips_it() {
+        let raise = |number| encode(&Command::Protocol { number }).unwrap();
+        let sent = |speaks| {
+            readable(vec![AppliedCommand { index: 7, protocol: 4, bytes: raise(4) }], speaks).unwrap()
+        };
+        assert!(sent(1).is_empty(), "release 0.1 cannot decode a raise");
+        for speaks in 2..=4 {
+            assert_eq!(sent(speaks), [(7, raise(speaks))]);
+        }
+    }
 }
