@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -77,6 +77,8 @@ struct Inner {
     servers: watch::Receiver<Vec<SocketAddr>>,
     /// The server that this client follows and sends requests to.
     server: watch::Sender<Option<Arc<Channel>>>,
+    /// The number of streams that have failed since this client last followed a server.
+    failures: AtomicUsize,
     /// The freshness that the server last reported, and when it did.
     heard: Mutex<Option<(Instant, Freshness)>>,
     reads_default: Barrier,
@@ -128,6 +130,7 @@ impl Client {
                 changes: AtomicU64::new(u64::from(!is_saved)),
                 servers,
                 server: watch::channel(None).0,
+                failures: AtomicUsize::new(0),
                 heard: Mutex::default(),
                 reads_default,
                 reads_consistent,
@@ -341,7 +344,9 @@ impl Consensus for Client {
     }
 
     async fn status(&self) -> ConsensusStatus {
-        let deadline = Instant::now() + STATUS_WAIT;
+        // Waiting bridges the switch to another server. It is pointless once every known server has failed.
+        let has_untried = self.inner.failures.load(Ordering::Relaxed) < self.inner.servers.borrow().len();
+        let deadline = Instant::now() + if has_untried { STATUS_WAIT } else { Duration::ZERO };
         let request = Request { method: Method::Status, body: Bytes::new() };
         let asked = self.inner.ask(protocol::FIRST, request, deadline, STATUS_WAIT, |_| true).await;
         let answered = asked.and_then(|answer| decode::<ConsensusStatus>(&answer).map_err(RpcError::from));

@@ -93,6 +93,7 @@ async fn follow_servers(inner: &Arc<Inner>) {
         let address = addresses[turn % addresses.len()];
         let begin = Instant::now();
         let ended = follow(inner, address).await;
+        inner.failures.fetch_add(1, Ordering::Relaxed);
         inner.server.send_replace(None);
         tracing::debug!(%address, reason = format!("{ended:#}"), "stopped following a server");
         turn = turn.wrapping_add(1);
@@ -183,6 +184,7 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
         if fresh && inner.server.borrow().is_none() {
             let peer = Some(connection.peer().node);
             let channel = Channel::new(address, peer, Arc::clone(&inner.identity), inner.spawner.clone());
+            inner.failures.store(0, Ordering::Relaxed);
             inner.server.send_replace(Some(Arc::new(channel)));
         }
     }

@@ -15,6 +15,7 @@ use corediscover_model::catalog::{
     Registration, Reply, ServerQuery,
 };
 use corediscover_model::names::ClusterId;
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -218,6 +219,19 @@ async fn client_applies_the_snapshot_then_commands_and_resumes_after_reconnectin
     servers.send_replace(vec![address]);
     until("another server", || client.followed() == Some(address)).await;
     assert_eq!(stage.state.lock().questions, [None, Some(50)]);
+}
+
+#[tokio::test]
+async fn status_does_not_wait_when_no_server_is_reachable() {
+    let (tasks, server) = (Tasks::default(), Tasks::default());
+    let (client, _replica, servers) = open(&tasks, None, None, vec![]);
+    assert_eq!(client.status().now_or_never().unwrap().leader_address, None);
+    servers.send_replace(vec![FakeServer::new().start(&server, cluster()).await]);
+    assert!(client.status().now_or_never().is_none(), "it waits for a server that was not tried yet");
+    until("a server", || client.followed().is_some()).await;
+    server.run_until(async {}).await.unwrap();
+    until("the client notices that the server is gone", || client.followed().is_none()).await;
+    assert_eq!(client.status().now_or_never().unwrap().leader_address, None);
 }
 
 #[tokio::test]
