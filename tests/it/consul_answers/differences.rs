@@ -18,7 +18,7 @@ const NEWER_CONSUL: &str = "we follow Consul 1.21, which behaves this way";
 /// unprintable keys.
 const KEYS_AS_WRITTEN: &str = "any string is a valid key and is stored verbatim";
 const UNKNOWN_STATUS: &str = "a check with an unknown status would be neither healthy nor unhealthy";
-const ONE_LIMIT: &str = "`kv_max_value_size` is the only setting for this limit, so the error names it";
+const NEW_LINK: &str = "the error links to the current address of Consul's documentation";
 const FILTER_ERROR: &str =
     "all list endpoints return the same error for an invalid filter, naming what is missing";
 const NO_ID: &str = "a request without an id is a client error";
@@ -349,8 +349,8 @@ pub(super) const INTENTIONAL: &[Difference] = &[
     ("txn-limits", 2, "status: expected 413, got 200", NEWER_CONSUL),
     ("txn-limits", 3, "X-Consul-Index: {{index:1}} was", NEWER_CONSUL),
     ("txn-limits", 3, "body: expected 64 elements, got 65", NEWER_CONSUL),
-    ("txn-limits", 5, "body: expected \"Request body(", ONE_LIMIT),
-    ("txn-limits", 6, "body: expected \"Request body(", ONE_LIMIT),
+    ("txn-limits", 5, "body: expected \"Request body(", NEW_LINK),
+    ("txn-limits", 6, "body: expected \"Request body(", NEW_LINK),
     ("txn-limits", 7, "status: expected 413, got 200", NEWER_CONSUL),
     ("txn-readonly", 7, "status: expected 409, got 200", NEWER_CONSUL),
     ("txn-readonly", 10, "body.Errors: expected 2 elements, got 1", NEWER_CONSUL),

@@ -10,6 +10,10 @@ use corediscover_model::address::networks::Network;
 
 use super::item::{Converted, Item};
 
+/// Upper limit of `txn_max_req_len`. A transaction is one Raft log entry, and this leaves room for the largest KV
+/// value in base64.
+const TXN_BYTES_MAX: usize = 6 << 20;
+
 /// The HTTP keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names are the documented configuration keys")]
@@ -24,6 +28,7 @@ pub struct HttpFragment {
     pub https_handshake_timeout: Option<Duration>,
     pub default_query_time: Option<Duration>,
     pub max_query_time: Option<Duration>,
+    pub txn_max_req_len: Option<i64>,
 }
 
 /// Validated settings of the HTTP API.
@@ -45,6 +50,8 @@ pub struct HttpRules {
     pub wait: Option<Duration>,
     /// Maximum wait time of a blocking query; `None` uses the default.
     pub wait_max: Option<Duration>,
+    /// Maximum size of a transaction's body in bytes; `None` uses the default.
+    pub txn_bytes: Option<usize>,
 }
 
 impl HttpFragment {
@@ -67,6 +74,7 @@ impl HttpFragment {
             "unix_sockets.user" => self.socket_user = item.given_text()?,
             "unix_sockets.group" => self.socket_group = item.given_text()?,
             "limits.https_handshake_timeout" => self.https_handshake_timeout = Some(item.duration()?),
+            "limits.txn_max_req_len" => self.txn_max_req_len = Some(item.number()?),
             "default_query_time" => self.default_query_time = Some(item.duration()?),
             "max_query_time" => self.max_query_time = Some(item.duration()?),
             _ => return Ok(false),
@@ -88,6 +96,7 @@ impl HttpFragment {
             https_handshake_timeout: later.https_handshake_timeout.or(self.https_handshake_timeout),
             default_query_time: later.default_query_time.or(self.default_query_time),
             max_query_time: later.max_query_time.or(self.max_query_time),
+            txn_max_req_len: later.txn_max_req_len.or(self.txn_max_req_len),
             ..self
         }
     }
@@ -121,6 +130,11 @@ impl HttpFragment {
             handshake: self.https_handshake_timeout.filter(|time| !time.is_zero()),
             wait: self.default_query_time.filter(|time| !time.is_zero()),
             wait_max: self.max_query_time.filter(|time| !time.is_zero()),
+            // Consul accepts any size, so a larger one must not prevent the start.
+            txn_bytes: self
+                .txn_max_req_len
+                .and_then(|bytes| usize::try_from(bytes).ok())
+                .map(|bytes| bytes.min(TXN_BYTES_MAX)),
         })
     }
 }

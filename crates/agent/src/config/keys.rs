@@ -170,7 +170,7 @@ pub const KEYS: Keys = &[
     ("limits.rpc_max_burst", NoEffect),
     ("limits.rpc_max_conns_per_client", Works),
     ("limits.rpc_rate", NoEffect),
-    ("limits.txn_max_req_len", NoEffect),
+    ("limits.txn_max_req_len", Works),
     ("default_query_time", Works),
     ("max_query_time", Works),
     ("discovery_max_stale", NoEffect),

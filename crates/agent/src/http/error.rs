@@ -11,8 +11,7 @@ use crate::acl::Denied;
 use crate::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 
 /// Part of Consul's error message, which scripts may search for.
-const LIMIT_DOCUMENTATION: &str =
-    "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
+const LIMIT_DOCUMENTATION: &str = "https://developer.hashicorp.com/docs/agent/config/config-files";
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -73,16 +72,20 @@ pub(super) enum HttpError {
     #[error("{0}")]
     Internal(String),
     /// 413 for a body with `Content-Length`.
-    #[error("Request body({length} bytes) too large, max size: {limit} bytes. See {LIMIT_DOCUMENTATION}.")]
+    #[error(
+        "Request body({length} bytes) too large, max size: {limit} bytes. See {LIMIT_DOCUMENTATION}#{setting}."
+    )]
     BodyTooLarge {
         /// The body's length in bytes.
         length: u64,
         /// The limit in bytes.
         limit: usize,
+        /// The configuration key of the limit.
+        setting: &'static str,
     },
     /// 413 for a body without `Content-Length`.
-    #[error("Request body too large, max size: {0} bytes. See {LIMIT_DOCUMENTATION}.")]
-    StreamTooLarge(usize),
+    #[error("Request body too large, max size: {limit} bytes. See {LIMIT_DOCUMENTATION}#{setting}.")]
+    StreamTooLarge { limit: usize, setting: &'static str },
     /// 400 if the request exceeds a limit, 413 if the response would exceed one.
     #[error(transparent)]
     Limit(#[from] LimitError),
@@ -155,7 +158,7 @@ impl HttpError {
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::BodyTooLarge { .. }
-            | Self::StreamTooLarge(_)
+            | Self::StreamTooLarge { .. }
             | Self::Limit(LimitError::Response { .. })
             | Self::ResultTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BodyTooSlow => StatusCode::REQUEST_TIMEOUT,

@@ -19,7 +19,7 @@ enum Kind {
     Indexed,
     /// Like `Indexed`, with the body limited to the maximum KV value size.
     Value,
-    /// Like `Plain`, with the body limited to the maximum KV value size.
+    /// Like `Plain`, with a transaction as the body.
     Values,
     /// Like `Plain`, with a snapshot as the body.
     Snapshot,
@@ -79,9 +79,14 @@ impl Route {
         self.method == GET && matches!(self.kind, Kind::Indexed | Kind::Value)
     }
 
-    /// Whether the body limit is the maximum KV value size.
+    /// Whether the body contains KV values.
     pub(super) fn takes_value(&self) -> bool {
         matches!(self.kind, Kind::Value | Kind::Values)
+    }
+
+    /// Whether the body is a transaction.
+    pub(super) fn takes_transaction(&self) -> bool {
+        self.kind == Kind::Values
     }
 
     /// Whether the body is a snapshot of the catalog.

@@ -71,6 +71,9 @@ pub struct Limits {
     pub handshake_deadline: Duration,
     /// Maximum size of a KV value in bytes (`kv_max_value_size`).
     pub value_bytes: usize,
+    /// Maximum size of a transaction in bytes (`txn_max_req_len`). As in Consul, `value_bytes` applies instead
+    /// if it is larger.
+    pub txn_bytes: usize,
     /// Maximum size of any other body in bytes. A registration with all its metadata stays under 100 KiB.
     pub body_bytes: usize,
     /// Maximum size of a snapshot in bytes.
@@ -91,6 +94,7 @@ impl Default for Limits {
             body_deadline: Duration::from_secs(30),
             handshake_deadline: Duration::from_secs(5),
             value_bytes: 512 * 1024,
+            txn_bytes: 512 * 1024,
             body_bytes: 1024 * 1024,
             snapshot_bytes: 256 * 1024 * 1024,
             snapshot_deadline: Duration::from_mins(10),
@@ -336,7 +340,10 @@ impl Api {
 
     async fn body(&self, route: &Route, caller: &Caller, body: Incoming) -> Result<Bytes, HttpError> {
         let limits = &self.settings.limits;
-        let (limit, deadline) = if route.takes_value() {
+        let setting = if route.takes_transaction() { "txn_max_req_len" } else { "kv_max_value_size" };
+        let (limit, deadline) = if route.takes_transaction() {
+            (limits.txn_bytes.max(limits.value_bytes), limits.body_deadline)
+        } else if route.takes_value() {
             (limits.value_bytes, limits.body_deadline)
         } else if route.takes_snapshot() {
             (limits.snapshot_bytes, limits.snapshot_deadline)
@@ -350,11 +357,11 @@ impl Api {
         let reading = async {
             if announced > limit as u64 {
                 drain(body).await;
-                return Err(HttpError::BodyTooLarge { length: announced, limit });
+                return Err(HttpError::BodyTooLarge { length: announced, limit, setting });
             }
             let collected = Limited::new(body, limit).collect().await.map_err(|error| {
                 if error.is::<LengthLimitError>() {
-                    HttpError::StreamTooLarge(limit)
+                    HttpError::StreamTooLarge { limit, setting }
                 } else {
                     HttpError::BodyBroken(error.to_string())
                 }
@@ -362,7 +369,7 @@ impl Api {
             Ok(collected.to_bytes())
         };
         match tokio::time::timeout(deadline, reading).await.unwrap_or(Err(HttpError::BodyTooSlow)) {
-            Err(HttpError::BodyTooLarge { .. } | HttpError::StreamTooLarge(_)) if is_unpermitted => {
+            Err(HttpError::BodyTooLarge { .. } | HttpError::StreamTooLarge { .. }) if is_unpermitted => {
                 Err(HttpError::BodyNotPermitted(limit))
             }
             read => read,

@@ -32,6 +32,7 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         }
         Err(error) => return Err(HttpError::Invalid(error.to_string())),
     };
+    check_value_sizes(&transaction.ops, api.settings.limits.value_bytes)?;
     if request.caller.is_restricted() {
         let ops = &transaction.ops;
         // A stale read needs no leader.
@@ -80,6 +81,18 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         }
         _ => Err(HttpError::Internal("the leader did not return the result of the transaction".to_owned())),
     }
+}
+
+/// Rejects a KV value of more than `limit` bytes, with Consul's message.
+fn check_value_sizes(ops: &[TxnOp], limit: usize) -> Result<(), HttpError> {
+    ops.iter().try_for_each(|op| match op {
+        TxnOp::KvWrite(write) if write.value.len() > limit => Err(HttpError::ResultTooLarge(format!(
+            "Value for key {:?} is too large ({} > {limit} bytes)",
+            write.key,
+            write.value.len()
+        ))),
+        _ => Ok(()),
+    })
 }
 
 /// Whether the KV entries that these operations read could exceed the result size limit.

@@ -105,6 +105,7 @@ pub(crate) fn http_settings(
         connections: usual.connections.min(possible),
         connections_per_client: settings.http_connections_per_client.unwrap_or(usize::MAX),
         value_bytes: settings.kv_value_bytes,
+        txn_bytes: rules.txn_bytes.unwrap_or(usual.txn_bytes),
         handshake_deadline: rules.handshake.unwrap_or(usual.handshake_deadline),
         waits,
         ..usual

@@ -14,6 +14,9 @@ use crate::catalog::{
 /// Consul's limit on the number of operations in a transaction.
 pub const OPERATIONS_MAX: usize = 128;
 
+/// Consul's error message for a lock or unlock without a session id.
+pub const MISSING_SESSION: &str = "missing session";
+
 const OPERATION: Table =
     Table { type_name: "api.TxnOp", names: &["KV", "Node", "Service", "Check"], aliases: &[] };
 const KV: Table = Table {
@@ -199,6 +202,7 @@ fn decode_kv(fields: &Fields<'_>) -> Decoded {
     let (op, is_read) = match verb.as_str() {
         "set" => (write(Condition::None), false),
         "cas" => (write(Condition::ModifyIndex(index)), false),
+        "lock" | "unlock" if session.is_empty() => (TxnOp::Invalid(MISSING_SESSION.to_owned()), false),
         "lock" => (write(Condition::Acquire(session)), false),
         "unlock" => (write(Condition::Release(session)), false),
         "delete" => (delete(false, None), false),
