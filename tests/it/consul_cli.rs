@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
+use corediscover::model::version::CONSUL_VERSION;
 use regex::Regex;
 
 use crate::support::machine::{Machine, exchange, formed};
@@ -138,9 +139,18 @@ struct Step {
     errors: String,
 }
 
+/// Adds the node metadata `consul-version` of Consul 1.21 to the tables and JSON of a recording.
+fn with_version(recorded: &str) -> String {
+    let in_json = Regex::new(r#"(> +)"consul-network-segment": """#).unwrap();
+    in_json.replace_all(recorded, format!("$0,\n$1\"consul-version\": \"{CONSUL_VERSION}\"")).replace(
+        "consul-network-segment=",
+        &format!("consul-network-segment=, consul-version={CONSUL_VERSION}"),
+    )
+}
+
 fn steps(text: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
-    for line in text.lines() {
+    for line in with_version(text).lines() {
         let Some((mark, rest)) = line.split_at_checked(1) else { continue };
         if mark == "$" {
             steps.push(Step { line: rest.trim_start().to_owned(), ..Step::default() });

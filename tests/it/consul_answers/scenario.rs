@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use corediscover::model::version::CONSUL_VERSION;
 use regex::{Captures, Regex};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -170,6 +171,9 @@ impl Scenario {
     pub(super) fn read(text: &str, address: Ipv4Addr) -> Self {
         let runs = Regex::new(r"\{\{(\w{1,4})\*(\d+)\}\}").unwrap();
         let text = runs.replace_all(text, |found: &Captures<'_>| found[1].repeat(found[2].parse().unwrap()));
+        // Consul 1.21 adds its version to the metadata of an agent's node. The recorded version did not.
+        let segment = r#""consul-network-segment": """#;
+        let text = text.replace(segment, &format!(r#"{segment}, "consul-version": "{CONSUL_VERSION}""#));
         let mut scenario: Self =
             serde_json::from_str(&text.replace("127.0.0.1", &address.to_string())).unwrap();
         for (position, step) in scenario.steps.iter_mut().enumerate() {

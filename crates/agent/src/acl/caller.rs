@@ -103,6 +103,11 @@ pub enum Denied {
     /// The token does not exist.
     #[error("ACL not found")]
     NotFound,
+    /// The token does not exist, and the cluster has never had a management token.
+    #[error(
+        "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
+    )]
+    NotBootstrapped,
     /// No server is reachable to resolve the token. `doctor` matches on "no server answers".
     #[error("Permission denied: no server answers, and this agent has not cached the token")]
     NoServer,

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_model::catalog::tables::acl::AclTokens;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 
@@ -122,9 +123,18 @@ impl Api {
         if route.permission == Permission::Anyone {
             return Ok(Caller::default());
         }
-        let caller = acl.caller(token()).await?;
+        let caller = acl.caller(token()).await.map_err(|denied| match denied {
+            Denied::NotFound if self.awaits_acl_bootstrap() => Denied::NotBootstrapped,
+            denied => denied,
+        })?;
         route.permission.check(&caller, &self.agent.identity.node_name, parameter)?;
         Ok(caller)
+    }
+
+    /// Whether ACLs have not been bootstrapped yet. False on a client, whose token table is never written.
+    fn awaits_acl_bootstrap(&self) -> bool {
+        let catalog = self.agent.replica.load();
+        catalog.table_index::<AclTokens>() > 1 && catalog.table::<AclTokens>().bootstrapped() == 0
     }
 
     /// Calls the handler of a blocking query. The token may lose permissions during the wait, possibly

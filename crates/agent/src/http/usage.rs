@@ -13,8 +13,14 @@ use crate::handle::{ReadMode, Topic};
 
 const CONNECT_NATIVE: &str = "connect-native";
 /// The service mesh kinds, which Consul counts separately.
-const OF_A_MESH: [&str; 5] =
-    [CONNECT_NATIVE, "connect-proxy", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
+const OF_A_MESH: [&str; 6] = [
+    "api-gateway",
+    CONNECT_NATIVE,
+    "connect-proxy",
+    "ingress-gateway",
+    "mesh-gateway",
+    "terminating-gateway",
+];
 
 pub(super) async fn usage(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Services, Catalog::services_index).await?;
@@ -37,15 +43,16 @@ pub(super) async fn usage(api: &Api, request: &Request) -> Result<ApiResponse, H
 
 fn counts(catalog: &Catalog) -> Value {
     let mut of_mesh: BTreeMap<&str, u64> = OF_A_MESH.map(|kind| (kind, 0)).into();
-    let (mut all, mut others) = (0_u64, 0_u64);
+    let (mut all, mut billable) = (0_u64, 0_u64);
     for instance in catalog.services().flat_map(|row| catalog.instances_of(row)) {
         let service = instance.service;
         let is_native = service.mesh.connect.contains("\"Native\":true");
-        let kind = if is_native { CONNECT_NATIVE } else { service.kind.as_str() };
         all += 1;
-        match of_mesh.get_mut(kind) {
-            Some(count) => *count += 1,
-            None => others += u64::from(service.name != CONSUL_SERVICE),
+        billable += u64::from(service.kind.is_empty() && service.name != CONSUL_SERVICE);
+        for kind in is_native.then_some(CONNECT_NATIVE).into_iter().chain([service.kind.as_str()]) {
+            if let Some(count) = of_mesh.get_mut(kind) {
+                *count += 1;
+            }
         }
     }
     json!({
@@ -53,6 +60,6 @@ fn counts(catalog: &Catalog) -> Value {
         "Services": catalog.service_count(),
         "ServiceInstances": all,
         "ConnectServiceInstances": of_mesh,
-        "BillableServiceInstances": others,
+        "BillableServiceInstances": billable,
     })
 }

@@ -220,20 +220,32 @@ pub(crate) fn identity(settings: &Settings, node_id: &str, sockets: &Sockets) ->
 fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Value> {
     let gossip = SocketAddr::new(settings.advertise, sockets.gossip.port());
     let data_dir = settings.data_dir.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+    let port = |port: Option<u16>| json!(port.map_or(-1, i32::from));
+    let urls = |schemes: &[&str], addresses: &[SocketAddr]| -> Value {
+        schemes
+            .iter()
+            .flat_map(|scheme| addresses.iter().map(move |address| format!("{scheme}://{address}")))
+            .collect()
+    };
     [
         ("ACLsEnabled", json!(settings.acl.settings.enabled)),
         ("AdvertiseAddrLAN", json!(settings.advertise.to_string())),
         ("BindAddr", json!(settings.bind.to_string())),
         ("Bootstrap", json!(settings.bootstrap)),
         ("BootstrapExpect", json!(settings.expect.unwrap_or(0))),
+        ("ConnectEnabled", json!(false)),
+        ("DNSAddrs", urls(&["tcp", "udp"], &sockets.dns)),
         ("DNSDomain", json!(format!("{}.", settings.domain))),
-        ("DNSPort", json!(settings.ports.dns)),
+        ("DNSPort", port(settings.ports.dns)),
         ("DNSRecursors", json!(settings.recursors)),
         ("DataDir", json!(data_dir)),
         ("Datacenter", json!(settings.datacenter.as_str())),
         ("DevMode", json!(settings.dev)),
-        ("HTTPPort", json!(settings.ports.http)),
-        ("HTTPSPort", json!(settings.ports.https.map_or(-1, i32::from))),
+        ("EnableDebug", json!(false)),
+        ("GRPCPort", port(None)),
+        ("GRPCTLSPort", port(None)),
+        ("HTTPPort", port(settings.ports.http)),
+        ("HTTPSPort", port(settings.ports.https)),
         (IGNORED_PROTECTION, json!(settings.ignored_protection)),
         ("NodeName", json!(settings.node_name)),
         ("RetryJoinLAN", json!(settings.retry_join)),

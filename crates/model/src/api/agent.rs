@@ -12,6 +12,7 @@ use crate::catalog::tables::coordinates::vivaldi::Coordinate;
 use crate::catalog::{Check, Service, Status};
 use crate::health::is_maintenance;
 use crate::membership::Member;
+use crate::sync::agent_meta;
 
 const UPDATE: Table = Table { type_name: "agent.checkUpdate", names: &["Status", "Output"], aliases: &[] };
 
@@ -170,9 +171,7 @@ pub fn myself(out: &mut Vec<u8>, myself: &AgentSelf<'_>) {
         json::object(out, section, |out, value| json::text(out, value));
     });
     json::raw(out, ",\"Meta\":");
-    let mut meta = myself.meta.clone();
-    meta.entry("consul-network-segment".to_owned()).or_default();
-    json::text_map(out, &meta);
+    json::text_map(out, &agent_meta(myself.meta));
     json::raw(out, ",\"xDS\":{}}");
 }
 

@@ -89,6 +89,21 @@ const DEFINITION_TIMES: Table = Table {
     aliases: &[],
 };
 
+/// The check types in Consul's order of precedence, each with the fields that its definition needs.
+const CHECK_KINDS: [(&str, &[&str]); 11] = [
+    ("grpc", &["GRPC", "Interval"]),
+    ("http", &["HTTP", "Interval"]),
+    ("ttl", &["TTL"]),
+    ("tcp", &["TCP", "Interval"]),
+    ("udp", &["UDP", "Interval"]),
+    ("alias", &["AliasNode"]),
+    ("alias", &["AliasService"]),
+    ("docker", &["DockerContainerID", "ScriptArgs", "Interval"]),
+    ("script", &["ScriptArgs"]),
+    ("h2ping", &["H2PING", "Interval"]),
+    ("os_service", &["OSService", "Interval"]),
+];
+
 const DEREGISTER: Table = Table {
     type_name: "structs.DeregisterRequest",
     // Old clients send the node's address too. It has no effect.
@@ -117,7 +132,11 @@ pub fn decode_register(value: &Value) -> Result<Addressed<Registration>, ApiErro
     let service = fields.get("Service").map(decode_node_service).transpose()?;
     let (mut checks, mut foreign) = (Vec::new(), None);
     for check in fields.get("Check").into_iter().chain(fields.list("Checks", "structs.HealthChecks")?) {
-        checks.push(decode_health_check(check)?);
+        let mut decoded = decode_health_check(check)?;
+        if decoded.kind.is_empty() {
+            kind_of_definition(&decoded.definition).clone_into(&mut decoded.kind);
+        }
+        checks.push(decoded);
         let of = CHECK.take(check)?.text("Node")?;
         if !of.is_empty() && !of.eq_ignore_ascii_case(&node.node) {
             foreign = Some(of);
@@ -214,6 +233,14 @@ pub(super) fn decode_health_check(value: &Value) -> Result<Check, ApiError> {
         definition: decode_definition(fields.get("Definition").unwrap_or(&Value::Null))?,
         ..Check::default()
     })
+}
+
+/// The `Type` that Consul derives from a definition, given as [`decode_definition`] returns it.
+fn kind_of_definition(definition: &str) -> &'static str {
+    let fields: Map<String, Value> = serde_json::from_str(definition).unwrap_or_default();
+    let is_set =
+        |name: &&str| fields.iter().any(|(field, value)| field.eq_ignore_ascii_case(name) && value != "0s");
+    CHECK_KINDS.iter().find(|(_, needed)| needed.iter().all(is_set)).map_or("", |(kind, _)| kind)
 }
 
 /// Normalizes a check definition to JSON. As in Consul, durations come first, in Go's format, and unset

@@ -9,6 +9,7 @@ use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MA
 
 const SERVICE_DEFAULTS: &str = "service-defaults";
 const PROXY_DEFAULTS: &str = "proxy-defaults";
+const INGRESS_GATEWAY: &str = "ingress-gateway";
 /// The only valid name for a `proxy-defaults` entry.
 const GLOBAL: &str = "global";
 
@@ -21,7 +22,7 @@ const KINDS: [&str; 17] = [
     "control-plane-request-limit",
     "exported-services",
     "http-route",
-    "ingress-gateway",
+    INGRESS_GATEWAY,
     "inline-certificate",
     "jwt-provider",
     "mesh",
@@ -88,6 +89,13 @@ const PROXY_FIELDS: Table = Table {
         "ModifyIndex",
         "Hash",
     ],
+    aliases: &[],
+};
+
+/// The limits in the `Defaults` of an ingress gateway.
+const INGRESS_LIMITS: Table = Table {
+    type_name: "structs.IngressServiceConfig",
+    names: &["MaxConnections", "MaxPendingRequests", "MaxConcurrentRequests"],
     aliases: &[],
 };
 
@@ -158,6 +166,7 @@ pub fn decode_config_entry(body: &Value) -> Result<NewConfigEntry, ConfigEntryEr
     let (mut fields, order) = match kind.as_str() {
         SERVICE_DEFAULTS => (documented(&SERVICE_FIELDS, object)?, SERVICE_FIELDS.names),
         PROXY_DEFAULTS => (documented(&PROXY_FIELDS, object)?, PROXY_FIELDS.names),
+        INGRESS_GATEWAY => (with_ingress_limits(object.clone()), &[][..]),
         _ => (object.clone(), &[][..]),
     };
     fields.retain(|field, _| !CATALOG_FIELDS.contains(&field.as_str()));
@@ -237,6 +246,20 @@ fn documented(table: &Table, object: &Map<String, Value>) -> Result<Map<String, 
     };
     found.entry(always).or_insert(otherwise);
     Ok(found)
+}
+
+/// Sets the limits that `Defaults` omits to zero. Consul always returns them, so programs dereference the Go
+/// client's pointers to them without a check.
+fn with_ingress_limits(mut entry: Map<String, Value>) -> Map<String, Value> {
+    let defaults = entry.iter_mut().find(|(field, _)| field.eq_ignore_ascii_case("Defaults"));
+    if let Some((_, Value::Object(defaults))) = defaults {
+        let given = std::mem::take(defaults).into_iter().filter(|(_, value)| !value.is_null());
+        defaults.extend(INGRESS_LIMITS.names.iter().map(|&name| (name.to_owned(), Value::from(0))));
+        defaults.extend(
+            given.map(|(field, value)| (INGRESS_LIMITS.name_of(&field).map_or(field, str::to_owned), value)),
+        );
+    }
+    entry
 }
 
 fn check_meta(meta: Option<&Value>) -> Result<(), ConfigEntryError> {

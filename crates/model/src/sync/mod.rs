@@ -21,6 +21,7 @@ pub use self::gossip_port::{Blocked, GOSSIP_PORT_CHECK, GossipPort, plan_gossip_
 pub use self::members::{LeaderView, UNHEARD_GRACE, dead_nodes, plan_members};
 pub use self::plan::{BATCH_COMMANDS_MAX, Owned, Scope, overridden_tags, plan};
 pub use self::registration::{CheckRegistration, ServiceRegistration};
+pub(crate) use self::rows::agent_meta;
 pub use self::rows::{agent_node, check_row};
 pub use self::sessions::{NotCounting, NotTimerOwner, Timekeeper};
 pub use self::storage::{STORAGE_CHECK, plan_storage};

@@ -7,9 +7,20 @@ use std::time::Duration;
 use super::CheckRegistration;
 use crate::catalog::{Check, NodeRegistration, Service, Status};
 use crate::duration;
+use crate::version::CONSUL_VERSION;
 
 /// Metadata key that every agent's node carries: Consul's network segment, always the default one here.
 const SEGMENT_META: &str = "consul-network-segment";
+/// Metadata key with the version of Consul that the agent reports.
+const VERSION_META: &str = "consul-version";
+
+/// The configured node metadata, with the keys that every agent adds.
+pub(crate) fn agent_meta(configured: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut meta = configured.clone();
+    meta.entry(SEGMENT_META.to_owned()).or_default();
+    meta.insert(VERSION_META.to_owned(), CONSUL_VERSION.to_owned());
+    meta
+}
 
 /// The node that an agent registers for itself.
 pub fn agent_node(
@@ -19,15 +30,13 @@ pub fn agent_node(
     datacenter: &str,
     meta: &BTreeMap<String, String>,
 ) -> NodeRegistration {
-    let mut meta = meta.clone();
-    meta.entry(SEGMENT_META.to_owned()).or_default();
     NodeRegistration {
         id: id.to_owned(),
         node: name.to_owned(),
         address: address.to_string(),
         datacenter: datacenter.to_owned(),
         tagged_addresses: Some(tagged_addresses(address)),
-        meta: Some(meta),
+        meta: Some(agent_meta(meta)),
     }
 }
 

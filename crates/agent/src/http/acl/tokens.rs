@@ -16,13 +16,17 @@ use crate::http::request::Request;
 use crate::http::response::{ApiResponse, ReadMeta};
 
 const NOT_DECODED: &str = "Token decoding failed";
+const SEVERAL_FILTERS: &str = "can only filter by one of policy, role, serviceName, or methodName at a time";
 const NO_ID: &str = "Missing token ID";
 
-/// Lists tokens, optionally filtered by `?policy=`, `?role=` and `?servicename=`.
+/// Lists tokens, optionally filtered by one of `?policy=`, `?role=`, `?servicename=` and `?authmethod=`.
 pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    let (rows, meta) = read(api, request, AclQuery::Tokens { now: now() }).await?;
     let given = |name: &str| Some(request.query.text(name)).filter(|text| !text.is_empty());
     let (policy, role, service) = (given("policy"), given("role"), given("servicename"));
+    if [policy, role, service, given("authmethod")].iter().flatten().count() > 1 {
+        return Err(HttpError::Internal(SEVERAL_FILTERS.to_owned()));
+    }
+    let (rows, meta) = read(api, request, AclQuery::Tokens { now: now() }).await?;
     let fits = |token: &&Token| {
         let grants = &token.grants;
         policy.is_none_or(|id| grants.policies.iter().any(|link| link.id == id))
