@@ -10,7 +10,7 @@ use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 
 /// Streams a machine's log. The result contains log lines and the framing lines of HTTP chunked encoding.
-fn follow(machine: &Machine, parameters: &str) -> impl Iterator<Item = String> + use<> {
+pub(crate) fn follow(machine: &Machine, parameters: &str) -> impl Iterator<Item = String> + use<> {
     let mut stream = TcpStream::connect(machine.socket(8500)).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(stream, "GET /v1/agent/monitor?{parameters} HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
@@ -27,7 +27,7 @@ fn monitor_streams_the_log_at_any_level_until_the_agent_stops() {
     let mut json = follow(&machine, "loglevel=info&logjson=true");
     assert_eq!(machine.command(&["reload"]).0, 0);
     let wanted = "configuration reloaded";
-    assert!(text.any(|line| line.contains(" INFO corediscover") && line.contains(wanted)));
+    assert!(text.any(|line| line.contains(" [INFO]  corediscover") && line.contains(wanted)));
     let line = json.find(|line| line.contains(wanted)).unwrap();
     let line: Value = serde_json::from_str(&line).unwrap();
     assert_eq!(line["@level"], "info");

@@ -205,6 +205,10 @@ impl Probe {
         loop {
             // Boxed to keep the task small: thousands of checks are sleeping while only a few run.
             let (result, output) = Box::pin(self.once(&mut left)).await;
+            if result != Status::Passing {
+                // The output is not logged, because it may contain credentials from a URL or a script.
+                tracing::debug!(check = self.id, status = result.as_str(), "check failed");
+            }
             // The check keeps its status until enough consecutive results reach the threshold.
             if let Some(status) = thresholds.judge(result) {
                 self.report((status, output));

@@ -47,6 +47,7 @@ mod read;
 mod reboot;
 mod register;
 mod request;
+mod request_log;
 mod response;
 mod router;
 mod sending;
@@ -154,6 +155,9 @@ impl Api {
 /// Builds the response to a failed request. As in Consul, a read that fails or is denied on a server has the
 /// index headers of an empty result, whereas a request that the agent itself rejects has no index headers.
 fn refusal(route: &Route, error: &HttpError) -> ApiResponse {
+    if let HttpError::Denied(reason) = error {
+        tracing::debug!(method = %route.method, route = route.path, "request denied: {reason}");
+    }
     let answer = error.answer();
     let was_forbidden = matches!(error, HttpError::Denied(_)) && !route.takes_value();
     if !route.is_indexed() || !(was_forbidden || error.status() == StatusCode::INTERNAL_SERVER_ERROR) {

@@ -4,21 +4,28 @@ use std::convert::Infallible;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_host::log::{Monitor, Verbosity, follow};
+use corediscover_host::timers::ticks;
+use corediscover_model::acl::{Access, Resource, Secret};
+use futures_util::future::BoxFuture;
 use hyper::body::{Body, Frame};
-use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::ApiResponse;
+use crate::acl::Acl;
 
-/// Streams log lines until the client disconnects or the agent stops.
+/// Interval at which the token of an open stream is checked again.
+const TOKEN_INTERVAL: Duration = Duration::from_millis(1024);
+
+/// Streams log lines until the client disconnects, its token loses the permission, or the agent stops.
 pub(super) struct Lines {
     log: Monitor,
-    stop: Pin<Box<WaitForCancellationFutureOwned>>,
+    end: BoxFuture<'static, ()>,
 }
 
 impl fmt::Debug for Lines {
@@ -35,7 +42,7 @@ impl Body for Lines {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if self.stop.as_mut().poll(context).is_ready() {
+        if self.end.as_mut().poll(context).is_ready() {
             return Poll::Ready(None);
         }
         self.log.poll_line(context).map(|line| line.map(|line| Ok(Frame::data(line))))
@@ -50,5 +57,24 @@ pub(super) fn monitor(api: &Api, request: &Request) -> Result<ApiResponse, HttpE
     let verbosity =
         Verbosity::parse(level).ok_or_else(|| HttpError::invalid(format!("Unknown log level: {level}")))?;
     let log = follow(verbosity, request.truth("logjson")?);
-    Ok(ApiResponse::lines(Lines { log, stop: Box::pin(api.stop.clone().cancelled_owned()) }))
+    let denied = until_denied(
+        api.agent.acl.clone(),
+        request.caller.secret().clone(),
+        api.agent.identity.node_name.clone(),
+    );
+    let stop = api.stop.clone();
+    let end = Box::pin(async move { _ = stop.run_until_cancelled(denied).await });
+    Ok(ApiResponse::lines(Lines { log, end }))
+}
+
+/// Completes when the token may no longer read the agent on `node`.
+async fn until_denied(acl: Acl, token: Secret, node: String) {
+    let mut timer = ticks(TOKEN_INTERVAL);
+    while acl
+        .caller(token.clone())
+        .await
+        .is_ok_and(|caller| caller.allows(Resource::Agent(&node), Access::Read))
+    {
+        timer.tick().await;
+    }
 }

@@ -23,6 +23,7 @@ use super::error::HttpError;
 use super::listeners::{Listeners, Stream};
 use super::permission::{Permission, may_send_large_body, token_of};
 use super::request::{BlockingLimits, Query, Request};
+use super::request_log::LoggedRequest;
 use super::response::{ApiResponse, Body, deny_by_default};
 use super::router::{Route, Target, find};
 use super::{Api, Settings, browser, cache, https, not_found, refusal, ui};
@@ -235,6 +236,7 @@ impl Api {
         loopback_port: Option<u16>,
     ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
+        let logged = LoggedRequest::begin(&head);
         let allowed =
             self.settings.access.check(&head.method, head.uri.path(), client).and_then(|()| {
                 Ok(browser::check(&head.method, &head.headers, loopback_port, &self.settings)?)
@@ -248,6 +250,9 @@ impl Api {
             deny_by_default(response.headers_mut());
         }
         self.settings.headers.add_to(response.headers_mut());
+        if let Some(logged) = logged {
+            logged.finish(response.status(), client);
+        }
         response
     }
 

@@ -8,6 +8,7 @@ mod journal;
 mod json;
 mod monitor;
 mod syslog;
+mod text;
 
 use std::sync::Mutex;
 

@@ -8,10 +8,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::Metadata;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::{EnvFilter, Layer as _, Registry, reload};
 
-use super::{Output, Verbosity, lines};
+use super::json::ConsulJson;
+use super::text::ConsulText;
+use super::{Output, Verbosity};
 
 /// Maximum number of lines queued for a slow reader, which misses any further lines (the same as in Consul).
 const LINES_WAITING_MAX: usize = 512;
@@ -112,7 +114,13 @@ pub(super) fn layers() -> Vec<Output> {
         .map(|(readers, json)| {
             let (filter, handle) = reload::Layer::new(nothing());
             *readers.filter.lock() = Some(handle);
-            lines(json, Fanout(readers)).with_filter(filter).boxed()
+            let lines = fmt::layer().with_ansi(false).with_writer(Fanout(readers));
+            let lines: Output = if json {
+                lines.event_format(ConsulJson).boxed()
+            } else {
+                lines.event_format(ConsulText).boxed()
+            };
+            lines.with_filter(filter).boxed()
         })
         .into()
 }
