@@ -64,6 +64,8 @@ fn a_service_token_cannot_take_over_reserved_or_foreign_ids() {
     let machine = server();
     expect(&machine, MANAGEMENT, "/v1/session/create", &json!({ "Name": "holder" }), 200, "");
     let node = "'node:write' on";
+    // The error does not name the owner of an id if the token may not read that service.
+    let hidden = "lacks permission 'service:write'";
     let denied = |path: &str, body: Value, permission: &str| {
         expect(&machine, PUB, path, &body, if path == "/v1/txn" { 409 } else { 403 }, permission);
     };
@@ -74,7 +76,7 @@ fn a_service_token_cannot_take_over_reserved_or_foreign_ids() {
         ("_node_maintenance", node),
         ("_service_maintenance:web", node),
         ("serverStorage", "consul"),
-        ("service:web", "web"),
+        ("service:web", hidden),
     ] {
         denied(CHECK, json!({ "ID": id, "Name": "x", "ServiceID": "pub", "TTL": "1h" }), permission);
         denied(SERVICE, json!({ "Name": "pub", "Check": { "CheckID": id, "TTL": "1h" } }), permission);
@@ -86,7 +88,7 @@ fn a_service_token_cannot_take_over_reserved_or_foreign_ids() {
         ("consul", "pub", "consul"),
         ("Consul", "pub", "consul"),
         ("x", "CONSUL", "consul"),
-        ("web", "pub", "web"),
+        ("web", "pub", hidden),
         ("x", "WEB", "web"),
     ] {
         denied(SERVICE, json!({ "ID": id, "Name": name }), owner);
@@ -95,9 +97,9 @@ fn a_service_token_cannot_take_over_reserved_or_foreign_ids() {
         denied("/v1/txn", json!([{ "Service": { "Verb": "set", "Node": "m1", "Service": row } }]), owner);
     }
     denied("/v1/catalog/deregister", json!({ "Node": "m1", "CheckID": "serfHealth" }), node);
-    denied("/v1/catalog/deregister", json!({ "Node": "m1", "ServiceID": "consul" }), "consul");
-    denied("/v1/agent/check/fail/service:web", Value::Null, "web");
-    denied("/v1/agent/check/deregister/service:web", Value::Null, "web");
+    denied("/v1/catalog/deregister", json!({ "Node": "m1", "ServiceID": "consul" }), hidden);
+    denied("/v1/agent/check/fail/service:web", Value::Null, hidden);
+    denied("/v1/agent/check/deregister/service:web", Value::Null, hidden);
     for action in ["fail", "deregister"] {
         expect(
             &machine,

@@ -75,6 +75,20 @@ impl Caller {
         }
     }
 
+    /// Like [`Caller::check`], for a resource whose name comes from stored data instead of the request. The
+    /// reason contains the name only if the caller may read the resource.
+    ///
+    /// # Errors
+    /// If access is denied.
+    pub fn check_stored(&self, resource: Resource<'_>, access: Access) -> Result<(), Denied> {
+        self.check(resource, access).map_err(|denied| match denied {
+            Denied::Lacks(lack) if !self.allows(resource, Access::Read) => {
+                Denied::Lacks(Lack { name: String::new(), ..lack })
+            }
+            denied => denied,
+        })
+    }
+
     /// Reads one subject of the current catalog. `index` returns the subject's index in the unfiltered catalog.
     pub(crate) fn read(
         &self,
@@ -128,7 +142,7 @@ pub struct Lack {
     accessor_id: String,
     /// Such as `key:write`.
     permission: String,
-    /// The resource name; empty for unnamed resources.
+    /// The resource name; empty for unnamed and hidden resources.
     name: String,
 }
 

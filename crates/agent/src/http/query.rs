@@ -113,7 +113,7 @@ fn shown(request: &Request, query: PreparedQuery) -> Result<PreparedQuery, HttpE
 }
 
 fn may_read(request: &Request, query: &PreparedQuery) -> Result<(), HttpError> {
-    if manages_acls(request) { Ok(()) } else { may(request, query, Access::Read) }
+    if manages_acls(request) { Ok(()) } else { may_access_stored(request, query, Access::Read) }
 }
 
 fn manages_acls(request: &Request) -> bool {
@@ -126,12 +126,18 @@ fn may(request: &Request, query: &PreparedQuery, access: Access) -> Result<(), H
     Ok(request.caller.check(Resource::Query(name), access)?)
 }
 
+/// Like [`may`], for a query from the catalog, whose name may be hidden from the caller.
+fn may_access_stored(request: &Request, query: &PreparedQuery, access: Access) -> Result<(), HttpError> {
+    let Some(name) = query.ruled_name() else { return Ok(()) };
+    Ok(request.caller.check_stored(Resource::Query(name), access)?)
+}
+
 /// Checks write access to the existing query with this id. Returns whether it exists.
 async fn may_change(api: &Api, request: &Request, id: &str) -> Result<bool, HttpError> {
     let catalog =
         api.knowing(request, |catalog| catalog.table::<PreparedQueries>().get(id).is_some()).await?;
     let present = catalog.table::<PreparedQueries>().get(id);
-    present.map_or(Ok(false), |query| may(request, query, Access::Write).map(|()| true))
+    present.map_or(Ok(false), |query| may_access_stored(request, query, Access::Write).map(|()| true))
 }
 
 /// With ACLs, rejects a write that refers to an unknown object, with the error that the leader would return.

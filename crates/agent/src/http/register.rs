@@ -29,13 +29,17 @@ impl LocalAuthorizer<'_> {
         self.request.caller.check(Resource::Service(name), Access::Write)
     }
 
+    fn stored_service(&self, name: &str) -> Result<(), Denied> {
+        self.request.caller.check_stored(Resource::Service(name), Access::Write)
+    }
+
     /// Rejects a caller who may not write the service with this id, if it exists.
     fn present_service(&self, service_id: &str) -> Result<(), Denied> {
         if !self.request.caller.is_restricted() {
             return Ok(());
         }
         let services = self.api.agent.local.services();
-        services.get(service_id).map_or(Ok(()), |service| self.service(&service.name))
+        services.get(service_id).map_or(Ok(()), |service| self.stored_service(&service.name))
     }
 
     /// Like [`LocalAuthorizer::present_service`], for the service or node that owns the check with this id.
@@ -49,7 +53,7 @@ impl LocalAuthorizer<'_> {
         }
         let checks = self.api.agent.local.checks();
         check_ids.into_iter().filter_map(|id| checks.get(id)).try_for_each(|check| {
-            if check.is_node_level() { self.node() } else { self.service(&check.service_name) }
+            if check.is_node_level() { self.node() } else { self.stored_service(&check.service_name) }
         })
     }
 

@@ -105,7 +105,7 @@ async fn may_end(api: &Api, request: &Request, id: &str) -> Result<bool, HttpErr
     let Some(session) = catalog.table::<Sessions>().get(id) else {
         return Ok(!request.caller.is_restricted());
     };
-    request.caller.check(Resource::Session(&session.node), Access::Write)?;
+    request.caller.check_stored(Resource::Session(&session.node), Access::Write)?;
     Ok(true)
 }
 

@@ -73,11 +73,17 @@ impl CatalogAuthorizer<'_> {
     /// is a rename that removes that node.
     fn node_content(&self, wanted: &NodeRegistration) -> Result<(), Denied> {
         self.node(&wanted.node)?;
-        self.catalog.node_with_id(&wanted.id).map_or(Ok(()), |row| self.node(&row.node.node))
+        let Some(row) = self.catalog.node_with_id(&wanted.id) else { return Ok(()) };
+        self.caller.check_stored(Resource::Node(&row.node.node), Access::Write)
     }
 
     fn service(&self, name: &str) -> Result<(), Denied> {
         self.caller.check(Resource::Service(name), Access::Write)
+    }
+
+    /// Like [`CatalogAuthorizer::service`], for a name from the catalog, which may be hidden from the caller.
+    fn stored_service(&self, name: &str) -> Result<(), Denied> {
+        self.caller.check_stored(Resource::Service(name), Access::Write)
     }
 
     /// Rejects a service whose id or name belongs to a service that the caller may not write.
@@ -104,7 +110,7 @@ impl CatalogAuthorizer<'_> {
     fn present_check(&self, node: &str, check_id: &str) -> Result<(), Denied> {
         match self.catalog.node(node).and_then(|row| row.checks.get(check_id)) {
             Some(check) if check.is_node_level() => self.node(node),
-            Some(check) => self.service(&check.service_name),
+            Some(check) => self.stored_service(&check.service_name),
             None => Ok(()),
         }
     }
@@ -124,7 +130,7 @@ impl CatalogAuthorizer<'_> {
             self.service(&service.name)?;
             self.reserved_service(service)?;
             if let Some(present) = self.service_name(name, &service.id) {
-                self.service(present)?;
+                self.stored_service(present)?;
             }
         }
         for check in &wanted.checks {
@@ -137,7 +143,7 @@ impl CatalogAuthorizer<'_> {
                 let (service, id) = (&check.service_id, &check.check_id);
                 let unknown =
                     || HttpError::Internal(format!("Unknown service ID '{service}' for check ID '{id}'"));
-                self.service(self.service_name(name, service).ok_or_else(unknown)?)?;
+                self.stored_service(self.service_name(name, service).ok_or_else(unknown)?)?;
             }
         }
         Ok(())
@@ -155,7 +161,7 @@ impl CatalogAuthorizer<'_> {
         match (&wanted.service_id, &wanted.check_id) {
             (Some(id), _) => {
                 let unknown = || HttpError::Internal(format!("Unknown service '{id}'"));
-                self.service(self.service_name(&wanted.node, id).ok_or_else(unknown)?)?;
+                self.stored_service(self.service_name(&wanted.node, id).ok_or_else(unknown)?)?;
             }
             (None, Some(id)) => {
                 let row = self.catalog.node(&wanted.node);
@@ -191,19 +197,21 @@ impl CatalogAuthorizer<'_> {
             TxnOp::Node(RowVerb::Set | RowVerb::Cas(_), node) => self.node_content(node),
             TxnOp::Node(verb, node) => self.node_access(&node.node, needed(*verb)),
             TxnOp::Service(verb, node, service) => {
-                let new = Some(service.name.as_str()).filter(|name| !name.is_empty());
-                let mut names = self.service_name(node, &service.id).into_iter().chain(new);
-                names.try_for_each(|name| self.caller.check(Resource::Service(name), needed(*verb)))?;
-                if matches!(verb, RowVerb::Set | RowVerb::Cas(_)) {
-                    self.reserved_service(service)
-                } else {
-                    Ok(())
+                if !service.name.is_empty() {
+                    self.caller.check(Resource::Service(&service.name), needed(*verb))?;
                 }
+                if matches!(verb, RowVerb::Set | RowVerb::Cas(_)) {
+                    self.reserved_service(service)?;
+                }
+                let Some(present) = self.service_name(node, &service.id) else { return Ok(()) };
+                self.caller.check_stored(Resource::Service(present), needed(*verb))
             }
             TxnOp::Check(verb, check) => self.check_operation(*verb, check),
             TxnOp::SessionDelete(id) => {
                 match self.catalog.table::<Sessions>().get(&id.to_ascii_lowercase()) {
-                    Some(session) => self.caller.check(Resource::Session(&session.node), Access::Write),
+                    Some(session) => {
+                        self.caller.check_stored(Resource::Session(&session.node), Access::Write)
+                    }
                     None => Ok(()),
                 }
             }
@@ -220,7 +228,7 @@ impl CatalogAuthorizer<'_> {
                 continue;
             }
             let service = self.service_name(&check.node, &check.service_id).unwrap_or(&check.service_name);
-            self.caller.check(Resource::Service(service), needed(verb))?;
+            self.caller.check_stored(Resource::Service(service), needed(verb))?;
         }
         is_new.map_or(Ok(()), |check| self.reserved_check(&check.node, &check.check_id, &check.service_id))
     }

@@ -130,7 +130,7 @@ async fn acls_protect_objects_missing_from_a_lagging_replica() {
     subject.consensus.lags.store(true, Ordering::Relaxed);
     subject.manage("PUT", REGISTER, &node("db")).await;
     let reply = subject.send_as(READER.0, "PUT", REGISTER, &node("other")).await;
-    assert!(reply.text().contains("lacks permission 'service:write' on \"db\""), "{}", reply.text());
+    assert!(reply.text().ends_with("lacks permission 'service:write'"), "{}", reply.text());
 }
 
 #[tokio::test]
