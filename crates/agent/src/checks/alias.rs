@@ -1,44 +1,67 @@
-//! Alias checks that refer to another node. Their status is read from the agent's catalog replica.
+//! Alias checks that refer to another node. Their status is read from the agent's catalog replica, with the
+//! permissions of the check's token.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::time::Duration;
 
-use corediscover_model::catalog::{Catalog, key_of};
+use corediscover_host::timers::ticks;
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::catalog::{Catalog, NodeRow, Status, key_of};
 use corediscover_model::health::alias_result;
 
-use super::CheckResult;
-use crate::handle::{Replica, Topic};
+use super::{CheckResult, Probe};
+use crate::acl::{Caller, Denied};
+use crate::handle::Topic;
+
+/// Interval at which the check's token is resolved again while the catalog does not change.
+const TOKEN_INTERVAL: Duration = Duration::from_millis(1024);
 
 /// Reports the health of a service (or of the node, if `service` is empty), and then every change to it.
-pub(super) async fn follow(
-    replica: &Arc<Replica>,
-    node: &str,
-    service: &str,
-    tell: impl Fn(CheckResult),
-) -> Infallible {
+pub(super) async fn follow(probe: &Probe, node: &str, service: &str) -> Infallible {
+    let replica = &probe.tools.replica;
     let mut checks = replica.watch(Topic::Checks);
     let mut services = replica.watch(Topic::Node(key_of(node)));
+    let mut timer = ticks(TOKEN_INTERVAL);
     loop {
-        let found = find(&replica.snapshot(), node, service);
+        let found = match probe.board.caller(&probe.id).await {
+            Ok(caller) => find(&replica.snapshot(), &caller, node, service),
+            // The check keeps its status while no server is reachable.
+            Err(Denied::NoServer | Denied::PolicyUnknown) => None,
+            Err(denied) => {
+                Some((Status::Critical, format!("The token of this alias check is invalid: {denied}")))
+            }
+        };
         if let Some(found) = found {
-            tell(found);
+            probe.report(found);
         }
         tokio::select! {
             () = checks.changed() => {}
             () = services.changed() => {}
+            _ = timer.tick() => {}
         }
     }
 }
 
 /// Returns `None` while the replica of a new agent is still empty.
-fn find(catalog: &Catalog, node: &str, service: &str) -> Option<CheckResult> {
+fn find(catalog: &Catalog, caller: &Caller, node: &str, service: &str) -> Option<CheckResult> {
     if catalog.index() == 0 {
         return None;
     }
-    let Some(row) = catalog.node(node) else {
-        return Some(alias_result(node, service, false, std::iter::empty()));
+    let Some(row) = catalog.node(node).filter(|row| is_visible(row, caller, service)) else {
+        // A hidden target and a missing target must have the same result.
+        let (status, mut output) = alias_result(node, service, false, None);
+        if caller.is_restricted() {
+            output.push_str(", or the token of this alias check may not read it");
+        }
+        return Some((status, output));
     };
-    let exists = service.is_empty() || row.services.contains_key(service);
-    let of_service = row.checks.iter().filter(|check| !check.is_node_level() && check.service_id == service);
-    Some(alias_result(node, service, exists, row.checks.of_service("").chain(of_service)))
+    Some(alias_result(node, service, true, row.checks.of_service("").chain(row.checks.of_service(service))))
+}
+
+/// Whether the caller may read the node and, unless `service_id` is empty, an instance with that id on it.
+fn is_visible(row: &NodeRow, caller: &Caller, service_id: &str) -> bool {
+    let may_read = |resource| caller.allows(resource, Access::Read);
+    may_read(Resource::Node(&row.node.node))
+        && (service_id.is_empty()
+            || row.services.get(service_id).is_some_and(|service| may_read(Resource::Service(&service.name))))
 }

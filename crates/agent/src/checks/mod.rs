@@ -182,7 +182,7 @@ struct Probe {
 impl Probe {
     async fn run(&self) -> Infallible {
         if let CheckKind::Alias { node, service } = &self.order.definition.kind {
-            return alias::follow(&self.tools.replica, node, service, |found| self.report(found)).await;
+            return alias::follow(self, node, service).await;
         }
         self.repeat().await
     }

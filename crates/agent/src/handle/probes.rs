@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
+use corediscover_model::acl::Secret;
 use corediscover_model::catalog::Status;
 use corediscover_model::health::CheckDefinition;
+use futures_util::future::BoxFuture;
 use imbl::OrdMap;
 use tokio::sync::watch;
+
+use crate::acl::{Caller, Denied};
 
 /// A check to run repeatedly.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +33,11 @@ pub trait ProbeBoard: Send + Sync {
 
     /// Maximum bytes of output kept, unless the check sets a lower limit.
     fn output_max(&self) -> usize;
+
+    /// Resolves the token of a check. The default is for an implementation without ACLs.
+    fn caller<'a>(&'a self, _check_id: &'a str) -> BoxFuture<'a, Result<Caller, Denied>> {
+        Box::pin(async { Ok(Caller::anybody(Secret::default())) })
+    }
 
     /// Reports a result. It is ignored if the check has been removed or redefined since.
     fn report(&self, check_id: &str, generation: u64, status: Status, output: &str);

@@ -14,6 +14,9 @@ use super::state::State;
 /// Maximum output of an alias check: the aliased check's output plus room for its name. Without a limit, a
 /// cycle of aliases would quote each other's output forever.
 const ALIAS_OUTPUT_BYTES_MAX: usize = OUTPUT_BYTES_MAX + 512;
+/// The output of an alias whose token may not read the failing check. As in Consul, the status of a local
+/// service needs no permission.
+const HIDDEN: &str = "Aliased check failing. The token of this alias check may not read its name and output.";
 
 impl State {
     /// Updates the alias checks after a change. See [`State::update`] for `output_delay`.
@@ -46,7 +49,14 @@ impl State {
             let followed = ["", service.as_str()].into_iter().filter_map(|id| of_services.get(id)).flatten();
             let others = followed.copied().filter(|check| check.check_id != *check_id);
             let exists = service.is_empty() || self.owned.services.contains_key(service);
-            let (status, mut output) = alias_result("", service, exists, others);
+            let worst = others.min_by_key(|check| Reverse(check.status));
+            let (status, mut output) = alias_result("", service, exists, worst);
+            if exists
+                && status != Status::Passing
+                && worst.is_some_and(|check| !self.may_quote(check_id, check))
+            {
+                HIDDEN.clone_into(&mut output);
+            }
             output.truncate(output.floor_char_boundary(ALIAS_OUTPUT_BYTES_MAX));
             output.shrink_to_fit();
             (check_id.clone(), status, output)

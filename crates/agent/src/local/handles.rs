@@ -6,9 +6,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use corediscover_model::catalog::{Check, Service, Status};
 use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::LocalState;
+use crate::acl::{Caller, Denied};
 use crate::handle::{Local, LocalError, Maintenance, ProbeBoard, ProbeOrders};
 
 #[async_trait]
@@ -88,6 +90,10 @@ impl ProbeBoard for LocalState {
 
     fn output_max(&self) -> usize {
         self.shared.output_max
+    }
+
+    fn caller<'a>(&'a self, check_id: &'a str) -> BoxFuture<'a, Result<Caller, Denied>> {
+        Box::pin(self.shared.caller_of_check(check_id))
     }
 
     fn report(&self, check_id: &str, generation: u64, status: Status, output: &str) {

@@ -3,6 +3,7 @@
 //! [`LocalState`] owns them. `agent::checks` runs the checks through `ProbeBoard`, and `model::sync` decides what
 //! to write to the catalog.
 
+mod alias_tokens;
 mod aliases;
 mod deadlines;
 mod groups;
@@ -156,6 +157,7 @@ impl LocalState {
     /// Starts the tasks that synchronise the catalog, expire TTL checks, and save the states of checks.
     pub fn start(&self, replica: Arc<Replica>, consensus: Arc<dyn Consensus>, acl: Acl, spawner: &Spawner) {
         let stop = spawner.stop_token();
+        alias_tokens::start(self.shared.clone(), acl.clone(), spawner);
         spawner.start("anti-entropy", sync::run(self.shared.clone(), replica, consensus, acl, stop.clone()));
         spawner.start("check timers", timers::run(self.shared.clone(), stop));
     }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::Shared;
 use super::state::Source;
-use crate::acl::{Acl, Denied, TokenKind};
+use crate::acl::{Acl, Caller, Denied, TokenKind};
 
 /// Filters the sync's commands by ACLs.
 pub(super) struct SyncAuthorizer {
@@ -99,15 +99,8 @@ impl SyncAuthorizer {
         self.log_if_denied(&format!("check {:?}", check.check_id), allowed)
     }
 
-    async fn may(&self, (token, source): (Secret, Source), resource: Resource<'_>) -> Result<(), Denied> {
-        let caller = if !token.is_empty() {
-            self.acl.caller(token).await?
-        } else if source == Source::Configuration {
-            self.acl.own(TokenKind::ConfigFileServiceRegistration).await?
-        } else {
-            self.acl.own(TokenKind::Default).await?
-        };
-        caller.check(resource, Access::Write)
+    async fn may(&self, token: (Secret, Source), resource: Resource<'_>) -> Result<(), Denied> {
+        caller_of(&self.acl, token).await?.check(resource, Access::Write)
     }
 
     /// Logs a denial once per item. Returns whether the item is allowed.
@@ -131,5 +124,14 @@ impl SyncAuthorizer {
                 false
             }
         }
+    }
+}
+
+/// Resolves the token of a service or check. Without a token, the agent's token for that source applies.
+pub(super) async fn caller_of(acl: &Acl, (token, source): (Secret, Source)) -> Result<Caller, Denied> {
+    if token.is_empty() && source == Source::Configuration {
+        acl.own(TokenKind::ConfigFileServiceRegistration).await
+    } else {
+        acl.caller(token).await
     }
 }

@@ -12,6 +12,7 @@ use corediscover_model::health::{CheckDefinition, CheckKind, Ttl, maintenance_ch
 use corediscover_model::names::hidden_from_dns;
 use corediscover_model::sync::{CheckRegistration, Owned, check_row};
 
+use super::alias_tokens::AliasTokens;
 use super::groups::Groups;
 use super::store::{CheckOrigin, CheckRecord, ServiceRecord};
 use crate::handle::{ProbeOrder, ProbeOrders};
@@ -105,6 +106,7 @@ pub(super) struct State {
     pub(super) aliases: BTreeMap<String, String>,
     /// Whether the alias checks must be re-evaluated.
     pub(super) aliases_due: bool,
+    pub(super) alias_tokens: AliasTokens,
     discards_output: bool,
     pub(super) orders: ProbeOrders,
     pub(super) dirty: Dirty,

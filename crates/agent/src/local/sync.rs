@@ -150,6 +150,8 @@ impl Sync {
         if let Some(error) = refused {
             return Err(error).context("the catalog rejected a write");
         }
+        let (services, checks) = (dirty.services.len(), dirty.checks.len());
+        tracing::debug!(services, checks, full = dirty.all, "synced local changes to the catalog");
         if again {
             let mut state = self.shared.state.lock();
             state.dirty.all = true;
