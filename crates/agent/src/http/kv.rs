@@ -4,6 +4,7 @@ use corediscover_host::hint::{self, fault};
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::{Access, Resource};
 use corediscover_model::api::kv as rows;
+use corediscover_model::api::txn::MISSING_SESSION;
 use corediscover_model::catalog::{
     Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery,
 };
@@ -101,6 +102,9 @@ pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     let given = |name| request.query.first(name);
     let condition = match (given("cas"), given("acquire"), given("release")) {
         (Some(text), ..) => Condition::ModifyIndex(parse_number(text)?),
+        (_, Some(""), _) | (.., Some("")) => {
+            return Err(HttpError::Internal(format!("raft apply failed: {MISSING_SESSION}")));
+        }
         (_, Some(session), _) => Condition::Acquire(session.to_owned()),
         (.., Some(session)) => Condition::Release(session.to_owned()),
         _ => Condition::None,
