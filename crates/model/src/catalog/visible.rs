@@ -172,6 +172,7 @@ impl Catalog {
                 self.indexes.service_extinction = self.indexes.service_extinction.max(index);
             } else {
                 row.index = index;
+                row.name = whole.map_or(row.name, |whole| whole.name.clone());
                 self.services.insert(name, Arc::new(row));
             }
         }
