@@ -88,7 +88,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
         let Some((hash, service)) = read() else {
             return Err(HttpError::NotFound(format!("unknown service ID: {id}")));
         };
-        request.caller.check(Resource::Service(&service.name), Access::Read)?;
+        request.caller.check_stored(Resource::Service(&service.name), Access::Read)?;
         let now = Instant::now();
         if hash != known || deadline <= now {
             let mut out = Vec::new();
@@ -119,7 +119,7 @@ pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, 
         let body = r#"{"AggregatedStatus":"critical","Service":null,"Checks":null}"#;
         return Ok(ApiResponse::json(body).status(StatusCode::NOT_FOUND).reason(&reason));
     };
-    request.caller.check(Resource::Service(&service.name), Access::Read)?;
+    request.caller.check_stored(Resource::Service(&service.name), Access::Read)?;
     let checks = ChecksByService::of(api, &[service]);
     let status = checks.status(&[service]);
     if wants_text(request) {
