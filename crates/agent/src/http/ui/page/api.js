@@ -96,7 +96,7 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
     if (!signal?.aborted) note({ answers: false, since: connection.answers ? Date.now() : connection.since });
     throw error;
   }
-  const isDenied = answer.status === 403 && /^(Permission denied|ACL not found)/.test(text);
+  const isDenied = answer.status === 403 && /^(Permission denied|ACL not found)|: ACL not found$/.test(text);
   // A denied request always has `X-Consul-KnownLeader: false`, so ignore that header.
   const known = isDenied ? null : answer.headers.get('X-Consul-KnownLeader');
   const leader = known === null ? connection.leader : known === 'true';
@@ -107,7 +107,7 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
   // A response to a request with a previous token says nothing about the current token.
   const rights = sent === token && {
     refuses: connection.refuses || isDenied,
-    unknown: isDenied && text.startsWith('ACL not found'),
+    unknown: isDenied && !text.startsWith('Permission denied'),
     hides: connection.hides || isPart,
   };
   note({ answers: true, leader, contact, ...rights });
