@@ -3,6 +3,7 @@
 
 mod aarch64;
 mod acl;
+mod acl_hidden;
 mod acl_policy;
 mod address;
 mod architecture;
@@ -16,6 +17,7 @@ mod commands;
 mod compatibility;
 mod consul_answers;
 mod consul_cli;
+mod consul_clients;
 mod containers;
 mod dependencies;
 mod dns;
