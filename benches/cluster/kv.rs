@@ -12,7 +12,7 @@ use super::place::Sandbox;
 use super::table::{Better, Figure, Row};
 
 /// Size of a value in bytes, like a line of configuration.
-const VALUE_BYTES: usize = 256;
+pub(crate) const VALUE_BYTES: usize = 256;
 /// Number of keys that each connection writes in turn.
 const KEYS: usize = 100;
 
@@ -42,8 +42,11 @@ pub(crate) async fn puts(cluster: &Cluster, connections: usize, time: Duration) 
     let address = (cluster.leader().address, 8500).into();
     let mut clients = Vec::new();
     for connection in 0..connections {
-        let put = |key: String| http::bytes("PUT", &format!("/v1/kv/{key}"), &[b'v'; VALUE_BYTES]);
-        clients.push(Requests::open(address, keys(connection).into_iter().map(put).collect()).await?);
+        let put = |key: &str, byte| http::bytes("PUT", &format!("/v1/kv/{key}"), &[byte; VALUE_BYTES]);
+        let keys = keys(connection);
+        // The values alternate, because a write that changes nothing is cheaper.
+        let passes = b"vw".map(|byte| keys.iter().map(|key| put(key, byte)).collect::<Vec<_>>());
+        clients.push(Requests::open(address, passes.concat()).await?);
     }
     load::run(clients, &cluster.ids(), time).await
 }
