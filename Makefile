@@ -102,11 +102,7 @@ CLIENTS := coredns=1.8.4 prometheus=2.34.0 traefik=3.7.1
 CLIENTS_INSTALLED := target/clients/$(subst $() ,+,$(subst =,-,$(CLIENTS)))
 test-clients: $(CLIENTS_INSTALLED)
 $(CLIENTS_INSTALLED):
-	@command -v micromamba >/dev/null || { echo 'error: micromamba is needed to install $(CLIENTS), but it was not found' >&2; \
-	  echo 'hint: see "Micromamba Installation" in the Mamba documentation' >&2; exit 1; }
-	rm -rf $(@D)
-	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --override-channels --channel conda-forge $(CLIENTS)
-	touch $@
+	$(call conda,$(CLIENTS))
 
 # Tests the release binary with real etcd, Docker and DNS clients. The tests mostly wait, so there are more threads than cores.
 test-it: test-tools image $(PY_CONSUL)
@@ -268,11 +264,21 @@ screenshot: build
 	$(call need,chromium:chromium curl:curl fc-list:fontconfig /usr/share/fonts/truetype/dejavu:fonts-dejavu-core)
 	docs/screenshot target/debug/corediscover docs/web-ui.png
 
-# Prints the table for docs/benchmarks.md, which takes about ten minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
-bench: bench-tools release
+# The peer of the part `consul`. conda-forge's release is from 2020; CONSUL=PATH measures another binary.
+CONSUL_VERSION := 1.7.3
+CONSUL_INSTALLED := target/consul/consul-$(CONSUL_VERSION)
+$(CONSUL_INSTALLED):
+	$(call conda,consul=$(CONSUL_VERSION))
+# Only a run of that part needs micromamba. All parts run if ARGS has nothing but options and numbers.
+BENCH_PARTS := $(filter-out --% $(addsuffix %,0 1 2 3 4 5 6 7 8 9),$(ARGS))
+BENCH_CONSUL := $(if $(CONSUL),,$(if $(filter consul,$(or $(BENCH_PARTS),consul)),$(CONSUL_INSTALLED)))
+
+# Prints the table for docs/benchmarks.md, which takes about 15 minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
+# ARGS=growth prints how the cost of each operation grows with the data.
+bench: bench-tools $(BENCH_CONSUL) release
 	$(STATIC_BUILD) --features bench --bin corediscover-bench
 	cmp --silent $(BUILT)/corediscover-bench $(RELEASE)-bench || install $(BUILT)/corediscover-bench $(RELEASE)-bench
-	$(RELEASE)-bench $(ARGS)
+	COREDISCOVER_CONSUL='$(or $(CONSUL),target/consul/bin/consul)' $(RELEASE)-bench $(ARGS)
 
 # Runs each target for SECONDS with libFuzzer, JOBS at a time, starting from its seeds and earlier findings. With an empty
 # corpus, the same SEED gives the same inputs. No target reaches unsafe code, so no sanitizer and no nightly toolchain is needed.
@@ -299,6 +305,15 @@ define need
 	  $(SUDO) apt-get update -qq && $(SUDO) env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $(2) $$missing || \
 	  { echo 'hint: these are the packages of Debian 12 and 13; on another system, install the programs yourself' >&2; exit 1; }; \
 	else echo "error: these packages are missing:$$missing" >&2; echo "hint: as root on Debian, run apt-get install$(if $(2), $(2))$$missing" >&2; exit 1; fi
+endef
+
+# Installs packages from conda-forge into the directory of the target, which is a stamp file.
+define conda
+	@command -v micromamba >/dev/null || { echo 'error: micromamba is needed to install $(1), but it was not found' >&2; \
+	  echo 'hint: see "Micromamba Installation" in the Mamba documentation' >&2; exit 1; }
+	rm -rf $(@D)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --override-channels --channel conda-forge $(1)
+	touch $@
 endef
 
 build-tools:

@@ -25,10 +25,15 @@ pub(crate) struct Cluster {
 
 impl Agent {
     pub(crate) fn start(place: &Sandbox, name: &str, flags: &[&str]) -> Result<Self> {
+        Self::start_program(place, &corediscover()?, name, flags)
+    }
+
+    /// Starts the agent of corediscover or Consul, which take the same flags.
+    pub(crate) fn start_program(place: &Sandbox, program: &Path, name: &str, flags: &[&str]) -> Result<Self> {
         let address = place.address();
         let text = address.to_string();
         let dir = place.dir(name)?;
-        let mut command = Command::new(corediscover()?);
+        let mut command = Command::new(program);
         command.args(["agent", "-node", name, "-bind", &text, "-client", &text]);
         command.arg("-data-dir").arg(dir.join("data")).args(flags);
         Self::run(address, &mut command, &dir)
@@ -90,6 +95,11 @@ impl Cluster {
         for number in 1..=clients {
             agents.push(start(&format!("c{number}"), &["-join", &join])?);
         }
+        Self::form(agents).await
+    }
+
+    /// Waits until these agents agree on the leader and have every node in their catalog.
+    pub(crate) async fn form(agents: Vec<Agent>) -> Result<Self> {
         let formed = eventually("a cluster has formed", async || formed(&agents).await).await;
         let leader = formed.with_context(|| agents[0].process.said())?;
         Ok(Self { agents, leader })

@@ -14,7 +14,8 @@ use tokio::net::UdpSocket;
 
 use super::agents::Cluster;
 use super::birth::median;
-use super::latency::{ANSWER_BYTES, query};
+use super::latency::ANSWER_BYTES;
+use super::lookup::query;
 use super::place::{START_TIMEOUT, Sandbox};
 use super::process::{Running, corediscover};
 use super::table::{Better, Figure, Row, say};

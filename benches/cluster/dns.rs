@@ -27,12 +27,13 @@ pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>>
         let queries = queries.to_str().context("the path is not valid UTF-8")?;
         let mut figures = Vec::new();
         for agent in &cluster.agents {
-            let target = Target { address: agent.address, port: 8600, process: agent.process.id() };
+            let target = Target { address: agent.address, port: 8600, processes: vec![agent.process.id()] };
             figures.push(ask("", &target, queries, time).await?);
         }
         let mut beside = Vec::new();
         for peer in &peers {
-            let target = Target { address: peer.address, port: names::PORT, process: peer.process.id() };
+            let target =
+                Target { address: peer.address, port: names::PORT, processes: vec![peer.process.id()] };
             beside.push(ask(peer.name, &target, queries, time).await?);
         }
         for (figure, place) in figures.into_iter().zip(["a server", "a client agent"]) {
@@ -65,16 +66,17 @@ pub(crate) async fn register_three(agent: &Agent) -> Result<()> {
 pub(crate) struct Target {
     pub(crate) address: Ipv4Addr,
     pub(crate) port: u16,
-    pub(crate) process: u32,
+    /// The processes whose CPU time is counted.
+    pub(crate) processes: Vec<u32>,
 }
 
 /// CPU time per query, with the queries per second as a note. Any response code except NOERROR is an error.
 pub(crate) async fn ask(name: &str, target: &Target, queries: &str, time: Duration) -> Result<Figure> {
     let seconds = time.as_secs().max(1).to_string();
     dnsperf(target, queries, "1").await?;
-    let before = process::cpu(&[target.process])?;
+    let before = process::cpu(&target.processes)?;
     let said = dnsperf(target, queries, &seconds).await?;
-    let used = process::cpu(&[target.process])?.saturating_sub(before);
+    let used = process::cpu(&target.processes)?.saturating_sub(before);
     let number = |title: &str| -> Result<f64> {
         let line = said.lines().find_map(|line| line.trim().strip_prefix(title));
         let word = line.and_then(|rest| rest.split_whitespace().next());
@@ -83,7 +85,7 @@ pub(crate) async fn ask(name: &str, target: &Target, queries: &str, time: Durati
             .context(said.clone())
     };
     let answered = number("Queries completed:")?;
-    if !said.contains("NOERROR") || said.contains("NXDOMAIN") || said.contains("REFUSED") {
+    if !said.contains(&format!("NOERROR {answered} (")) {
         bail!("unexpected DNS response codes: {said}");
     }
     let rate = number("Queries per second:")?;

@@ -40,13 +40,17 @@ impl Connection {
                 break (head + 4, length(&seen[..head])?);
             }
         };
-        while self.filled < head + body {
-            self.read().await?;
-        }
+        let end = match body {
+            Some(length) => {
+                self.read_to(head + length).await?;
+                head + length
+            }
+            None => self.read_chunks(head).await?,
+        };
         if !self.buffer.starts_with(b"HTTP/1.1 200") {
-            bail!("request failed: {}", String::from_utf8_lossy(&self.buffer[..self.filled]));
+            bail!("request failed: {}", String::from_utf8_lossy(&self.buffer[..end]));
         }
-        Ok(&self.buffer[head..head + body])
+        Ok(&self.buffer[head..end])
     }
 
     /// Returns a header of the last response.
@@ -57,6 +61,34 @@ impl Connection {
         let (_, value) = lines
             .find_map(|line| line.split_once(':').filter(|(known, _)| known.eq_ignore_ascii_case(name)))?;
         Some(value.trim())
+    }
+
+    /// Reads a chunked body that begins at `start`, joins its chunks in place, and returns where it ends.
+    async fn read_chunks(&mut self, start: usize) -> Result<usize> {
+        let (mut next, mut end) = (start, start);
+        loop {
+            let Some(digits) = self.buffer[next..self.filled].windows(2).position(|two| two == b"\r\n")
+            else {
+                self.read().await?;
+                continue;
+            };
+            let length = usize::from_str_radix(std::str::from_utf8(&self.buffer[next..next + digits])?, 16)?;
+            let chunk = next + digits + 2;
+            next = chunk + length + 2;
+            self.read_to(next).await?;
+            if length == 0 {
+                return Ok(end);
+            }
+            self.buffer.copy_within(chunk..chunk + length, end);
+            end += length;
+        }
+    }
+
+    async fn read_to(&mut self, end: usize) -> Result<()> {
+        while self.filled < end {
+            self.read().await?;
+        }
+        Ok(())
     }
 
     async fn read(&mut self) -> Result<()> {
@@ -72,22 +104,29 @@ impl Connection {
     }
 }
 
-fn length(head: &[u8]) -> Result<usize> {
+/// The length of the body, or `None` if the body is chunked.
+fn length(head: &[u8]) -> Result<Option<usize>> {
     let head = std::str::from_utf8(head)?;
-    for line in head.split("\r\n") {
-        if let Some((name, value)) = line.split_once(':')
-            && name.eq_ignore_ascii_case("content-length")
-        {
-            return Ok(value.trim().parse()?);
+    for (name, value) in head.split("\r\n").filter_map(|line| line.split_once(':')) {
+        if name.eq_ignore_ascii_case("content-length") {
+            return Ok(Some(value.trim().parse()?));
+        }
+        if name.eq_ignore_ascii_case("transfer-encoding") {
+            return Ok(None);
         }
     }
-    bail!("the response has no Content-Length: {head}")
+    bail!("the response has neither Content-Length nor Transfer-Encoding: {head}")
 }
 
 /// Encodes a request.
 pub(crate) fn bytes(method: &str, path: &str, body: &[u8]) -> Vec<u8> {
+    with_headers(method, path, "", body)
+}
+
+/// Encodes a request with further headers, each of which ends with CRLF.
+pub(crate) fn with_headers(method: &str, path: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let mut request =
-        format!("{method} {path} HTTP/1.1\r\nHost: bench\r\nContent-Length: {}\r\n\r\n", body.len())
+        format!("{method} {path} HTTP/1.1\r\nHost: bench\r\n{headers}Content-Length: {}\r\n\r\n", body.len())
             .into_bytes();
     request.extend_from_slice(body);
     request

@@ -11,6 +11,7 @@ use super::agents::Cluster;
 use super::birth::median;
 use super::etcd::{self, Etcd};
 use super::http::{self, Connection};
+use super::lookup::query;
 use super::place::Sandbox;
 use super::table::{Better, Figure, Row};
 
@@ -53,7 +54,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
 }
 
 /// Time from the beginning of the registration until the first answer with an address.
-async fn until_answered(agent: &mut Connection, name: &str, at: Ipv4Addr) -> Result<Duration> {
+pub(crate) async fn until_answered(agent: &mut Connection, name: &str, at: Ipv4Addr) -> Result<Duration> {
     let socket = UdpSocket::bind((at, 0)).await?;
     socket.connect((at, 8600)).await?;
     let query = query(&format!("{name}.service.consul"));
@@ -78,17 +79,6 @@ async fn until_answered(agent: &mut Connection, name: &str, at: Ipv4Addr) -> Res
     };
     let ((), time) = tokio::try_join!(register, resolve)?;
     Ok(time)
-}
-
-/// Encodes a query for the A records of `name` (RFC 1035 §4.1).
-pub(crate) fn query(name: &str) -> Vec<u8> {
-    let mut query = vec![0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    for label in name.split('.') {
-        query.push(u8::try_from(label.len()).unwrap_or(u8::MAX));
-        query.extend_from_slice(label.as_bytes());
-    }
-    query.extend_from_slice(&[0, 0, 1, 0, 1]);
-    query
 }
 
 /// For comparison: time in ms from a write at etcd's leader until a watch at another of three members reports it.

@@ -2,22 +2,26 @@
 //! is a Markdown table.
 //!
 //! Uses only loopback addresses, plus Docker for `containers`. All processes are stopped and all directories
-//! removed afterwards. The binary under test is `corediscover` in the same directory.
+//! removed afterwards. The binary under test is `COREDISCOVER_PROGRAM`, or else `corediscover` in the same directory.
+//! Consul's binary is `COREDISCOVER_CONSUL`.
 //!
-//! Usage: `corediscover-bench [--seconds N] [PART]…`, where the parts are listed in [`PARTS`] and [`SCALE`].
+//! Usage: `corediscover-bench [--seconds N] [--only TEXT]… [PART]…`, where the parts are [`PARTS`], [`GROWTH`] and [`SCALE`].
 
 mod agents;
 mod birth;
 mod checks;
+mod consul;
 mod containers;
 mod dns;
 mod echo;
 mod etcd;
+mod growth;
 mod http;
 mod kv;
 mod latency;
 mod load;
 mod locks;
+mod lookup;
 mod names;
 mod place;
 mod process;
@@ -28,6 +32,7 @@ mod scale;
 mod security;
 mod table;
 mod templates;
+mod tools;
 mod waiting;
 
 use std::process::ExitCode;
@@ -41,16 +46,9 @@ use self::table::{Row, say};
 
 /// Duration of each measurement after the warm-up; long enough for the 10 ms resolution of /proc/PID/stat.
 const SECONDS: u64 = 4;
-/// Programs from Debian packages that are needed for the comparisons.
-const TOOLS: &[(&str, &str)] = &[
-    ("etcd", "etcd-server"),
-    ("knotd", "knot"),
-    ("unbound", "unbound"),
-    ("dnsperf", "dnsperf"),
-    ("haproxy", "haproxy"),
-];
 /// The benchmarks, in the order of the table.
 const PARTS: &[&str] = &[
+    "consul",
     "dns",
     "kv",
     "locks",
@@ -65,6 +63,8 @@ const PARTS: &[&str] = &[
     "proxy",
     "containers",
 ];
+/// Runs only when requested by name, because it prints a table of its own.
+const GROWTH: &str = "growth";
 /// Runs only when requested by name, because it takes 15 minutes and 16 GB of memory.
 const SCALE: &str = "scale";
 
@@ -72,6 +72,8 @@ const SCALE: &str = "scale";
 struct Arguments {
     seconds: Duration,
     parts: Vec<String>,
+    /// Selects the rows of [`GROWTH`] that contain one of these strings, or the sections of `consul` with these names.
+    only: Vec<String>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -106,15 +108,14 @@ async fn interrupted() -> Result<()> {
 }
 
 async fn bench(arguments: &[String]) -> Result<()> {
-    let Arguments { seconds, parts } = parse(arguments)?;
-    for (program, package) in TOOLS {
-        process::require(program, package)?;
-    }
+    let Arguments { seconds, parts, only } = parse(arguments)?;
+    let versions = tools::versions(&parts)?;
     let place = Sandbox::new()?;
     let mut rows: Vec<Row> = Vec::new();
     for part in parts {
         say(&format!("measuring {part} …"));
         let measured = match part.as_str() {
+            "consul" => consul::measure(&place, seconds, &only).await,
             "dns" => dns::measure(&place, seconds).await,
             "kv" => kv::measure(&place, seconds).await,
             "locks" => locks::measure(&place, seconds).await,
@@ -127,26 +128,32 @@ async fn bench(arguments: &[String]) -> Result<()> {
             "templates" => templates::measure(&place).await,
             "proxy" => proxy::measure(&place, seconds).await,
             "containers" => containers::measure(&place).await,
+            GROWTH => growth::report(&place, seconds, &only).await.map(|()| Vec::new()),
             SCALE => scale::measure(&place).await,
             _ => resources::measure(&place, seconds).await,
         };
         rows.extend(measured.with_context(|| format!("cannot measure {part}"))?);
     }
-    table::print(&rows, &place)
+    table::print(&rows, &place, &versions)
 }
 
 fn parse(arguments: &[String]) -> Result<Arguments> {
-    let mut parsed = Arguments { seconds: Duration::from_secs(SECONDS), parts: Vec::new() };
+    let mut parsed = Arguments { seconds: Duration::from_secs(SECONDS), parts: Vec::new(), only: Vec::new() };
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
         if word == "--seconds" {
             let text = words.next().context("--seconds needs a number")?;
             parsed.seconds = Duration::from_secs(text.parse().context("--seconds needs a number")?);
-        } else if PARTS.contains(&word.as_str()) || word == SCALE {
+        } else if word == "--only" {
+            parsed.only.push(words.next().context("--only needs a part of a row's title")?.clone());
+        } else if PARTS.contains(&word.as_str()) || word == GROWTH || word == SCALE {
             parsed.parts.push(word.clone());
         } else {
-            bail!("unknown part {word}; expected one of {}, {SCALE}", PARTS.join(", "));
+            bail!("unknown part {word}; expected one of {}, {GROWTH}, {SCALE}", PARTS.join(", "));
         }
+    }
+    if !parsed.only.is_empty() && !parsed.parts.iter().any(|part| part == GROWTH || part == "consul") {
+        bail!("--only selects rows of the parts {GROWTH} and consul; add one of them to the arguments");
     }
     if parsed.parts.is_empty() {
         parsed.parts = PARTS.iter().map(|part| (*part).to_owned()).collect();

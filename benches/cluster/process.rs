@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 
 /// Length of a tick in /proc/PID/stat: `USER_HZ` is 100 on every Linux.
-const TICK: Duration = Duration::from_millis(10);
+pub(crate) const TICK: Duration = Duration::from_millis(10);
 
 /// A process that is killed and reaped when dropped.
 pub(crate) struct Running {
@@ -52,26 +52,12 @@ impl Drop for Running {
     }
 }
 
-/// Fails if `program` is not in PATH. The error names the package to install.
-pub(crate) fn require(program: &str, package: &str) -> Result<()> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if !std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
-        bail!("{program} is missing; install it: apt-get install {package}");
-    }
-    Ok(())
-}
-
-/// The first line of `program`'s version output.
-pub(crate) fn version(program: &str, flag: &str) -> Result<String> {
-    let output = Command::new(program).arg(flag).output().with_context(|| format!("cannot run {program}"))?;
-    // Some programs print it to stderr.
-    let said = if output.stdout.is_empty() { output.stderr } else { output.stdout };
-    Ok(String::from_utf8_lossy(&said).lines().next().unwrap_or_default().to_owned())
-}
-
-/// The binary under test, in the same directory as the benchmark binary.
+/// The binary under test. By default it is in the same directory as the benchmark binary.
 pub(crate) fn corediscover() -> Result<PathBuf> {
-    let program = std::env::current_exe()?.with_file_name("corediscover");
+    let program = match std::env::var_os("COREDISCOVER_PROGRAM") {
+        Some(program) => program.into(),
+        None => std::env::current_exe()?.with_file_name("corediscover"),
+    };
     if !program.is_file() {
         bail!("{} is missing; build it: make release", program.display());
     }
@@ -98,11 +84,21 @@ pub(crate) fn family(id: u32) -> Result<Vec<u32>> {
 
 /// CPU time of these processes, user and system.
 pub(crate) fn cpu(ids: &[u32]) -> Result<Duration> {
+    stat_times(ids, 11)
+}
+
+/// CPU time of the children that these processes have reaped.
+pub(crate) fn reaped_cpu(ids: &[u32]) -> Result<Duration> {
+    stat_times(ids, 13)
+}
+
+/// Sums a user time and the following system time in /proc/PID/stat. `field` counts from the state.
+fn stat_times(ids: &[u32], field: usize) -> Result<Duration> {
     let mut ticks = 0;
     for id in ids {
         let stat = fs::read_to_string(format!("/proc/{id}/stat")).context("a process has exited")?;
         let fields = stat.rsplit_once(") ").context("unexpected format of /proc/PID/stat")?.1;
-        let mut times = fields.split(' ').skip(11).take(2).map(str::parse::<u32>);
+        let mut times = fields.split(' ').skip(field).take(2).map(str::parse::<u32>);
         while let Some(Ok(time)) = times.next() {
             ticks += time;
         }
@@ -126,6 +122,18 @@ pub(crate) fn thread_cpu(id: u32) -> Result<BTreeMap<PathBuf, Duration>> {
         threads.insert(dir, Duration::from_nanos(time));
     }
     Ok(threads)
+}
+
+/// Whether a thread of the process is running or waiting for a core.
+pub(crate) fn is_running(id: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
+    let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    stats.any(|stat| stat.contains(") R "))
+}
+
+/// The highest resident memory since the process started, in MiB.
+pub(crate) fn peak_resident(id: u32) -> Result<f64> {
+    memory(&format!("/proc/{id}/status"), "VmHWM:")
 }
 
 /// Resident memory in MiB.

@@ -38,9 +38,9 @@ const RESENDING: Peer = Peer {
 };
 
 /// A running proxy. It listens on port 8500, like every HTTP server in these benchmarks.
-struct Proxy {
-    address: Ipv4Addr,
-    process: Running,
+pub(crate) struct Proxy {
+    pub(crate) address: Ipv4Addr,
+    pub(crate) process: Running,
 }
 
 pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
@@ -97,7 +97,7 @@ async fn compare(proxies: &[Proxy; 2], title: &str, peer: Peer, time: Duration) 
 }
 
 /// Starts `corediscover proxy` against the client agent.
-fn start_ours(place: &Sandbox, cluster: &Cluster, flags: &[&str]) -> Result<Proxy> {
+pub(crate) fn start_ours(place: &Sandbox, cluster: &Cluster, flags: &[&str]) -> Result<Proxy> {
     let (dir, address) = (place.dir("proxy")?, place.address());
     let mut command = Command::new(corediscover()?);
     command.args(["proxy", "--http-addr", &format!("{}:8500", cluster.agents[1].address)]);

@@ -15,19 +15,18 @@ use super::{dns, echo};
 
 /// Number of connections.
 const CONNECTIONS: usize = 64;
-/// Microseconds of CPU per request: 80,000 requests per core-second.
+/// Microseconds of CPU per KV read at a server: 80,000 requests per core-second.
 const GOAL_CPU: f64 = 1e6 / 80_000.0;
 
-/// A default read may cost this many times as much as the same read with `?stale`.
-const DEFAULT_TIMES_MAX: f64 = 1.1;
+/// The goal for health and catalog reads, as a minimum fraction of bare hyper's requests per CPU time.
+const CATALOG_SHARE_MIN: f64 = 0.7;
 /// Number of alternating measurement rounds.
-const ROUNDS: usize = 9;
+const ROUNDS: usize = 5;
 /// The goal for KV reads at a client agent, as a minimum fraction of bare hyper's requests per CPU time. The
 /// client agent has to forward these reads to a server.
 const KEY_SHARE_MIN: f64 = 0.33;
 
-/// The reads: title, path, and whether they go to the client agent. A default read of the catalog is compared with the same
-/// read with `?stale`.
+/// The reads: title, path, and whether they go to the client agent.
 const READS: &[(&str, &str, bool)] = &[
     ("health/service?passing&stale at a server", "/v1/health/service/web?passing&stale", false),
     ("health/service?passing (default) at the leader", "/v1/health/service/web?passing", false),
@@ -50,38 +49,23 @@ pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>>
 
     let etcd = etcd_reads(place, time).await?;
     let mut rows = Vec::new();
-    let mut echoed: Option<(String, Load)> = None;
     for (title, path, client) in READS {
         let address = cluster.agents[usize::from(*client)].address;
-        let (is_key, is_stale) = (path.starts_with("/v1/kv/"), path.ends_with("stale"));
-        let ids = cluster.ids();
-        let (ours, stale) = if is_key || is_stale {
-            (read(address, path, &ids, time).await?, None)
-        } else {
-            let paths =
-                [(*path).to_owned(), format!("{path}{}stale", if path.contains('?') { '&' } else { '?' })];
-            let measure = async |which: usize, time| read(address, &paths[which], &ids, time).await;
-            let [ours, stale] = Rounds::run(ROUNDS, time, measure).await?.median(|load| load.cpu);
-            (ours, Some(stale))
+        let body = http::once(address, "GET", path, b"").await.context("no response")?;
+        let (echo, process) = echo::start(place, &body).await?;
+        let targets = [(address, *path, cluster.ids()), (echo, "/", vec![process.id()])];
+        let measure = async |which: usize, time| {
+            let (address, path, ids) = &targets[which];
+            read(*address, path, ids, time).await
         };
-        let family = path.split('?').next().unwrap_or_default();
-        if echoed.as_ref().is_none_or(|(echoed, _)| echoed != family) {
-            let body = http::once(address, "GET", path, b"").await.context("no response")?;
-            let (address, process) = echo::start(place, &body).await?;
-            echoed = Some((family.to_owned(), read(address, "/", &[process.id()], time).await?));
-        }
-        let (_, ceiling) = echoed.as_ref().context("no ceiling was measured")?;
-        let mut peers = vec![figure("bare hyper", ceiling)];
-        let mut goal = GOAL_CPU;
-        if is_key {
+        let [ours, ceiling] = Rounds::run(ROUNDS, time, measure).await?.median(|load| load.cpu);
+        let mut peers = vec![figure("bare hyper", &ceiling)];
+        let goal = if path.starts_with("/v1/kv/") {
             peers.push(figure("etcd linearizable=false", &etcd));
-            if *client {
-                goal = ceiling.cpu / KEY_SHARE_MIN;
-            }
-        } else if let Some(stale) = stale {
-            peers.push(figure("the same ?stale", &stale));
-            goal = stale.cpu * DEFAULT_TIMES_MAX;
-        }
+            if *client { ceiling.cpu / KEY_SHARE_MIN } else { GOAL_CPU }
+        } else {
+            ceiling.cpu / CATALOG_SHARE_MIN
+        };
         rows.push(Row {
             what: format!("{title}: CPU of all agents"),
             unit: "µs/request",
@@ -94,7 +78,8 @@ pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>>
     Ok(rows)
 }
 
-fn figure(name: &str, load: &Load) -> Figure {
+/// CPU time per request, with the rate as a note.
+pub(crate) fn figure(name: &str, load: &Load) -> Figure {
     Figure::noted(name, load.cpu, format!("{:.0}/s", load.rate))
 }
 

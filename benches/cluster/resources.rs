@@ -125,7 +125,7 @@ async fn fill_etcd(etcd: &Etcd) -> Result<()> {
 /// baseline is queries for a single name.
 async fn reads_of_many(place: &Sandbox, cluster: &Cluster, time: Duration) -> Result<Vec<Row>> {
     let client = &cluster.agents[3];
-    let target = Target { address: client.address, port: 8600, process: client.process.id() };
+    let target = Target { address: client.address, port: 8600, processes: vec![client.process.id()] };
     let mut all = String::new();
     for number in 0..SERVICES {
         // The stride has no common factor with the count, so every name is used, and neighbours are never

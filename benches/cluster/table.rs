@@ -6,7 +6,6 @@ use std::io::{self, Write as _};
 use anyhow::Result;
 
 use super::place::Sandbox;
-use super::process::version;
 
 /// Whether higher or lower figures are better.
 #[derive(Clone, Copy, PartialEq)]
@@ -55,12 +54,14 @@ fn times(better: Better, a: f64, b: f64) -> f64 {
     if better == Better::More { a / b } else { b / a }
 }
 
-fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     match value {
         value if value >= 1000.0 => {
-            let digits = format!("{value:.0}");
-            let split = digits.len() - 3;
-            format!("{},{}", &digits[..split], &digits[split..])
+            let mut digits = format!("{value:.0}");
+            for position in (1..digits.len() - 2).rev().step_by(3) {
+                digits.insert(position, ',');
+            }
+            digits
         }
         value if value >= 100.0 => format!("{value:.0}"),
         value if value >= 10.0 => format!("{value:.1}"),
@@ -96,27 +97,29 @@ impl Row {
 }
 
 /// Prints the table for docs/benchmarks.md.
-pub(crate) fn print(rows: &[Row], place: &Sandbox) -> Result<()> {
+pub(crate) fn print(rows: &[Row], place: &Sandbox, versions: &[String]) -> Result<()> {
     let cores = std::thread::available_parallelism()?;
     let sync = place.sync_time()?.as_secs_f64() * 1e3;
     let mut text = format!(
-        "{cores} cores, load average {} before the start; 512 bytes are durable after {sync:.2} ms; {}, {}, \
-         {}, Unbound {}.\n\n",
+        "{cores} cores, load average {} before the start; 512 bytes are durable after {sync:.2} ms{}.\n",
         place.busy,
-        version("etcd", "--version")?,
-        version("knotd", "--version")?,
-        // The version is followed by a URL.
-        version("haproxy", "-v")?.split(" - ").next().unwrap_or_default(),
-        version("unbound", "-V")?,
+        versions.iter().map(|version| format!("; {version}")).collect::<String>()
     );
-    text.push_str("| measurement | unit | corediscover | peer | ratio | goal | ratio to goal |\n");
+    if rows.is_empty() {
+        return write(&text);
+    }
+    text.push_str("\n| measurement | unit | corediscover | peer | ratio | goal | ratio to goal |\n");
     text.push_str("|---|---|---|---|---|---|---|\n");
     for row in rows {
         text.push_str(&row.line());
         text.push('\n');
     }
-    io::stdout().write_all(text.as_bytes())?;
-    Ok(())
+    write(&text)
+}
+
+/// Prints results.
+pub(crate) fn write(text: &str) -> Result<()> {
+    Ok(io::stdout().write_all(text.as_bytes())?)
 }
 
 /// Prints a progress message.
