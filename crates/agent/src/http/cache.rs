@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 /// The cache is emptied when it has grown to this size, so it exceeds the size by at most one body.
 const BYTES_MAX: usize = 16 << 20;
-/// Estimated memory overhead per cached body.
+/// Estimated memory overhead per cached body and per selector.
 const OVERHEAD_BYTES: usize = 256;
 
 /// A response that many clients request.
@@ -39,15 +39,32 @@ impl Listing {
             }
         }
     }
+}
+
+/// A listing with the parameters that select its rows.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct CacheKey {
+    pub(super) listing: Listing,
+    pub(super) selectors: Vec<(&'static str, String)>,
+}
+
+impl CacheKey {
+    /// The memory for this key with its body.
+    fn bytes(&self, body: &Bytes) -> usize {
+        let selectors = self.selectors.iter().map(|(_, value)| OVERHEAD_BYTES + value.len());
+        OVERHEAD_BYTES + self.listing.service().map_or(0, str::len) + selectors.sum::<usize>() + body.len()
+    }
 
     fn version(&self, catalog: &Catalog) -> Version {
-        let index = match self {
-            Self::Services => catalog.services_index(),
-            Self::Nodes => catalog.nodes_index(),
-            Self::Checks(_) => catalog.checks_index(),
-            Self::Instances(service) => catalog.service_index(service),
+        let index = match &self.listing {
+            // A selector can refer to the rows of other tables.
+            _ if !self.selectors.is_empty() => catalog.discovery_index(),
+            Listing::Services => catalog.services_index(),
+            Listing::Nodes => catalog.nodes_index(),
+            Listing::Checks(_) => catalog.checks_index(),
+            Listing::Instances(service) => catalog.service_index(service),
             // Before protocol 4, a service's index does not rise when one of its checks moves to another service.
-            Self::Health { .. } | Self::ServiceChecks(_) => catalog.discovery_index(),
+            Listing::Health { .. } | Listing::ServiceChecks(_) => catalog.discovery_index(),
         };
         (catalog.servers().epoch, index)
     }
@@ -59,35 +76,35 @@ pub(super) struct Listings(Mutex<Bodies>);
 
 #[derive(Debug, Default)]
 struct Bodies {
-    by_listing: HashMap<Listing, (Version, Bytes)>,
+    by_listing: HashMap<CacheKey, (Version, Bytes)>,
     bytes: usize,
 }
 
 impl Listings {
     /// The cached body of a listing, if it is valid for this catalog.
-    pub(super) fn get(&self, listing: &Listing, catalog: &Catalog) -> Option<Bytes> {
-        let wanted = listing.version(catalog);
+    pub(super) fn get(&self, key: &CacheKey, catalog: &Catalog) -> Option<Bytes> {
+        let wanted = key.version(catalog);
         let bodies = self.0.lock();
-        bodies.by_listing.get(listing).filter(|(version, _)| *version == wanted).map(|(_, body)| body.clone())
+        bodies.by_listing.get(key).filter(|(version, _)| *version == wanted).map(|(_, body)| body.clone())
     }
 
     /// Caches and returns a body that was encoded from this catalog.
-    pub(super) fn insert(&self, listing: Listing, catalog: &Catalog, mut body: Vec<u8>) -> Bytes {
+    pub(super) fn insert(&self, key: CacheKey, catalog: &Catalog, mut body: Vec<u8>) -> Bytes {
         // Requests for arbitrary names must not fill the cache.
-        if listing.service().is_some_and(|name| catalog.service(name).is_none()) {
+        if key.listing.service().is_some_and(|name| catalog.service(name).is_none()) {
             return body.into();
         }
         body.shrink_to_fit();
-        let (version, body) = (listing.version(catalog), Bytes::from(body));
+        let (version, body) = (key.version(catalog), Bytes::from(body));
         let mut bodies = self.0.lock();
-        if let Some((_, old)) = bodies.by_listing.remove(&listing) {
-            bodies.bytes -= old.len() + OVERHEAD_BYTES;
+        if let Some((_, old)) = bodies.by_listing.remove(&key) {
+            bodies.bytes -= key.bytes(&old);
         }
         if bodies.bytes >= BYTES_MAX {
             *bodies = Bodies::default();
         }
-        bodies.bytes += body.len() + OVERHEAD_BYTES;
-        bodies.by_listing.insert(listing, (version, body.clone()));
+        bodies.bytes += key.bytes(&body);
+        bodies.by_listing.insert(key, (version, body.clone()));
         body
     }
 }
@@ -96,18 +113,19 @@ impl Listings {
 mod tests {
     use corediscover_model::catalog::{Catalog, Command};
 
-    use super::{BYTES_MAX, Listing, Listings};
+    use super::{BYTES_MAX, CacheKey, Listing, Listings};
 
     #[test]
     fn a_body_is_kept_until_its_table_changes_or_the_cache_is_full() {
+        let key = |listing| CacheKey { listing, selectors: Vec::new() };
         let (listings, mut catalog) = (Listings::default(), Catalog::default());
-        listings.insert(Listing::Nodes, &catalog, b"nodes".to_vec());
-        listings.insert(Listing::Services, &catalog, b"services".to_vec());
+        listings.insert(key(Listing::Nodes), &catalog, b"nodes".to_vec());
+        listings.insert(key(Listing::Services), &catalog, b"services".to_vec());
         catalog.apply(5, &Command::Register(Box::default()));
-        assert_eq!(listings.get(&Listing::Nodes, &catalog), None);
-        assert_eq!(listings.get(&Listing::Services, &catalog).unwrap(), "services");
-        listings.insert(Listing::Nodes, &catalog, vec![0; BYTES_MAX]);
-        listings.insert(Listing::Checks(None), &catalog, Vec::new());
-        assert_eq!(listings.get(&Listing::Nodes, &catalog), None);
+        assert_eq!(listings.get(&key(Listing::Nodes), &catalog), None);
+        assert_eq!(listings.get(&key(Listing::Services), &catalog).unwrap(), "services");
+        listings.insert(key(Listing::Nodes), &catalog, vec![0; BYTES_MAX]);
+        listings.insert(key(Listing::Checks(None)), &catalog, Vec::new());
+        assert_eq!(listings.get(&key(Listing::Nodes), &catalog), None);
     }
 }

@@ -93,7 +93,7 @@ pub(super) async fn node_services(api: &Api, request: &Request) -> Result<ApiRes
 
 /// The node with this name, or the only one whose ID has this prefix.
 fn find_node<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a NodeRow> {
-    if let Some(row) = catalog.node(name) {
+    if let Some(row) = catalog.node(name).or_else(|| catalog.node_with_id(name)) {
         return Some(row);
     }
     let is_id = |byte: u8| byte.is_ascii_hexdigit() || byte == b'-';

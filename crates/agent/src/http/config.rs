@@ -50,16 +50,17 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     let topic = Topic::Table(ConfigEntries::NAME);
     let read = api.read(request, topic, Catalog::table_index::<ConfigEntries>).await?;
     let read = Read { meta: ReadMeta { consistency: None, ..read.meta }, ..read };
-    let entries = read.catalog.table::<ConfigEntries>();
     if let Some(resource) = name.and_then(|name| needed_to_read(kind, name)) {
         request.caller.check(resource, Access::Read)?;
     }
     let Some(name) = name else {
+        let entries = read.catalog.table::<ConfigEntries>();
         let of_kind = Some(kind).filter(|kind| !kind.is_empty());
         read.note_hidden(request, |catalog| catalog.table::<ConfigEntries>().list(of_kind).count());
         return Ok(read.json(|out, _| json::list(out, entries.list(of_kind), config_entry)));
     };
-    let Some(entry) = entries.get(kind, name) else {
+    // The permission for this name was checked above, so the other entries need not be filtered.
+    let Some(entry) = read.whole.table::<ConfigEntries>().get(kind, name) else {
         let text = format!("Config entry not found for {kind:?} / {name:?}");
         return Ok(ApiResponse::text(StatusCode::NOT_FOUND, text).meta(read.meta));
     };

@@ -9,7 +9,7 @@ use corediscover_model::api::json;
 use corediscover_model::catalog::{Catalog, Selection};
 
 use super::Api;
-use super::cache::Listing;
+use super::cache::{CacheKey, Listing};
 use super::cache_control::Source;
 use super::error::HttpError;
 use super::filter::RowFilter;
@@ -23,8 +23,8 @@ use crate::handle::{Freshness, ReadMode, blocking};
 pub(super) const ROWS_MANY: usize = 1000;
 /// The body size in bytes above which a response is slow to build.
 pub(super) const BYTES_MANY: usize = 1 << 20;
-/// The parameters that select or sort the rows of a listing.
-const SELECTING: [&str; 4] = ["filter", "tag", "node-meta", "near"];
+/// The parameters that select the rows of a listing.
+const SELECTING: [&str; 3] = ["filter", "tag", "node-meta"];
 
 /// A catalog snapshot that meets the request's consistency mode, with the metadata for the response headers.
 pub(super) struct Read {
@@ -179,7 +179,7 @@ impl Api {
     }
 
     /// Builds the response for a listing. `encode` runs only if the body is not cached. Bodies that depend on the
-    /// caller's permissions or on selecting parameters are never cached.
+    /// caller's permissions or on network coordinates are never cached.
     pub(super) async fn listing(
         &self,
         request: &Request,
@@ -187,14 +187,20 @@ impl Api {
         read: &Read,
         encode: impl FnOnce(&mut Vec<u8>, &Catalog) -> Result<(), HttpError>,
     ) -> Result<ApiResponse, HttpError> {
-        let is_shared = read.is_complete && !SELECTING.iter().any(|name| request.query.has(name));
-        if is_shared && let Some(body) = self.cache.get(&listing, &read.whole) {
+        let is_shared = read.is_complete && !request.query.has("near");
+        let selectors =
+            SELECTING.iter().flat_map(|name| request.query.all(name).map(|value| (*name, value.to_owned())));
+        let key = CacheKey { listing, selectors: selectors.collect() };
+        if is_shared && let Some(body) = self.cache.get(&key, &read.whole) {
             return Ok(read.answer(body));
         }
-        let is_long = listing.service().map_or_else(|| read.is_large(), |name| read.is_large_service(name));
+        let is_long =
+            key.listing.service().map_or_else(|| read.is_large(), |name| read.is_large_service(name));
         let mut out = Vec::with_capacity(1024);
         compute(is_long, || encode(&mut out, &read.catalog)).await?;
-        Ok(read.answer(if is_shared { self.cache.insert(listing, &read.whole, out) } else { out.into() }))
+        // A filter that exceeded its limit has left out rows.
+        request.check_filter_work()?;
+        Ok(read.answer(if is_shared { self.cache.insert(key, &read.whole, out) } else { out.into() }))
     }
 
     /// Reads the catalog for a path without blocking queries, where Consul always reports index 1. No rows

@@ -38,8 +38,7 @@ impl LocalAuthorizer<'_> {
         if !self.request.caller.is_restricted() {
             return Ok(());
         }
-        let services = self.api.agent.local.services();
-        services.get(service_id).map_or(Ok(()), |service| self.stored_service(&service.name))
+        self.api.agent.local.service(service_id).map_or(Ok(()), |service| self.stored_service(&service.name))
     }
 
     /// Like [`LocalAuthorizer::present_service`], for the service or node that owns the check with this id.
@@ -51,8 +50,7 @@ impl LocalAuthorizer<'_> {
         if !self.request.caller.is_restricted() {
             return Ok(());
         }
-        let checks = self.api.agent.local.checks();
-        check_ids.into_iter().filter_map(|id| checks.get(id)).try_for_each(|check| {
+        check_ids.into_iter().filter_map(|id| self.api.agent.local.check(id)).try_for_each(|check| {
             if check.is_node_level() { self.node() } else { self.stored_service(&check.service_name) }
         })
     }

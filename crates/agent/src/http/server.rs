@@ -364,14 +364,13 @@ impl Api {
                 drain(body).await;
                 return Err(HttpError::BodyTooLarge { length: announced, limit, setting });
             }
-            let collected = Limited::new(body, limit).collect().await.map_err(|error| {
+            collect(Limited::new(body, limit)).await.map_err(|error| {
                 if error.is::<LengthLimitError>() {
                     HttpError::StreamTooLarge { limit, setting }
                 } else {
                     HttpError::BodyBroken(error.to_string())
                 }
-            })?;
-            Ok(collected.to_bytes())
+            })
         };
         match tokio::time::timeout(deadline, reading).await.unwrap_or(Err(HttpError::BodyTooSlow)) {
             Err(HttpError::BodyTooLarge { .. } | HttpError::StreamTooLarge { .. }) if is_unpermitted => {
@@ -380,6 +379,15 @@ impl Api {
             read => read,
         }
     }
+}
+
+/// Reads a body into one buffer. `BodyExt::collect` would hold a large body twice.
+async fn collect<B: hyper::body::Body<Data = Bytes> + Unpin>(mut body: B) -> Result<Bytes, B::Error> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+    }
+    Ok(bytes.into())
 }
 
 /// Reads and discards a body, up to a limit.

@@ -123,8 +123,11 @@ async fn read(
     find: impl Fn(&Sessions) -> Vec<Arc<Session>>,
 ) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Table(Sessions::NAME), Catalog::table_index::<Sessions>).await?;
-    read.note_hidden(request, |catalog| find(catalog.table::<Sessions>()).len());
-    let found = find(read.catalog.table::<Sessions>());
+    // Filtering the whole table first would make the read of one session cost as much as the list.
+    let is_readable =
+        |session: &Arc<Session>| request.caller.allows(Resource::Session(&session.node), Access::Read);
+    let (found, hidden): (Vec<_>, Vec<_>) = find(read.whole.table()).into_iter().partition(is_readable);
+    request.hide(|| !hidden.is_empty());
     Ok(rows(&found)?.meta(ReadMeta { consistency: None, ..read.meta }))
 }
 

@@ -2,7 +2,7 @@
 //! need no leader.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ impl State {
 
     fn alias_results(&self) -> Vec<(String, Status, String)> {
         let mut of_services: BTreeMap<&str, Vec<&Arc<Check>>> = BTreeMap::new();
-        for check in self.owned.checks.values() {
+        let targets: BTreeSet<&str> = self.aliases.values().map(String::as_str).chain([""]).collect();
+        for check in targets.into_iter().flat_map(|service_id| self.check_rows_of(service_id)) {
             // Skip node-level aliases, which would otherwise depend on themselves and never pass again.
             if !check.is_node_level() || !self.aliases.contains_key(&check.check_id) {
                 of_services.entry(&check.service_id).or_default().push(check);

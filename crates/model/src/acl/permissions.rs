@@ -147,21 +147,25 @@ impl Permissions {
         self.reads_under(kind, "") == Some(true)
     }
 
-    /// The names and the prefixes that grant read access. No other name of this kind is readable, but a rule may
-    /// deny a name under one of the prefixes.
-    pub(crate) fn granted(&self, kind: Kind) -> (Vec<&str>, Vec<&str>) {
-        fn granting(rules: &BTreeMap<String, Access>) -> Vec<&str> {
-            rules
-                .iter()
-                .filter(|(_, access)| **access != Access::Deny)
-                .map(|(name, _)| name.as_str())
-                .collect()
+    /// Whether names of this kind are readable unless a more specific rule denies them.
+    pub(crate) fn reads_by_default(&self, kind: Kind) -> bool {
+        let for_all = self.0.rules.0.get(&kind).and_then(|names| names.prefix.get(""));
+        for_all.map_or(self.0.otherwise != Fallback::Default(DefaultPolicy::Deny), |access| {
+            *access != Access::Deny
+        })
+    }
+
+    /// Names and prefixes that together cover all readable names of this kind, or with `reads` false, all hidden names.
+    pub(crate) fn covering(&self, kind: Kind, reads: bool) -> (Vec<&str>, Vec<&str>) {
+        fn matching(rules: &BTreeMap<String, Access>, reads: bool) -> Vec<&str> {
+            let rules = rules.iter().filter(|(_, access)| (**access != Access::Deny) == reads);
+            rules.map(|(name, _)| name.as_str()).collect()
         }
-        if self.0.otherwise != Fallback::Default(DefaultPolicy::Deny) {
+        if self.reads_by_default(kind) == reads {
             return (Vec::new(), vec![""]);
         }
         let names = self.0.rules.0.get(&kind);
-        names.map(|names| (granting(&names.exact), granting(&names.prefix))).unwrap_or_default()
+        names.map(|names| (matching(&names.exact, reads), matching(&names.prefix, reads))).unwrap_or_default()
     }
 
     /// Whether a request may have this access to a resource.

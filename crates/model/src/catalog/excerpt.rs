@@ -11,7 +11,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::tables::coordinates::Coordinates;
-use super::{Catalog, CheckRows, Instance, Key, NodeRow, ServiceRow, TableName, key_of};
+use super::{Catalog, CheckRows, Instance, Key, NodeRow, Service, ServiceRow, TableName, key_of};
 use crate::acl::{Access, Kind, Permissions, Resource};
 
 /// The rows that a request asks for.
@@ -53,6 +53,18 @@ impl Selection {
         }
     }
 
+    /// Whether rows of all nodes are selected.
+    fn is_wide(&self) -> bool {
+        matches!(
+            self,
+            Self::Nodes
+                | Self::Services
+                | Self::Checks
+                | Self::Discovery
+                | Self::Table(TableName::Coordinates)
+        )
+    }
+
     fn has_checks(&self) -> bool {
         matches!(self, Self::Checks | Self::Discovery | Self::NodeWithChecks(_) | Self::Service(_))
     }
@@ -77,10 +89,12 @@ impl Catalog {
             // Instances can be sorted by distance.
             part.tables = self.tables.only(TableName::Coordinates, Some(may));
         }
-        if Selection::Discovery.is_readable_in_full(may) {
-            part.share_discovery(self);
+        let mut builder = Builder { whole: self, part: &mut part, selection, may };
+        let reads_most = may.reads_by_default(Kind::Node) && may.reads_by_default(Kind::Service);
+        if reads_most && selection.is_wide() || Selection::Discovery.is_readable_in_full(may) {
+            builder.share_and_remove_hidden();
         } else {
-            Builder { whole: self, part: &mut part, selection, may }.add_selected();
+            builder.add_selected();
         }
         part
     }
@@ -88,6 +102,7 @@ impl Catalog {
     /// Takes all nodes, services and checks of `whole`, without copying them.
     pub(super) fn share_discovery(&mut self, whole: &Self) {
         self.nodes.clone_from(&whole.nodes);
+        self.nodes_by_id.clone_from(&whole.nodes_by_id);
         self.services.clone_from(&whole.services);
         self.indexes = whole.indexes;
     }
@@ -107,12 +122,14 @@ impl Catalog {
                     if !matches!(selection, Selection::Services | Selection::Checks) {
                         (key, row.node.modify_index).hash(state);
                     }
-                    if *selection != Selection::Checks {
+                    if !matches!(selection, Selection::Nodes | Selection::Checks) {
                         row.services
                             .values()
                             .for_each(|service| (&service.id, service.modify_index).hash(state));
                     }
-                    row.checks.iter().for_each(|check| (&check.check_id, check.modify_index).hash(state));
+                    if selection.has_checks() {
+                        row.checks.iter().for_each(|check| (&check.check_id, check.modify_index).hash(state));
+                    }
                 }
             }
         }
@@ -127,6 +144,48 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
+    fn hides_node(&self, row: &NodeRow) -> bool {
+        *self.selection != Selection::Services
+            && !self.may.allows(Resource::Node(&row.node.node), Access::Read)
+    }
+
+    fn hides_service(&self, service: &Service) -> bool {
+        !self.may.allows(Resource::Service(&service.name), Access::Read)
+    }
+
+    /// Builds the excerpt at a cost that follows the number of hidden rows.
+    fn share_and_remove_hidden(&mut self) {
+        self.part.share_discovery(self.whole);
+        for key in candidates(&self.whole.nodes, self.may.covering(Kind::Node, false)) {
+            let row = &self.whole.nodes[key];
+            if self.hides_node(row) {
+                self.part.nodes.remove(key);
+                row.services.values().for_each(|service| self.remove_instance(Instance { row, service }));
+            }
+        }
+        for key in candidates(&self.whole.services, self.may.covering(Kind::Service, false)) {
+            for instance in self.whole.instances(key) {
+                if self.hides_service(instance.service) {
+                    self.remove_instance(instance);
+                }
+            }
+        }
+    }
+
+    fn remove_instance(&mut self, Instance { row, service }: Instance<'_>) {
+        let (node, name) = (key_of(&row.node.node), key_of(&service.name));
+        if let Some(kept) = self.part.nodes.get_mut(&node).map(Arc::make_mut) {
+            kept.services.remove(service.id.as_str());
+            row.checks.of_service(&service.id).for_each(|check| _ = kept.checks.remove(&check.check_id));
+        }
+        let Some(kept) = self.part.services.get_mut(&name).map(Arc::make_mut) else { return };
+        kept.instances.remove(&(node, service.id.as_str().into()));
+        if kept.instances.is_empty() {
+            self.part.services.remove(&name);
+        }
+    }
+
+    /// Builds the excerpt at a cost that follows the number of readable rows.
     fn add_selected(&mut self) {
         match self.selection {
             Selection::Nodes | Selection::Table(TableName::Coordinates) => self.add_nodes(),
@@ -146,22 +205,20 @@ impl Builder<'_> {
     }
 
     fn add_nodes(&mut self) {
-        for key in candidates(&self.whole.nodes, Kind::Node, self.may) {
+        for key in candidates(&self.whole.nodes, self.may.covering(Kind::Node, true)) {
             self.add_node(key, &self.whole.nodes[key]);
         }
     }
 
     fn add_services(&mut self) {
-        for key in candidates(&self.whole.services, Kind::Service, self.may) {
+        for key in candidates(&self.whole.services, self.may.covering(Kind::Service, true)) {
             self.whole.instances(key).for_each(|instance| self.add_instance(instance));
         }
     }
 
     /// Adds a node without its services, and returns its row in the excerpt; `None` if the node is hidden.
     fn add_node(&mut self, key: &Key, row: &NodeRow) -> Option<&mut NodeRow> {
-        if *self.selection != Selection::Services
-            && !self.may.allows(Resource::Node(&row.node.node), Access::Read)
-        {
+        if self.hides_node(row) {
             return None;
         }
         let added = self.part.nodes.entry(key.clone()).or_insert_with(|| {
@@ -174,7 +231,7 @@ impl Builder<'_> {
 
     /// Adds an instance with its node, unless either is hidden.
     fn add_instance(&mut self, Instance { row, service }: Instance<'_>) {
-        if !self.may.allows(Resource::Service(&service.name), Access::Read) {
+        if self.hides_service(service) {
             return;
         }
         let Some((name, known)) = self.whole.services.get_key_value(&key_of(&service.name)) else { return };
@@ -192,9 +249,11 @@ impl Builder<'_> {
     }
 }
 
-/// The keys of the rows that a rule may allow, found without visiting the other rows.
-fn candidates<'a, V>(rows: &'a OrdMap<Key, V>, kind: Kind, may: &Permissions) -> BTreeSet<&'a Key> {
-    let (names, prefixes) = may.granted(kind);
+/// The keys of the rows that these names and prefixes may match, found without visiting the other rows.
+fn candidates<'a, V>(
+    rows: &'a OrdMap<Key, V>,
+    (names, prefixes): (Vec<&str>, Vec<&str>),
+) -> BTreeSet<&'a Key> {
     let named = names.into_iter().filter_map(|name| rows.get_key_value(&key_of(name)));
     let under = prefixes.into_iter().flat_map(|prefix| {
         // Outside ASCII, the lower case of a letter can depend on the letters that follow it.

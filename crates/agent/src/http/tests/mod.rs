@@ -10,6 +10,7 @@ mod explain_paths;
 mod fakes;
 mod keyring_paths;
 mod kv_paths;
+mod listings;
 mod near;
 mod operator_paths;
 mod permissions;
