@@ -55,10 +55,10 @@ impl Activity {
     }
 
     pub(super) fn holdings(&self, now: Duration, catalog: &Catalog) -> DataSummary {
-        let instances = catalog.nodes().flat_map(|row| row.services.keys());
+        let services = catalog.services().filter(|row| &*row.name != CONSUL_SERVICE);
         DataSummary {
             keys: catalog.kv_count(),
-            services: instances.filter(|id| id.as_ref() != CONSUL_SERVICE).count(),
+            services: services.map(|row| row.instances.len()).sum(),
             quiet_seconds: self.seen.map_or(0, |(_, at)| now.saturating_sub(at).as_secs()),
             age_seconds: None,
         }
