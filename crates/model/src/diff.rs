@@ -7,28 +7,34 @@ use similar::{Algorithm, DiffOp, DiffTag, capture_diff_slices, group_diff_ops};
 /// Unchanged lines to show before and after a change.
 const CONTEXT: usize = 3;
 
-/// The difference between `old` and `new`; empty if they are equal.
+/// The difference between `old` and `new`, ignoring line endings; empty if their lines are equal.
 pub fn unified(old_name: &str, old: &str, new_name: &str, new: &str) -> String {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let [old, new] = [old, new].map(|text| text.lines().flat_map(|line| [line, "\n"]).collect::<String>());
+    String::from_utf8_lossy(&unified_exact(old_name, old.as_bytes(), new_name, new.as_bytes())).into_owned()
+}
+
+/// The difference between `old` and `new`; empty only if they are equal byte for byte.
+pub fn unified_exact(old_name: &str, old: &[u8], new_name: &str, new: &[u8]) -> Vec<u8> {
+    let [old, new] = [old, new].map(|text| text.split_inclusive(|byte| *byte == b'\n').collect::<Vec<_>>());
     // Like Git, `Myers` limits its search according to the input size and then settles for a diff that is not
     // minimal. It therefore needs no deadline, which would require reading the clock. `RawMyers` and `Lcs`
     // have no such limit.
     let hunks = group_diff_ops(capture_diff_slices(Algorithm::Myers, &old, &new), CONTEXT);
     if hunks.is_empty() {
-        return String::new();
+        return Vec::new();
     }
     // The formatter of `similar` omits a line count of 1 from a hunk header, but this output always includes
     // it.
-    let mut text = format!("--- {old_name}\n+++ {new_name}\n");
+    let mut text = format!("--- {old_name}\n+++ {new_name}\n").into_bytes();
     for hunk in &hunks {
         let (old_range, new_range) = (range(hunk, DiffOp::old_range), range(hunk, DiffOp::new_range));
-        text.extend(["@@ -", old_range.as_str(), " +", new_range.as_str(), " @@\n"]);
+        text.extend(format!("@@ -{old_range} +{new_range} @@\n").bytes());
         for (tag, old_lines, new_lines) in hunk.iter().map(DiffOp::as_tag_tuple) {
             if tag == DiffTag::Equal {
-                push_lines(&mut text, " ", &old[old_lines]);
+                push_lines(&mut text, b' ', &old[old_lines]);
             } else {
-                push_lines(&mut text, "-", &old[old_lines]);
-                push_lines(&mut text, "+", &new[new_lines]);
+                push_lines(&mut text, b'-', &old[old_lines]);
+                push_lines(&mut text, b'+', &new[new_lines]);
             }
         }
     }
@@ -43,9 +49,13 @@ fn range(hunk: &[DiffOp], side: fn(&DiffOp) -> Range<usize>) -> String {
     format!("{},{count}", start + usize::from(count > 0))
 }
 
-fn push_lines(text: &mut String, mark: &str, lines: &[&str]) {
+fn push_lines(text: &mut Vec<u8>, mark: u8, lines: &[&[u8]]) {
     for &line in lines {
-        text.extend([mark, line, "\n"]);
+        text.push(mark);
+        text.extend_from_slice(line);
+        if !line.ends_with(b"\n") {
+            text.extend_from_slice(b"\n\\ No newline at end of file\n");
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use corediscover_host::hint::causes;
-use corediscover_model::diff::unified;
+use corediscover_model::diff::unified_exact;
 
 use super::file::{DestinationState, Draft, FileSettings, write_to_stream};
 use super::settings::{Preview, TemplateSettings};
@@ -105,9 +105,6 @@ pub(super) fn preview(
     let name = destination.map(|path| path.display().to_string()).unwrap_or_default();
     Ok(Some(match preview {
         Preview::Text => [format!("> {name}\n").as_bytes(), text].concat(),
-        Preview::Difference => {
-            let [before, after] = [present.text(), text].map(String::from_utf8_lossy);
-            unified(&name, &before, &format!("{name} (new)"), &after).into_bytes()
-        }
+        Preview::Difference => unified_exact(&name, present.text(), &format!("{name} (new)"), text),
     }))
 }

@@ -108,3 +108,18 @@ fn failed_check_does_not_block_other_files_and_commands() {
         std::fs::read_dir(fixture.path("")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert!(left.iter().all(|name| !name.to_string_lossy().starts_with('.')), "{left:?}");
 }
+
+#[test]
+fn diff_shows_line_endings_and_bytes_that_are_not_utf8() {
+    let fixture = Fixture::without_agent();
+    for (old, new, lines) in [
+        (&b"a\r\n"[..], "a\n", &b"-a\r\n+a\n"[..]),
+        (b"a\n", "a", b"-a\n+a\n\\ No newline at end of file\n"),
+        (b"\xe4\n", "{{ \"\\xf6\" }}\n", b"-\xe4\n+\xf6\n"),
+    ] {
+        corediscover::host::files::write_atomic(&fixture.path("out"), old, 0o644).unwrap();
+        fixture.write("in.ctmpl", new);
+        let output = fixture.command(&["-once", "-diff", "-template", "in.ctmpl:out"]).output().unwrap();
+        assert_eq!(output.stdout, [b"--- out\n+++ out (new)\n@@ -1,1 +1,1 @@\n", lines].concat(), "{new:?}");
+    }
+}

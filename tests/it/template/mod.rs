@@ -26,6 +26,11 @@ impl Fixture {
         Self::at(machine)
     }
 
+    /// For templates that send no queries. The agent is never started.
+    fn without_agent() -> Self {
+        Self::at(Machine::agent("m1", &[]))
+    }
+
     fn at(machine: Machine) -> Self {
         Self { machine, dir: tempfile::tempdir().unwrap() }
     }
