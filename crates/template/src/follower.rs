@@ -128,7 +128,16 @@ impl Follower {
         if !namespace.is_empty() && !request.query.iter().any(|(name, _)| *name == "ns") {
             options.push(("ns", namespace));
         }
-        let reply = self.client.watch(&request, &options).await?;
+        let reply = match self.client.watch(&request, &options).await {
+            // A service can be registered as `..`, which no URL can name. It must not hold up the other services.
+            Err(error @ ClientError::Name(_)) if matches!(self.question, Question::Service { .. }) => {
+                if self.answer.is_none() {
+                    tracing::warn!("{}: {error}; rendering the service without instances", self.question);
+                }
+                return Ok(Some(Response { answer: self.question.read(200, b"[]")?, index: None }));
+            }
+            reply => reply?,
+        };
         let answer = self.question.read(reply.status, &reply.body)?;
         let has_leader = reply.headers.get("x-consul-knownleader").is_none_or(|known| known != "false");
         // During a leader change, an agent may return incomplete data. Keep the previous result.

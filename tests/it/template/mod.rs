@@ -5,6 +5,7 @@ mod command_line;
 mod files;
 mod following;
 mod manual;
+mod queries;
 
 use std::fs::{self, File};
 use std::path::PathBuf;

@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use serde_json::Value as Json;
 
 use super::Question;
+use super::names::{self, UnusualName};
 use super::value::records::{
     CA_ROOTS, CATALOG_NODE, CATALOG_NODE_SERVICE, CATALOG_SNIPPET, EXPORTED_SERVICES, HEALTH_SERVICE,
     IMPORTED_SERVICES, INSTANCES, KEY_PAIR, LEAF_CERT, NODE, NODE_SERVICES, NODES, PAIRS, PARTITIONS,
@@ -19,6 +20,7 @@ use super::value::{Key, List, Map, Schema, Text, Type, Value};
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     value: Value,
+    unusual_names: Vec<UnusualName>,
 }
 
 /// An error that makes the agent's response unusable.
@@ -59,7 +61,7 @@ impl Question {
                 return Err(AnswerError::Status { status, body });
             }
         };
-        Ok(Answer { value })
+        Ok(Answer { unusual_names: names::unusual(self, &value), value })
     }
 
     fn value(&self, json: &Json) -> Value {
@@ -116,6 +118,10 @@ impl Answer {
     /// may return such a result.
     pub fn is_empty(&self) -> bool {
         !self.value.is_true()
+    }
+
+    pub(super) fn unusual_names(&self) -> &[UnusualName] {
+        &self.unusual_names
     }
 
     pub(super) fn value(&self) -> &Value {

@@ -9,6 +9,7 @@ mod error;
 mod functions;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod names;
 mod native;
 mod print;
 mod query;

@@ -47,7 +47,29 @@ fn cut<'a>(rest: &mut &'a str, sign: char, more: &str) -> &'a str {
     }
 }
 
+impl Form {
+    /// Whether the query syntax reads all of `name` as a name.
+    pub(super) fn is_plain(self, name: &str) -> bool {
+        match self {
+            Self::Service => name.chars().all(|one| is_word(one, "-")),
+            Self::Node => name.chars().all(|one| is_word(one, ".-")),
+            Self::Path => !name.contains(['@', '?']),
+            Self::Nodes | Self::Services => name.is_empty(),
+        }
+    }
+}
+
 impl Query {
+    /// The health states that the filter names.
+    pub(super) fn states(&self) -> impl Iterator<Item = &str> {
+        self.filter.split(',').filter(|state| !state.is_empty())
+    }
+
+    /// The first word of the filter that is not a health state.
+    pub(super) fn unknown_state(&self) -> Option<&str> {
+        self.states().find(|state| !["any", "passing", "warning", "critical", "maintenance"].contains(state))
+    }
+
     /// Parses a query string. Returns `None` if it does not match `form`.
     pub(super) fn parse(text: &str, form: Form) -> Option<Self> {
         let mut rest = text;
@@ -80,16 +102,9 @@ impl Query {
                 }
             }
         }
-        let is_fine = match form {
-            Form::Service => {
-                let tag_is_fine = query.tag.chars().all(|one| is_word(one, "=:.-"));
-                tag_is_fine && !query.name.is_empty() && query.name.chars().all(|one| is_word(one, "-"))
-            }
-            Form::Node => !query.name.is_empty() && query.name.chars().all(|one| is_word(one, ".-")),
-            Form::Path => !query.name.is_empty() && !query.name.contains(['@', '?']),
-            Form::Nodes | Form::Services => true,
-        };
-        is_fine.then_some(query)
+        let lacks_name = query.name.is_empty() && !matches!(form, Form::Nodes | Form::Services);
+        let tag_is_fine = query.tag.chars().all(|one| is_word(one, "=:.-"));
+        (!lacks_name && tag_is_fine && form.is_plain(&query.name)).then_some(query)
     }
 }
 

@@ -108,12 +108,13 @@ impl Question {
             }
             Self::Key { path, scope } => {
                 scope.add_to(&mut add);
-                ("/v1/kv/*", path.as_str())
+                ("/v1/kv/*", path.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(path))
             }
             Self::Keys { prefix, scope } => {
                 scope.add_to(&mut add);
                 query.push(("recurse", String::new()));
-                ("/v1/kv/*", prefix.as_str())
+                // Consul's Go client drops a leading slash, so `/` is the whole store.
+                ("/v1/kv/*", prefix.strip_prefix('/').unwrap_or(prefix))
             }
             Self::Partitions => ("/v1/partitions", ""),
             Self::ExportedServices { partition } => {

@@ -1,6 +1,5 @@
 //! Template functions that read from the catalog and the KV store.
 
-use super::super::Question;
 use super::super::query::{Form, Query};
 use super::super::run::Session;
 use super::super::syntax::quote::quote;
@@ -9,6 +8,7 @@ use super::super::value::records::{
 };
 use super::super::value::types::TEXTS;
 use super::super::value::{List, Text, Type, Value};
+use super::super::{Question, Scope, names};
 use super::{Function, Outcome, fixed, open};
 
 const STRING: Type = Type::String;
@@ -17,19 +17,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open("datacenters", &[], Type::Bool, datacenters),
     open("node", &[], STRING, node),
     open("nodes", &[], STRING, |session, values| {
-        let query = parse(&joined(values, ""), Form::Nodes, "catalog.nodes")?;
+        let query = parse(session, values, Form::Nodes, "catalog.nodes")?;
         let question = Question::Nodes { scope: query.scope, near: query.near };
         Ok(list(session, question, NODES))
     }),
     open("services", &[], STRING, |session, values| {
-        let query = parse(&joined(values, ""), Form::Services, "catalog.services")?;
+        let query = parse(session, values, Form::Services, "catalog.services")?;
         let question = Question::Services { scope: query.scope };
         Ok(list(session, question, SNIPPETS))
     }),
     open("service", &[], STRING, |session, values| service(session, values, false)),
     open("connect", &[], STRING, |session, values| service(session, values, true)),
     fixed("key", &[STRING], |session, values| {
-        let Some(question) = key_question(values)? else { return Ok("".into()) };
+        let Some(question) = key_question(session, values)? else { return Ok("".into()) };
         let value = session.ask(question.clone()).map(|answer| answer.value().clone());
         if let Some(Value::Nothing) = value {
             // The template waits until the key exists.
@@ -38,12 +38,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(value.filter(|value| !value.is_nil()).unwrap_or_else(|| "".into()))
     }),
     fixed("keyExists", &[STRING], |session, values| {
-        let Some(question) = key_question(values)? else { return Ok(Value::Bool(false)) };
+        let Some(question) = key_question(session, values)? else { return Ok(Value::Bool(false)) };
         let exists = session.ask(question).is_some_and(|answer| !answer.value().is_nil());
         Ok(Value::Bool(exists))
     }),
     fixed("keyOrDefault", &[STRING, STRING], |session, values| {
-        let Some(question) = key_question(values)? else { return Ok(values[1].clone()) };
+        let Some(question) = key_question(session, values)? else { return Ok(values[1].clone()) };
         let value = session.ask(question).map(|answer| answer.value().clone());
         Ok(value.filter(Value::is_true).unwrap_or_else(|| values[1].clone()))
     }),
@@ -61,7 +61,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(list(session, question, IMPORTED_SERVICES))
     }),
     open("peerings", &[], STRING, |session, values| {
-        let query = parse(&joined(values, ""), Form::Services, "list.peering")?;
+        let query = parse(session, values, Form::Services, "list.peering")?;
         let question = Question::Peerings { partition: query.scope.partition };
         Ok(list(session, question, PEERINGS))
     }),
@@ -84,9 +84,14 @@ fn joined(values: &[Value], between: &str) -> String {
     values.iter().map(text).collect::<Vec<_>>().join(between)
 }
 
-fn parse(asked: &str, form: Form, function: &str) -> Result<Query, String> {
-    Query::parse(asked, form)
-        .ok_or_else(|| format!("{function}: invalid format: {}", quote(asked.as_bytes())))
+/// Parses the query that a function's arguments form together.
+fn parse(session: &Session<'_>, values: &[Value], form: Form, function: &str) -> Result<Query, String> {
+    let asked = joined(values, if form == Form::Service { "|" } else { "" });
+    let query = match values.first() {
+        Some(Value::Text(first)) => names::parse(session, first, &asked, form),
+        _ => Query::parse(&asked, form),
+    };
+    query.ok_or_else(|| format!("{function}: invalid format: {}", quote(asked.as_bytes())))
 }
 
 /// Returns the query's result, or an empty list of type `of` until the result arrives.
@@ -113,14 +118,15 @@ fn datacenters(session: &mut Session<'_>, values: &[Value]) -> Outcome {
 }
 
 fn node(session: &mut Session<'_>, values: &[Value]) -> Outcome {
-    let mut asked = joined(values, "");
-    if asked.is_empty() {
+    let question = if joined(values, "").is_empty() {
         // Without a name, use the agent's own node.
         let Some(own) = session.ask(Question::AgentName) else { return Ok(Value::Nil) };
-        asked = text(own.value());
-    }
-    let query = parse(&asked, Form::Node, "catalog.node")?;
-    let answer = session.ask(Question::Node { name: query.name, scope: query.scope });
+        Question::Node { name: text(own.value()), scope: Scope::default() }
+    } else {
+        let query = parse(session, values, Form::Node, "catalog.node")?;
+        Question::Node { name: query.name, scope: query.scope }
+    };
+    let answer = session.ask(question);
     Ok(answer.map_or(Value::Nil, |answer| answer.value().clone()))
 }
 
@@ -128,19 +134,17 @@ fn service(session: &mut Session<'_>, values: &[Value], connect: bool) -> Outcom
     if values.first().is_none_or(|name| !name.is_true()) {
         return Ok(Value::List(List::new(INSTANCES, [])));
     }
-    let asked = joined(values, "|");
-    let query = parse(&asked, Form::Service, "health.service")?;
-    let mut states: Vec<&str> = query.filter.split(',').filter(|state| !state.is_empty()).collect();
-    if let Some(wrong) =
-        states.iter().find(|state| !["any", "passing", "warning", "critical", "maintenance"].contains(state))
-    {
-        let (wrong, asked) = (quote(wrong.as_bytes()), quote(asked.as_bytes()));
+    let query = parse(session, values, Form::Service, "health.service")?;
+    let mut states: Vec<&str> = query.states().collect();
+    if let Some(wrong) = query.unknown_state() {
+        let (wrong, asked) = (quote(wrong.as_bytes()), quote(joined(values, "|").as_bytes()));
         return Err(format!("health.service: invalid filter: {wrong} in {asked}"));
     }
     if query.filter.is_empty() {
         states.push("passing");
     }
-    let question = Question::Service { name: query.name, scope: query.scope, near: query.near, connect };
+    let (name, scope, near) = (query.name.clone(), query.scope.clone(), query.near.clone());
+    let question = Question::Service { name, scope, near, connect };
     let all = list(session, question, INSTANCES);
     let Value::List(instances) = &all else { return Ok(all) };
     if states.contains(&"any") && query.tag.is_empty() {
@@ -162,12 +166,11 @@ fn service(session: &mut Session<'_>, values: &[Value], connect: bool) -> Outcom
 }
 
 /// Builds the query for a KV key. Returns `None` if the argument is empty.
-fn key_question(values: &[Value]) -> Result<Option<Question>, String> {
-    let asked = values.first().map(text).unwrap_or_default();
-    if asked.is_empty() {
+fn key_question(session: &Session<'_>, values: &[Value]) -> Result<Option<Question>, String> {
+    if !values[0].is_true() {
         return Ok(None);
     }
-    let query = parse(&asked, Form::Path, "kv.get")?;
+    let query = parse(session, &values[..1], Form::Path, "kv.get")?;
     Ok(Some(Question::Key { path: query.name, scope: query.scope }))
 }
 
@@ -188,11 +191,10 @@ fn keys(
     is_wanted: fn(&Text) -> bool,
     can_be_empty: bool,
 ) -> Outcome {
-    let asked = values.first().map(text).unwrap_or_default();
-    if asked.is_empty() {
+    if !values[0].is_true() {
         return Ok(Value::List(List::new(PAIRS, [])));
     }
-    let query = parse(&asked, Form::Path, "kv.list")?;
+    let query = parse(session, &values[..1], Form::Path, "kv.list")?;
     let question = Question::Keys { prefix: query.name, scope: query.scope };
     let all = list(session, question.clone(), PAIRS);
     let Value::List(pairs) = &all else { return Ok(all) };

@@ -18,7 +18,7 @@ use tera::{Context, Delimiters, ErrorKind, Tera};
 use self::memory::FactsCache;
 use self::values::Conversions;
 use super::functions::{self, Patterns};
-use super::{Facts, Options, Phase, Rendered, TemplateError};
+use super::{Answer, Facts, Options, Phase, Rendered, TemplateError};
 
 /// A parsed Tera template and the state that its functions need.
 #[derive(Debug)]
@@ -34,6 +34,7 @@ pub(super) struct Engine {
 #[derive(Debug)]
 struct Shared {
     options: Options,
+    template_text: String,
     memory: FactsCache,
     state: Mutex<State>,
 }
@@ -43,6 +44,7 @@ struct Shared {
 struct State {
     result: Rendered,
     patterns: Patterns,
+    unusual_results: Vec<Arc<Answer>>,
     seen: Conversions,
 }
 
@@ -63,8 +65,12 @@ impl Engine {
                 "the template is not valid UTF-8".to_owned(),
             )
         })?;
-        let shared =
-            Shared { options: options.clone(), memory: FactsCache::default(), state: Mutex::default() };
+        let shared = Shared {
+            options: options.clone(),
+            template_text: text.to_owned(),
+            memory: FactsCache::default(),
+            state: Mutex::default(),
+        };
         let shared = Arc::new(shared);
         let mut tera = Tera::new();
         tera.autoescape_on(Vec::<&str>::new());

@@ -17,6 +17,8 @@ const DEPTH_MAX: usize = 500;
 pub(crate) struct Session<'t> {
     /// The template, for `executeTemplate`.
     source: Option<&'t Source>,
+    /// The template's source text, in either language.
+    pub(crate) template_text: &'t [u8],
     pub(crate) options: &'t Options,
     pub(crate) facts: &'t dyn Facts,
     /// The values of `scratch`.
@@ -25,6 +27,8 @@ pub(crate) struct Session<'t> {
     pub(crate) patterns: Patterns,
     /// The result so far, except for the output text.
     pub(crate) result: Rendered,
+    /// The query results used so far that contain unusual names.
+    pub(crate) unusual_results: Vec<Arc<Answer>>,
     nesting: usize,
     /// The number of actions that may still run. Only the fuzz target sets a limit.
     pub(crate) actions_left: u64,
@@ -37,15 +41,22 @@ impl<'t> Session<'t> {
         let scratch = Map::new(MAP, []);
         Self {
             source,
+            template_text: source.map_or(&[], |source| &source.text),
             options,
             facts,
             scratch,
             patterns: Patterns::default(),
             result: Rendered::default(),
+            unusual_results: Vec::new(),
             nesting: 0,
             actions_left: u64::MAX,
             size_max: 1 << 30,
         }
+    }
+
+    /// Whether the template is a Go template.
+    pub(crate) fn is_go(&self) -> bool {
+        self.source.is_some()
     }
 
     /// Records a query and returns its result. If there is none yet, the output is marked as incomplete.
@@ -54,7 +65,9 @@ impl<'t> Session<'t> {
         if answer.is_none() {
             self.lack(question.clone());
         }
-        self.result.asked.insert(question);
+        if self.result.asked.insert(question) {
+            self.unusual_results.extend(answer.clone().filter(|answer| !answer.unusual_names().is_empty()));
+        }
         answer
     }
 

@@ -10,6 +10,11 @@ use std::sync::Arc;
 pub(crate) struct Text(Arc<[u8]>);
 
 impl Text {
+    /// Whether one string is a clone of the other, as opposed to an equal string from another source.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Converts to UTF-8, replacing invalid bytes.
     pub(crate) fn lossy(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)

@@ -1,0 +1,71 @@
+//! Tests for templates that meet unusual names and numbers in the catalog and the KV store.
+
+use serde_json::json;
+
+use super::Fixture;
+
+#[track_caller]
+fn render(fixture: &Fixture, template: &str) -> String {
+    let name = if template.contains("{%") { "in.tera" } else { "in.ctmpl" };
+    fixture.write(name, template);
+    let (code, _, errors) =
+        fixture.run(&["-once", "-consul-retry=false", "-template", &format!("{name}:out")]);
+    assert_eq!(code, 0, "{template}: {errors}");
+    fixture.read("out").unwrap()
+}
+
+fn register(fixture: &Fixture, name: &str, port: u16, tag: &str) {
+    let service = json!({"ID": format!("id-{port}"), "Service": name, "Port": port, "Tags": [tag]});
+    let body = json!({"Node": "My Node", "Address": "127.0.0.1", "Service": service});
+    assert!(fixture.machine.put("/v1/catalog/register", &body.to_string()), "{name}");
+}
+
+#[test]
+fn a_slash_is_the_root_of_the_kv_store() {
+    let fixture = Fixture::new();
+    fixture.put("a", "1");
+    fixture.put("b/me@example.com", "2");
+    for (query, want) in [
+        (r#"tree "/""#, "a=1 b/me@example.com=2 "),
+        (r#"safeTree "/@dc1""#, "a=1 b/me@example.com=2 "),
+        (r#"ls "/""#, "a=1 "),
+        (r#"safeLs "//""#, "a=1 "),
+        (r#"tree """#, ""),
+    ] {
+        let template = "{{ range QUERY }}{{ .Key }}={{ key .Path }} {{ end }}".replace("QUERY", query);
+        assert_eq!(render(&fixture, &template), want, "{query}");
+    }
+    assert_eq!(render(&fixture, r#"{{ keyOrDefault "//a" "" }}"#), "1");
+}
+
+#[test]
+fn names_from_the_catalog_are_not_read_as_query_syntax() {
+    let fixture = Fixture::new();
+    let ports = |query: &str| {
+        let template = r#"{{ range services }}{{ if ne .Name "consul" }}{{ range service QUERY }}{{ .Port }}{{ end }}{{ end }}{{ end }}"#;
+        render(&fixture, &template.replace("QUERY", query))
+    };
+    for (name, port, tag) in
+        [("My App", 1, "url-/x"), ("a.b", 2, "v1"), ("a/ü?#%", 3, "v1"), ("a|b", 4, "v1")]
+    {
+        register(&fixture, name, port, tag);
+    }
+    for query in
+        [".Name", r#".Name "any""#, r#"(print .Name "|any")"#, r#"(print (index .Tags 0) "." .Name)"#]
+    {
+        assert_eq!(ports(query), "1234", "{query}");
+    }
+    assert_eq!(ports(r#""a.b""#), "", "a constant keeps its meaning");
+    let keys = r#"{{ range services }}{{ keyOrDefault (print "/x/" .Name "/y") "-" }}{{ end }}"#;
+    assert_eq!(render(&fixture, keys), "-----");
+
+    for (name, port) in [("b", 5), ("b@dc9", 6), ("..", 7)] {
+        register(&fixture, name, port, "a");
+    }
+    assert_eq!(ports(".Name"), "123456");
+    assert_eq!(ports(r#"(print "a." "b")"#), "5555555", "`a.b` does not take the place of `b`");
+    let tera = r#"{% for s in services() %}{% if s.Name != "consul" %}{% for i in service(name=s.Name) %}{{ i.Port }}{% endfor %}{% endif %}{% endfor %}"#;
+    assert_eq!(render(&fixture, tera), "123456");
+    let nodes = "{{ range nodes }}{{ with node .Node }}{{ .Node.Node }},{{ end }}{{ end }}";
+    assert!(render(&fixture, nodes).starts_with("My Node,"));
+}
