@@ -113,6 +113,7 @@ impl Job {
             Err(error) => {
                 // The error does not list the queries that were used, so retry on any new result.
                 self.asked.extend(world.answers.keys().cloned());
+                self.reminder = None;
                 return Err(error);
             }
         };
@@ -131,10 +132,15 @@ impl Job {
         Ok(Run::Waiting)
     }
 
+    /// Whether an error makes the process exit. An exceeded limit does not, because a corrected KV entry resolves it.
+    pub(super) fn is_fatal(&self, error: &TemplateError) -> bool {
+        self.settings.error_is_fatal && !error.exceeds_limit()
+    }
+
     /// Whether a failed render may succeed once the missing results arrive. As in consul-template, accessing
     /// a field of a result that has not arrived is a fatal error, whereas a failed function call is retried.
     fn may_succeed_later(&self, error: &TemplateError) -> bool {
-        let is_mistake = self.settings.error_is_fatal
+        let is_mistake = self.is_fatal(error)
             && self.settings.options.language == Language::Go
             && !error.message.starts_with("error calling ");
         !is_mistake && !error.missing.is_empty()

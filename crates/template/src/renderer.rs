@@ -179,7 +179,7 @@ impl Renderer {
                 }
                 Ok(false)
             }
-            Err(error) if self.settings.once || job.settings.error_is_fatal => Err(explained(error)),
+            Err(error) if self.settings.once || job.is_fatal(&error) => Err(explained(error)),
             Err(error) => {
                 tracing::error!("{}", causes(&explained(error)));
                 Ok(false)

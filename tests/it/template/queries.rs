@@ -69,3 +69,35 @@ fn names_from_the_catalog_are_not_read_as_query_syntax() {
     let nodes = "{{ range nodes }}{{ with node .Node }}{{ .Node.Node }},{{ end }}{{ end }}";
     assert!(render(&fixture, nodes).starts_with("My Node,"));
 }
+
+#[test]
+fn a_huge_count_fails_only_its_template_until_it_is_corrected() {
+    let fixture = Fixture::new();
+    let templates = [
+        ("loop.ctmpl", r#"{{ range loop (key "n" | parseInt) }}x{{ end }}"#),
+        ("range.ctmpl", r#"{{ range key "n" | parseInt }}x{{ end }}"#),
+        ("until.ctmpl", r#"{{ range key "n" | sprig_atoi | sprig_until }}x{{ end }}"#),
+        ("repeat.ctmpl", r#"{{ sprig_repeat (key "n" | sprig_atoi) "x" }}"#),
+        ("loop.tera", r#"{% for i in key(path="n") | loop %}x{% endfor %}"#),
+        ("range.tera", r#"{% for i in range(end=key(path="n") | parseInt) %}x{% endfor %}"#),
+    ];
+    let flags = templates.map(|(name, text)| {
+        fixture.write(name, text);
+        format!("-template={name}:{name}.out")
+    });
+    fixture.write("other.ctmpl", r#"{{ key "n" }}"#);
+    let flags: Vec<&str> = flags.iter().map(String::as_str).chain(["-template=other.ctmpl:other"]).collect();
+    fixture.put("n", "99999999999999");
+    let _running = fixture.start(&flags);
+    fixture.wait_for_content("other", "99999999999999");
+    fixture.wait_for_substring("log", "99999999999999 numbers exceed the limit of 1000000");
+    assert_eq!(fixture.run(&["-once", flags[0]]).0, 14);
+    fixture.put("n", "2");
+    for (name, _) in templates {
+        fixture.wait_for_content(&format!("{name}.out"), "xx");
+    }
+
+    fixture.write("nested.ctmpl", "{{ range 1000000 }}{{ range 1000000 }}{{ break }}{{ end }}{{ end }}");
+    let (code, _, errors) = fixture.run(&["-once", "-template=nested.ctmpl:out"]);
+    assert!(code == 14 && errors.contains("more than 20000000 steps"), "{errors}");
+}

@@ -5,6 +5,9 @@ use std::fmt;
 
 use super::Question;
 
+/// The end of every message about a limit on the work of a render.
+pub(super) const LIMIT_ADVICE: &str = "; check the values that control the template's loops and repetitions";
+
 /// The phase in which an error occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -30,6 +33,14 @@ pub struct TemplateError {
     pub message: String,
     /// Queries that had no result yet. The error may disappear once their results arrive.
     pub missing: BTreeSet<Question>,
+}
+
+impl TemplateError {
+    /// Whether the render was stopped by a limit. The message identifies this, because nothing else passes through Tera and
+    /// `executeTemplate`.
+    pub(crate) fn exceeds_limit(&self) -> bool {
+        self.message.ends_with(LIMIT_ADVICE)
+    }
 }
 
 impl std::error::Error for TemplateError {}

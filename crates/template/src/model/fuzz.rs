@@ -56,7 +56,7 @@ pub fn fuzz(bytes: &[u8]) {
     };
     let facts = FixedResponse(answer);
     let mut session = Session::new(Some(&template), &options, &facts);
-    session.actions_left = ACTIONS;
+    session.steps_max = ACTIONS;
     session.size_max = SIZE;
     if let Err(error) = run::text(&template, &mut session) {
         assert!((1..=lines).contains(&error.line), "{error}");

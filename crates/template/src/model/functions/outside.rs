@@ -56,7 +56,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             Err(format!("executeTemplate: wrong number of arguments, expected 1 or 2, but got {count}"))
         }
     }),
-    open("loop", &[], Type::Any, |_, values| {
+    open("loop", &[], Type::Any, |session, values| {
         let (start, end) = match values {
             [end] => (0, number(end)?),
             [start, end] => (number(start)?, number(end)?),
@@ -65,6 +65,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
                 return Err(format!("loop: wrong number of arguments, expected 1 or 2, but got {count}"));
             }
         };
+        session.count_numbers(end.max(start).abs_diff(start))?;
         Ok(Value::Channel(Channel::new(start, end).into()))
     }),
 ];

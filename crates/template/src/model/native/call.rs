@@ -69,6 +69,7 @@ impl Shared {
         session.patterns = std::mem::take(&mut state.patterns);
         session.template_text = self.template_text.as_bytes();
         session.unusual_results = std::mem::take(&mut state.unusual_results);
+        session.steps = state.steps;
         let outcome = arguments(function, given, last).and_then(|given| {
             let values = given.into_iter().map(|own| state.seen.taken(own));
             session.call(function, &typed(function, values.collect())?)
@@ -76,6 +77,7 @@ impl Shared {
         state.result = session.result;
         state.patterns = session.patterns;
         state.unusual_results = session.unusual_results;
+        state.steps = session.steps;
         match outcome {
             Ok(value) => Ok(state.seen.given(&value, 0)),
             Err(reason) => Err(Error::message(format!("error calling {}: {reason}", function.name))),

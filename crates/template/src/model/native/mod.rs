@@ -17,6 +17,7 @@ use tera::{Context, Delimiters, ErrorKind, Tera};
 
 use self::memory::FactsCache;
 use self::values::Conversions;
+use super::error::LIMIT_ADVICE;
 use super::functions::{self, Patterns};
 use super::{Answer, Facts, Options, Phase, Rendered, TemplateError};
 
@@ -45,6 +46,7 @@ struct State {
     result: Rendered,
     patterns: Patterns,
     unusual_results: Vec<Arc<Answer>>,
+    steps: u64,
     seen: Conversions,
 }
 
@@ -115,7 +117,11 @@ impl Engine {
             return match outcome {
                 Ok(text) => Ok(Rendered { text: text.into_bytes(), ..result }),
                 Err(error) => {
-                    let ((line, column), message) = explained(&error, &self.name);
+                    let ((line, column), mut message) = explained(&error, &self.name);
+                    // Tera's built-in `range` has a limit of its own.
+                    if message.contains("`range` would produce") {
+                        message.push_str(LIMIT_ADVICE);
+                    }
                     let file = self.name.clone();
                     let (context, missing) = (String::new(), result.missing);
                     Err(TemplateError {

@@ -155,8 +155,7 @@ impl<'t, 's> Walk<'t, 's> {
                 self.text.extend_from_slice(text);
                 continue;
             }
-            let left = self.session.actions_left.checked_sub(1);
-            self.session.actions_left = left.ok_or("the template exceeded its limit on actions")?;
+            self.session.count_steps(1)?;
             self.session.check_size(self.text.len())?;
             match node {
                 Some(node) => {
@@ -268,7 +267,10 @@ impl<'t, 's> Walk<'t, 's> {
             Value::Channel(channel) => Items::Channel(channel, 0),
             Value::Nothing | Value::Nil => Items::Numbers(0..0),
             number => match number.as_int().or_else(|| number.as_uint().map(signed)) {
-                Some(end) if range.pipe.variables.len() < 2 => Items::Numbers(0..end),
+                Some(end) if range.pipe.variables.len() < 2 => {
+                    self.session.count_numbers(end.max(0).unsigned_abs())?;
+                    Items::Numbers(0..end)
+                }
                 Some(end) => return Err(format!("can't use {end} to iterate over more than one variable")),
                 None => return Err(format!("range can't iterate over {}", print::text(&number))),
             },

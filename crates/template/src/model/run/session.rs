@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::super::error::LIMIT_ADVICE;
 use super::super::functions::{Function, Outcome, Patterns, Run};
 use super::super::value::types::MAP;
 use super::super::value::{Map, Value};
@@ -12,6 +13,10 @@ use super::{Source, Walk};
 const NESTING_MAX: usize = 150;
 /// Maximum nesting depth of values.
 const DEPTH_MAX: usize = 500;
+/// Maximum length of a sequence of numbers, such as that of `loop`.
+const NUMBERS_MAX: u64 = 1_000_000;
+/// Maximum number of steps in one render. Other templates and signals wait while a template is rendered.
+const STEPS_MAX: u64 = 20_000_000;
 
 /// The state shared by all functions during one render.
 pub(crate) struct Session<'t> {
@@ -30,8 +35,9 @@ pub(crate) struct Session<'t> {
     /// The query results used so far that contain unusual names.
     pub(crate) unusual_results: Vec<Arc<Answer>>,
     nesting: usize,
-    /// The number of actions that may still run. Only the fuzz target sets a limit.
-    pub(crate) actions_left: u64,
+    /// The number of actions, ends of blocks and generated numbers so far.
+    pub(crate) steps: u64,
+    pub(crate) steps_max: u64,
     /// Maximum output size in bytes. Exceeding it indicates an infinite loop or a wrong count.
     pub(crate) size_max: usize,
 }
@@ -49,7 +55,8 @@ impl<'t> Session<'t> {
             result: Rendered::default(),
             unusual_results: Vec::new(),
             nesting: 0,
-            actions_left: u64::MAX,
+            steps: 0,
+            steps_max: STEPS_MAX,
             size_max: 1 << 30,
         }
     }
@@ -79,7 +86,28 @@ impl<'t> Session<'t> {
     /// Fails if `size` exceeds the output size limit.
     pub(crate) fn check_size(&self, size: usize) -> Result<(), String> {
         let most = self.size_max;
-        if size > most { Err(format!("the result is larger than {most} bytes")) } else { Ok(()) }
+        if size > most {
+            Err(format!("the result is larger than {most} bytes{LIMIT_ADVICE}"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Counts steps, and fails if the render has taken too many.
+    pub(super) fn count_steps(&mut self, count: u64) -> Result<(), String> {
+        self.steps += count;
+        if self.steps > self.steps_max {
+            return Err(format!("the template takes more than {} steps{LIMIT_ADVICE}", self.steps_max));
+        }
+        Ok(())
+    }
+
+    /// Accounts for a sequence of `count` numbers before it is generated, so that a wrong count fails immediately.
+    pub(crate) fn count_numbers(&mut self, count: u64) -> Result<(), String> {
+        if count > NUMBERS_MAX {
+            return Err(format!("{count} numbers exceed the limit of {NUMBERS_MAX}{LIMIT_ADVICE}"));
+        }
+        self.count_steps(count)
     }
 
     /// Increments the pipeline nesting depth, failing at the limit. [`Self::leave`] decrements it.

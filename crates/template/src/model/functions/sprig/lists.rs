@@ -127,11 +127,13 @@ fn ints(numbers: Vec<i64>) -> Value {
 }
 
 /// Returns the numbers from `start` towards `end` (exclusive) in increments of `step`.
-fn steps(session: &Session<'_>, start: i64, end: i64, step: i64) -> Result<Vec<i64>, String> {
+fn steps(session: &mut Session<'_>, start: i64, end: i64, step: i64) -> Result<Vec<i64>, String> {
     if step == 0 || (step < 0) != (end < start) {
         return Ok(Vec::new());
     }
-    let count = usize::try_from(start.abs_diff(end).div_ceil(step.unsigned_abs())).unwrap_or(usize::MAX);
+    let count = start.abs_diff(end).div_ceil(step.unsigned_abs());
+    session.count_numbers(count)?;
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
     session.check_size(count.saturating_mul(size_of::<Value>()))?;
     let mut numbers = Vec::with_capacity(count);
     let mut next = start;
