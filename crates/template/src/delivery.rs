@@ -6,7 +6,8 @@ use anyhow::Context as _;
 use corediscover_host::hint::causes;
 use corediscover_model::diff::unified_exact;
 
-use super::file::{DestinationState, Draft, FileSettings, write_to_stream};
+use super::file::{DestinationState, Draft, FileSettings, locate, write_to_stream};
+use super::location::Location;
 use super::settings::{Preview, TemplateSettings};
 use crate::model::{FileToWrite, Rendered};
 
@@ -36,8 +37,9 @@ pub(super) async fn write(
     }
     let destination = settings.destination.as_deref();
     let destination = destination.with_context(|| format!("{}: missing destination", settings.source))?;
+    let destination = &locate(destination, &settings.file)?;
     let present = DestinationState::at(destination)?;
-    if is_there(&present, destination, &rendered.text, &settings.file) {
+    if is_there(&present, &destination.path, &rendered.text, &settings.file) {
         return Ok(false);
     }
     if matches!(present, DestinationState::Stream) {
@@ -61,7 +63,7 @@ pub(super) async fn write(
 /// Whether the file already has this content. If so, only its owner and permissions are updated.
 fn is_there(present: &DestinationState, path: &Path, text: &[u8], settings: &FileSettings) -> bool {
     let is_there = present.is(text);
-    if is_there && let Err(error) = present.adjust(path, settings) {
+    if is_there && let Err(error) = present.adjust(settings) {
         tracing::warn!("cannot change the owner or permissions of {}: {}", path.display(), causes(&error));
     }
     is_there
@@ -70,11 +72,12 @@ fn is_there(present: &DestinationState, path: &Path, text: &[u8], settings: &Fil
 /// Writes a file requested by `writeToFile`.
 fn write_beside(file: &FileToWrite) -> anyhow::Result<()> {
     let path = Path::new(&file.path);
-    let present = DestinationState::at(path)?;
+    let location = locate(path, &FileSettings::default())?;
+    let present = DestinationState::at(&location)?;
     let before = if file.append { present.text() } else { &[] };
     let text = [before, &file.text].concat();
     if matches!(present, DestinationState::Stream) {
-        return write_to_stream(path, &file.text);
+        return write_to_stream(&location, &file.text);
     }
     let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let settings = FileSettings {
@@ -89,7 +92,7 @@ fn write_beside(file: &FileToWrite) -> anyhow::Result<()> {
     // If only a user or only a group is given, the other comes from this process, not from the old file.
     let has_owner = settings.user.is_some() || settings.group.is_some();
     let present = if has_owner { DestinationState::Nothing } else { present };
-    Draft::write(path, &present, &text, &settings)?.publish()
+    Draft::write(&location, &present, &text, &settings)?.publish()
 }
 
 /// Formats the preview shown instead of writing the file. Returns `None` if the file already has this content.
@@ -98,7 +101,10 @@ pub(super) fn preview(
     text: &[u8],
     preview: Preview,
 ) -> anyhow::Result<Option<Vec<u8>>> {
-    let present = destination.map_or(Ok(DestinationState::Nothing), DestinationState::at)?;
+    let find =
+        |path: &Path| Location::find(path, false).with_context(|| format!("cannot read {}", path.display()));
+    let location = destination.map(find).transpose()?.flatten();
+    let present = location.as_ref().map_or(Ok(DestinationState::Nothing), DestinationState::at)?;
     if present.is(text) {
         return Ok(None);
     }

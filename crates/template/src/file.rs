@@ -1,18 +1,19 @@
 //! Atomically replaces destination files, applying the configured owner and permissions.
 
-use std::fs::{DirBuilder, Metadata, OpenOptions, Permissions};
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
-use std::path::{Path, PathBuf};
+use std::fs::{File, Permissions};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, ensure};
 use corediscover_host::accounts;
-use corediscover_host::disk::{Disk as _, HostDisk};
-use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there, sync_folder};
-use corediscover_host::hint::{advise, fault};
+use corediscover_host::files::MODE_PUBLIC;
+use corediscover_host::hint::advise;
+use rustix::fs::{AtFlags, OFlags, renameat, unlinkat};
+use rustix::io::Errno;
 
-/// Permissions of parent directories created for a file.
-const FOLDER_MODE: u32 = 0o755;
+use super::location::Location;
+
 /// Mask for the permission bits of a file mode.
 const PERMISSIONS: u32 = 0o7777;
 /// The suffix appended to a file's name for its backup.
@@ -52,6 +53,7 @@ impl FileSettings {
 pub(super) enum DestinationState {
     Nothing,
     File {
+        file: File,
         text: Vec<u8>,
         mode: u32,
         owner: (u32, u32),
@@ -61,25 +63,24 @@ pub(super) enum DestinationState {
 }
 
 impl DestinationState {
-    /// Inspects `path`, following symlinks.
-    pub(super) fn at(path: &Path) -> anyhow::Result<Self> {
-        let cannot_read = || format!("cannot read {}", path.display());
-        let found: Metadata = match std::fs::metadata(path) {
-            Ok(found) => found,
+    pub(super) fn at(location: &Location) -> anyhow::Result<Self> {
+        Self::read(location).with_context(|| format!("cannot read {}", location.path.display()))
+    }
+
+    fn read(location: &Location) -> anyhow::Result<Self> {
+        let found = match location.open(OFlags::PATH) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::Nothing),
-            Err(error) => return Err(error).with_context(cannot_read),
+            entry => entry?.metadata()?,
         };
-        if found.is_dir() {
-            return Err(fault(
-                format!("{} is a directory", path.display()),
-                "set the destination to the path of a file",
-            ));
-        }
-        if !found.is_file() {
+        if location.is_descriptor || !found.is_file() {
             return Ok(Self::Stream);
         }
-        let text = std::fs::read(path).with_context(cannot_read)?;
-        Ok(Self::File { text, mode: found.mode() & PERMISSIONS, owner: (found.uid(), found.gid()) })
+        let mut file = location.open(OFlags::RDONLY | OFlags::NONBLOCK)?;
+        let found = file.metadata()?;
+        ensure!(found.is_file(), "another process has just replaced the file");
+        let mut text = Vec::new();
+        file.read_to_end(&mut text)?;
+        Ok(Self::File { file, text, mode: found.mode() & PERMISSIONS, owner: (found.uid(), found.gid()) })
     }
 
     /// The file's content; empty if there is no regular file.
@@ -96,66 +97,74 @@ impl DestinationState {
     }
 
     /// Applies the configured owner and permissions to a file whose content is unchanged.
-    pub(super) fn adjust(&self, path: &Path, settings: &FileSettings) -> anyhow::Result<()> {
-        let Self::File { mode, owner, .. } = self else { return Ok(()) };
+    pub(super) fn adjust(&self, settings: &FileSettings) -> anyhow::Result<()> {
+        let Self::File { file, mode, owner, .. } = self else { return Ok(()) };
         let (user, group) = settings.owner()?;
         let has_new_owner = (user.unwrap_or(owner.0), group.unwrap_or(owner.1)) != *owner;
         if has_new_owner {
-            chown(path, user, group)?;
+            fchown(file, user, group)?;
         }
         let wanted = settings.mode.unwrap_or(*mode);
         if has_new_owner || wanted != *mode {
             // Set the mode after chown, which clears the setuid and setgid bits.
-            std::fs::set_permissions(path, Permissions::from_mode(wanted))?;
+            file.set_permissions(Permissions::from_mode(wanted))?;
         }
         Ok(())
     }
 
-    /// Saves the current content as a backup next to `path`, replacing any earlier backup.
-    pub(super) fn keep(&self, path: &Path) -> anyhow::Result<()> {
+    /// Saves the current content as a backup next to the file, replacing any earlier backup.
+    pub(super) fn keep(&self, location: &Location) -> anyhow::Result<()> {
         let Self::File { text, mode, .. } = self else {
-            tracing::warn!("{} does not exist yet, so there is nothing to back up", path.display());
+            tracing::warn!("{} does not exist yet, so there is nothing to back up", location.path.display());
             return Ok(());
         };
-        let mut name = path.as_os_str().to_owned();
+        let mut name = location.name.clone();
         name.push(BACKUP_ENDING);
         let settings = FileSettings { mode: Some(*mode), ..FileSettings::default() };
-        Draft::write(Path::new(&name), &Self::Nothing, text, &settings)?.publish()
+        Draft::write(&location.sibling(name)?, &Self::Nothing, text, &settings)?.publish()
     }
 }
 
+/// Resolves the path of a file that is about to be written, and creates its parent directories if `settings` allow it.
+pub(super) fn locate(path: &Path, settings: &FileSettings) -> anyhow::Result<Location> {
+    let location = Location::find(path, settings.create_folders);
+    let location = location.with_context(|| format!("cannot write {}", path.display()))?;
+    location.with_context(|| format!("parent directory is missing: {}", folder_of(path).display()))
+}
+
 /// Writes to a device or a pipe.
-pub(super) fn write_to_stream(path: &Path, text: &[u8]) -> anyhow::Result<()> {
-    let stream = OpenOptions::new().append(true).open(path);
-    let written = stream.and_then(|mut stream| stream.write_all(text));
-    written.with_context(|| format!("cannot write to {}", path.display()))
+pub(super) fn write_to_stream(location: &Location, text: &[u8]) -> anyhow::Result<()> {
+    let write = || {
+        let mut stream = location.open(OFlags::WRONLY | OFlags::APPEND)?;
+        ensure!(
+            location.is_descriptor || !stream.metadata()?.is_file(),
+            "another process has just replaced the file"
+        );
+        Ok(stream.write_all(text)?)
+    };
+    write().with_context(|| format!("cannot write to {}", location.path.display()))
 }
 
 /// A new version of a file, written to a temporary file in the same directory. It is removed on drop unless
 /// it was published.
 #[derive(Debug)]
 pub(super) struct Draft<'a> {
-    destination: &'a Path,
-    temporary: PathBuf,
+    destination: &'a Location,
+    temporary: Location,
 }
 
 impl<'a> Draft<'a> {
     /// Writes the temporary file. `present` is the current state of `destination`.
     pub(super) fn write(
-        destination: &'a Path,
+        destination: &'a Location,
         present: &DestinationState,
         text: &[u8],
         settings: &FileSettings,
     ) -> anyhow::Result<Self> {
-        let dir = folder_of(destination);
-        if !dir.is_dir() {
-            create_folder(dir, settings)?;
-        }
-        let name = destination.file_name();
-        let name = name.with_context(|| format!("{} is not a file name", destination.display()))?;
         // Keep the extension for programs that depend on it. The leading dot hides the file from programs
         // that read the whole directory.
-        let temporary = dir.join(format!(".{}.{}", std::process::id(), name.to_string_lossy()));
+        let name = format!(".{}.{}", std::process::id(), destination.name.to_string_lossy());
+        let temporary = destination.sibling(name.into())?;
         let draft = Self { destination, temporary };
         draft.fill(present, text, settings).map_err(|error| draft.failed(error))?;
         Ok(draft)
@@ -163,47 +172,57 @@ impl<'a> Draft<'a> {
 
     /// The path of the temporary file.
     pub(super) fn path(&self) -> &Path {
-        &self.temporary
+        &self.temporary.path
     }
 
     /// Renames the temporary file to the destination.
     pub(super) fn publish(self) -> anyhow::Result<()> {
-        let renamed = std::fs::rename(&self.temporary, self.destination);
-        renamed
-            .and_then(|()| sync_folder(folder_of(self.destination)))
+        let Location { directory, name, .. } = self.destination;
+        renameat(directory, &self.temporary.name, directory, name)
+            .map_err(io::Error::from)
+            .and_then(|()| self.destination.sync_directory())
             .map_err(|error| self.failed(error.into()))
     }
 
     fn fill(&self, present: &DestinationState, text: &[u8], settings: &FileSettings) -> anyhow::Result<()> {
-        let file = HostDisk.create(&self.temporary, MODE_PRIVATE)?;
-        file.write_at(text, 0)?;
+        // An existing entry with this name is never opened, because it could be another user's link.
+        self.remove()?;
+        let mut file = self.temporary.open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        file.write_all(text)?;
         let (user, group) = settings.owner()?;
         let before = match present {
             DestinationState::File { mode, owner, .. } => Some((*mode, *owner)),
             DestinationState::Nothing | DestinationState::Stream => None,
         };
         if user.is_some() || group.is_some() {
-            chown(&self.temporary, user, group).context("cannot change the file's owner")?;
+            fchown(&file, user, group).context("cannot change the file's owner")?;
         }
         if let Some((_, (old_user, old_group))) = before {
             // If only the user is configured, keep the old group, and vice versa.
             let kept = (user.is_none().then_some(old_user), group.is_none().then_some(old_group));
-            if let Err(error) = chown(&self.temporary, kept.0, kept.1) {
-                tracing::debug!("cannot preserve the owner of {}: {error}", self.destination.display());
+            if let Err(error) = fchown(&file, kept.0, kept.1) {
+                tracing::debug!("cannot preserve the owner of {}: {error}", self.destination.path.display());
             }
         }
         // Set the mode after chown, which clears the setuid and setgid bits.
         let mode = settings.mode.or(before.map(|(mode, _)| mode)).unwrap_or(MODE_PUBLIC);
-        std::fs::set_permissions(&self.temporary, Permissions::from_mode(mode))?;
+        file.set_permissions(Permissions::from_mode(mode))?;
         Ok(file.sync_all()?)
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        match unlinkat(&self.temporary.directory, &self.temporary.name, AtFlags::empty()) {
+            Ok(()) | Err(Errno::NOENT) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn failed(&self, error: anyhow::Error) -> anyhow::Error {
         let kind = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
-        let error = error.context(format!("cannot write {}", self.destination.display()));
+        let error = error.context(format!("cannot write {}", self.destination.path.display()));
         match kind {
             Some(ErrorKind::PermissionDenied) => {
-                let dir = folder_of(self.destination).display();
+                let dir = folder_of(&self.destination.path).display();
                 advise(error, format!("give this user write access to {dir}"))
             }
             Some(ErrorKind::ResourceBusy) => {
@@ -217,8 +236,8 @@ impl<'a> Draft<'a> {
 impl Drop for Draft<'_> {
     fn drop(&mut self) {
         // After `publish`, the temporary file is already gone.
-        if let Err(error) = remove_if_there(&self.temporary) {
-            tracing::warn!("cannot remove {}: {error}", self.temporary.display());
+        if let Err(error) = self.remove() {
+            tracing::warn!("cannot remove {}: {error}", self.path().display());
         }
     }
 }
@@ -227,27 +246,24 @@ fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn create_folder(dir: &Path, settings: &FileSettings) -> anyhow::Result<()> {
-    if !settings.create_folders {
-        bail!("parent directory is missing: {}", dir.display());
-    }
-    let created = DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(dir);
-    created.with_context(|| format!("cannot create the directory {}", dir.display()))
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
     use std::path::Path;
 
-    use super::{DestinationState, Draft, FileSettings};
+    use super::{DestinationState, Draft, FileSettings, locate};
+
+    fn state(path: &Path) -> DestinationState {
+        DestinationState::at(&locate(path, &FileSettings::default()).unwrap()).unwrap()
+    }
 
     fn replace(path: &Path, text: &[u8], settings: &FileSettings) -> anyhow::Result<()> {
-        let present = DestinationState::at(path)?;
+        let location = locate(path, settings)?;
+        let present = DestinationState::at(&location)?;
         if settings.backup {
-            present.keep(path)?;
+            present.keep(&location)?;
         }
-        Draft::write(path, &present, text, settings)?.publish()
+        Draft::write(&location, &present, text, settings)?.publish()
     }
 
     fn mode(path: &Path) -> u32 {
@@ -274,18 +290,18 @@ mod tests {
     }
 
     #[test]
-    fn replaces_a_symlink_and_removes_unpublished_drafts() {
+    fn writes_through_a_symlink_and_removes_unpublished_drafts() {
         let root = tempfile::tempdir().unwrap();
         let (real, link) = (root.path().join("real"), root.path().join("link"));
         replace(&real, b"old", &FileSettings::default()).unwrap();
         symlink(&real, &link).unwrap();
-        let present = DestinationState::at(&link).unwrap();
+        let (location, present) = (locate(&link, &FileSettings::default()).unwrap(), state(&link));
         assert!(present.is(b"old"));
-        drop(Draft::write(&link, &present, b"new", &FileSettings::default()).unwrap());
-        assert!(std::fs::symlink_metadata(&link).unwrap().is_symlink());
-        replace(&link, b"new", &FileSettings::default()).unwrap();
-        assert!(std::fs::symlink_metadata(&link).unwrap().is_file());
+        drop(Draft::write(&location, &present, b"new", &FileSettings::default()).unwrap());
         assert_eq!(std::fs::read(&real).unwrap(), b"old");
+        replace(&link, b"new", &FileSettings::default()).unwrap();
+        assert!(std::fs::symlink_metadata(&link).unwrap().is_symlink());
+        assert_eq!(std::fs::read(&real).unwrap(), b"new");
         assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 2, "no temporary file remains");
     }
 
@@ -303,7 +319,7 @@ mod tests {
         let owner = || std::fs::metadata(&path).map(|found| (found.uid(), found.gid())).unwrap();
         replace(&path, b"two", &group(new)).unwrap();
         assert_eq!(owner(), (user, new));
-        DestinationState::at(&path).unwrap().adjust(&path, &group(last)).unwrap();
+        state(&path).adjust(&group(last)).unwrap();
         assert_eq!(owner(), (user, last));
     }
 
@@ -315,7 +331,7 @@ mod tests {
         assert!(error.to_string().starts_with("parent directory is missing: "), "{error}");
         let error = replace(root.path(), b"", &settings).unwrap_err();
         assert!(format!("{error:#}").contains("is a directory"), "{error:#}");
-        assert!(matches!(DestinationState::at(Path::new("/dev/null")).unwrap(), DestinationState::Stream));
+        assert!(matches!(state(Path::new("/dev/null")), DestinationState::Stream));
         let settings = FileSettings { user: Some("nobody-here".to_owned()), ..FileSettings::default() };
         let error = format!("{:#}", replace(&root.path().join("file"), b"", &settings).unwrap_err());
         assert!(error.contains("cannot write ") && error.contains("there is no user nobody-here"), "{error}");

@@ -9,6 +9,7 @@ mod delivery;
 mod file;
 mod follower;
 mod job;
+mod location;
 pub mod model;
 mod questions;
 mod quiet;
