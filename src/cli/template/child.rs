@@ -8,7 +8,8 @@ use std::process::ExitStatus;
 use anyhow::Context as _;
 use rustix::process::Signal;
 
-use super::process::Process;
+use super::process::{Process, Reload};
+use super::reaper;
 use crate::cli::signals::ForwardedSignals;
 use crate::host::handler::{Handler, Signals};
 
@@ -17,6 +18,37 @@ const SIGNAL_BASE: i32 = 128;
 /// Exit code for a status that cannot be represented.
 const EXIT_UNKNOWN: u8 = 255;
 
+/// Forwarded signals that ask the child to exit.
+const STOPPING: [Signal; 2] = [Signal::INT, Signal::TERM];
+/// Forwarded signals that are harmless by default, so that a shell needs no trap for them.
+const HARMLESS: [Signal; 2] = [Signal::CONT, Signal::WINCH];
+
+/// The signals that are forwarded to the child, unless configured as the kill or reload signal.
+pub(super) fn forwarded_signals() -> Vec<Signal> {
+    [&STOPPING[..], &application_signals(), &HARMLESS].concat()
+}
+
+/// Forwarded signals whose meaning depends on the program. For example, SIGTTIN makes Gunicorn add a worker.
+fn application_signals() -> Vec<Signal> {
+    let mut signals = vec![
+        Signal::HUP,
+        Signal::QUIT,
+        Signal::USR1,
+        Signal::USR2,
+        Signal::ALARM,
+        Signal::VTALARM,
+        Signal::PROF,
+        Signal::ABORT,
+        Signal::IO,
+        Signal::POWER,
+    ];
+    // An interactive shell's job control relies on these signals to suspend this process.
+    if reaper::is_init() || !std::io::stdin().is_terminal() {
+        signals.extend([Signal::TSTP, Signal::TTIN, Signal::TTOU]);
+    }
+    signals
+}
+
 /// The child process, if one is running.
 #[derive(Default)]
 pub(super) struct Child {
@@ -24,6 +56,11 @@ pub(super) struct Child {
     /// Whether the child is a shell, in which case signals must go to all its processes to reach the actual
     /// program.
     has_shell: bool,
+    /// The settings and variables that the child was started with.
+    started_with: Option<(Process, Vec<(String, String)>)>,
+    /// Whether a file has changed since the child was started or notified. This outlasts a reload, after which the file
+    /// would appear unchanged.
+    pub(super) is_outdated: bool,
 }
 
 impl Child {
@@ -31,13 +68,24 @@ impl Child {
         self.handler.is_some()
     }
 
+    /// Whether the child is running, and was started with these settings.
+    pub(super) fn runs_with(&self, process: &Process, variables: &[(String, String)]) -> bool {
+        self.is_running()
+            && self
+                .started_with
+                .as_ref()
+                .is_some_and(|(old, old_variables)| old == process && old_variables == variables)
+    }
+
     /// Starts the child process, if a command is configured.
     pub(super) fn start(&mut self, process: &Process, variables: &[(String, String)]) -> anyhow::Result<()> {
         let Some(line) = process.enabled_line() else { return Ok(()) };
-        let stopping = [Signal::INT, Signal::TERM, process.kill_signal];
-        let mut others = vec![Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
-        others.extend(process.reload_signal);
-        others.retain(|signal| *signal != process.kill_signal);
+        let stopping = [&STOPPING, process.kill_signal.as_slice()].concat();
+        let mut others = application_signals();
+        if let Reload::Signal(signal) = process.reload {
+            others.push(signal);
+        }
+        others.retain(|signal| Some(*signal) != process.kill_signal);
         let path = process.environment.path();
         let mut command =
             line.command_with(path.as_deref(), Signals { stopping: &stopping, others: &others });
@@ -47,6 +95,8 @@ impl Child {
         let start = if std::io::stdin().is_terminal() { Handler::start_at_terminal } else { Handler::start };
         let handler = start(command).with_context(|| format!("cannot start `{line}`"))?;
         self.handler = Some(handler);
+        self.started_with = Some((process.clone(), variables.to_vec()));
+        self.is_outdated = false;
         Ok(())
     }
 
@@ -79,7 +129,7 @@ impl Child {
     ) -> anyhow::Result<()> {
         let mut missed: Vec<Signal> = Vec::new();
         if let Some(mut handler) = self.handler.take() {
-            let mut ending = pin!(handler.end(process.kill_signal, process.kill_timeout));
+            let mut ending = pin!(terminate(&mut handler, process));
             loop {
                 tokio::select! {
                     () = &mut ending => break,
@@ -108,10 +158,18 @@ impl Child {
         let Some(mut handler) = self.handler.take() else { return };
         let asked_again = async { while Some(signals.next().await) != impatient {} };
         tokio::select! {
-            () = handler.end(process.kill_signal, process.kill_timeout) => {}
+            () = terminate(&mut handler, process) => {}
             () = asked_again => {}
         }
     }
+}
+
+/// Sends the kill signal, if there is one, and SIGKILL after the timeout.
+async fn terminate(handler: &mut Handler, process: &Process) {
+    if process.kill_signal.is_none() {
+        drop(tokio::time::timeout(process.kill_timeout, handler.wait()).await);
+    }
+    handler.end(process.kill_signal.unwrap_or(Signal::KILL), process.kill_timeout).await;
 }
 
 fn exit_code(status: ExitStatus) -> u8 {

@@ -8,6 +8,7 @@ mod draft;
 mod flags;
 mod keys;
 mod process;
+mod reaper;
 mod supervise;
 mod values;
 
@@ -47,5 +48,5 @@ fn render(args: &Args) -> Result<u8, Failure> {
     Draft::check_flags(args).map_err(with(EXIT_FLAGS))?;
     let draft = Draft::read(args).map_err(with(EXIT_CONFIGURATION))?;
     let level = draft.log_level().and_then(logging::start).map_err(with(EXIT_CONFIGURATION))?;
-    block_on(supervise::run(args, draft, &level)).map_err(with(EXIT_RUN))
+    reaper::run(|| block_on(supervise::run(args, draft, &level))).map_err(with(EXIT_RUN))
 }

@@ -12,17 +12,25 @@ use crate::render::Environment;
 /// Default time that the process gets to stop, as in consul-template.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How the process is notified that a file has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reload {
+    Restart,
+    Signal(Signal),
+    /// The process watches its files itself, or a template's command notifies it.
+    Nothing,
+}
+
 /// The settings of an `exec` block.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Process {
     /// The command to run.
     pub(super) line: Option<Line>,
     is_enabled: bool,
     pub(super) environment: Environment,
-    /// Signal sent when a file changes; without one, the process is restarted.
-    pub(super) reload_signal: Option<Signal>,
-    /// Signal that stops the process.
-    pub(super) kill_signal: Signal,
+    pub(super) reload: Reload,
+    /// Signal that stops the process; without one, the process is only killed after the timeout.
+    pub(super) kill_signal: Option<Signal>,
     /// Time that the process gets to stop before it is killed.
     pub(super) kill_timeout: Duration,
     /// Maximum random delay before the process is notified of a change.
@@ -37,8 +45,8 @@ impl Default for Process {
             line: None,
             is_enabled: true,
             environment: Environment::default(),
-            reload_signal: None,
-            kill_signal: Signal::INT,
+            reload: Reload::Restart,
+            kill_signal: Some(Signal::INT),
             kill_timeout: KILL_TIMEOUT,
             splay: Duration::ZERO,
             time_max: None,
@@ -53,8 +61,10 @@ impl Process {
             "command" => self.line = values::line(item)?,
             "enabled" => self.is_enabled = item.boolean()?,
             "timeout" => self.time_max = Some(item.duration()?),
-            "reload_signal" => self.reload_signal = values::signal(item)?,
-            "kill_signal" => self.kill_signal = values::signal(item)?.unwrap_or(Signal::INT),
+            "reload_signal" if values::is_null_signal(item) => self.reload = Reload::Nothing,
+            "reload_signal" => self.reload = values::signal(item)?.map_or(Reload::Restart, Reload::Signal),
+            "kill_signal" if values::is_null_signal(item) => self.kill_signal = None,
+            "kill_signal" => self.kill_signal = values::signal(item)?.or(Some(Signal::INT)),
             "kill_timeout" => self.kill_timeout = item.duration()?,
             "splay" => self.splay = item.duration()?,
             "env.pristine" => self.environment.pristine = item.boolean()?,

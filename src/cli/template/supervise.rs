@@ -8,9 +8,10 @@ use sd_notify::NotifyState;
 use tokio::time::Instant;
 
 use super::EXIT_INTERRUPTED;
-use super::child::Child;
+use super::child::{Child, forwarded_signals};
 use super::draft::Draft;
 use super::flags::Args;
+use super::process::Reload;
 use crate::cli::logging::Level;
 use crate::cli::signals::ForwardedSignals;
 use crate::cli::{EXIT_FINE, Output};
@@ -18,18 +19,6 @@ use crate::hint::causes;
 use crate::host::pid_file::PidFile;
 use crate::render::{Progress, Renderer};
 use crate::tasks::{Spawner, Tasks};
-
-/// Signals that are forwarded to the child, unless configured as the kill or reload signal.
-const PASSED: [Signal; 8] = [
-    Signal::INT,
-    Signal::TERM,
-    Signal::HUP,
-    Signal::QUIT,
-    Signal::USR1,
-    Signal::USR2,
-    Signal::CONT,
-    Signal::WINCH,
-];
 
 /// A renderer that is ready to run, with its settings.
 struct PreparedRenderer {
@@ -85,7 +74,7 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
         return Ok(EXIT_FINE);
     }
     let _pid_file = prepared.draft.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let mut signals = ForwardedSignals::catch(&PASSED)?;
+    let mut signals = ForwardedSignals::catch(&forwarded_signals())?;
     signals.catch_also(&prepared.draft.own_signals())?;
     let mut child = Child::default();
     let read_again = |signals: &mut ForwardedSignals| {
@@ -104,7 +93,8 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
     }
 }
 
-/// Runs the templates. A child left running from before a reload is restarted once all files are rendered.
+/// Runs the templates. A child left running from before a reload is not touched until all files are
+/// rendered. It is then restarted if its settings have changed, or notified if a file has changed.
 async fn supervise(
     prepared: PreparedRenderer,
     child: &mut Child,
@@ -141,8 +131,10 @@ async fn supervise(
                             tokio::select! {
                                 biased;
                                 _ = at_work.lock() => {}
-                                _ = &mut rendering, if is_rendering => {}
+                                // A failed pass does not report the files that it has changed.
+                                done = &mut rendering, if is_rendering => child.is_outdated |= done.is_err(),
                             }
+                            child.is_outdated |= progress.borrow().changes > seen.changes;
                             return Ok(StopReason::Reloaded(Box::new(new)));
                         }
                         Err(error) => tracing::error!("{}; keeping the current configuration", causes(&error)),
@@ -163,25 +155,28 @@ async fn supervise(
             }
             () = until(tell_at) => {
                 tell_at = None;
-                if let Some(signal) = draft.exec.reload_signal {
-                    child.signal(signal);
-                } else {
-                    child.restart(&draft.exec, &variables, signals, draft.kill_signal).await?;
+                child.is_outdated = false;
+                match draft.exec.reload {
+                    Reload::Restart => child.restart(&draft.exec, &variables, signals, draft.kill_signal).await?,
+                    Reload::Signal(signal) => child.signal(signal),
+                    Reload::Nothing => {}
                 }
             }
             Ok(()) = progress.changed() => {
                 let now = *progress.borrow_and_update();
+                child.is_outdated |= now.changes > seen.changes;
                 if now.is_complete && !seen.is_complete {
+                    tracing::info!("all templates are rendered");
                     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
                         tracing::debug!("cannot report to systemd: {error}");
                     }
                     if draft.is_preview() {
                         child.end(&draft.exec, signals, draft.kill_signal).await;
-                    } else {
+                    } else if !child.runs_with(&draft.exec, &variables) {
                         child.restart(&draft.exec, &variables, signals, draft.kill_signal).await?;
                     }
-                } else if now.is_complete && now.changes > seen.changes && child.is_running() {
-                    // A child that was started before a reload is not notified until rendering is complete.
+                }
+                if now.is_complete && child.is_outdated && child.is_running() {
                     // Further changes do not postpone a pending notification.
                     tell_at.get_or_insert_with(|| Instant::now() + random_below(draft.exec.splay));
                 }

@@ -16,16 +16,24 @@ const MAX_FACTOR: u32 = 4;
 /// Largest valid file mode, with all permission bits set.
 const MODE_MAX: i64 = 0o7777;
 
-/// Parses a signal name such as `SIGHUP`; an empty string means none.
+/// Parses a signal name such as `SIGHUP`; an empty string and `SIGNULL` mean none.
 pub(super) fn signal(item: Item<'_>) -> Converted<Option<Signal>> {
     let text = item.text()?.trim().to_ascii_uppercase();
-    if text.is_empty() {
+    if text.is_empty() || is_null_signal(item) {
         return Ok(None);
     }
     let name = if text.starts_with("SIG") { text.clone() } else { format!("SIG{text}") };
+    if name == "SIGIOT" {
+        return Ok(Some(Signal::ABORT));
+    }
     let number = nix::sys::signal::Signal::from_str(&name).ok().map(|signal| signal as i32);
     let signal = number.and_then(Signal::from_named_raw);
     signal.map(Some).ok_or_else(|| format!("{text} is not a signal; use a name such as SIGHUP"))
+}
+
+/// Whether the value is `SIGNULL`, which is consul-template's name for sending no signal.
+pub(super) fn is_null_signal(item: Item<'_>) -> bool {
+    item.text().is_ok_and(|text| matches!(text.trim().to_ascii_uppercase().as_str(), "SIGNULL" | "NULL"))
 }
 
 /// Parses `5s`, `5s:10s`, or a block with `min` and `max`.

@@ -1,6 +1,7 @@
 //! Tests `corediscover template`, also available as `consul-template`, against a real agent.
 
 mod cases;
+mod child;
 mod command_line;
 mod files;
 mod following;
