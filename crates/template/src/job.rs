@@ -57,6 +57,9 @@ impl Job {
             }
         };
         let template = Template::parse(&name, text, &settings.options)?;
+        for warning in template.warnings() {
+            tracing::warn!("{warning}");
+        }
         let mut quiet = QuiescenceTimer::default();
         quiet.changed(now, None);
         Ok(Self {

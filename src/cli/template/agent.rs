@@ -43,6 +43,11 @@ impl AgentDraft {
         Ok(())
     }
 
+    /// Uses HTTPS unless it is disabled explicitly.
+    pub(super) fn encrypt_by_default(&mut self) {
+        self.is_encrypted.get_or_insert(true);
+    }
+
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         let address = if self.address.is_empty() { Address::default() } else { self.address.parse()? };
         let address = if self.is_encrypted() { address.with_tls() } else { address };

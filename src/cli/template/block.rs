@@ -45,11 +45,10 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// Parses `IN:OUT:COMMAND`. As in consul-template, a single letter before a colon is a drive letter and
-    /// belongs to the path.
+    /// Parses `IN:OUT:COMMAND`. Only the command may contain colons.
     pub(super) fn of_flag(text: &str) -> Converted<Self> {
-        let (source, rest) = path(text);
-        let (destination, command) = path(rest);
+        let (source, rest) = text.split_once(':').unwrap_or((text, ""));
+        let (destination, command) = rest.split_once(':').unwrap_or((rest, ""));
         if source.trim().is_empty() {
             return Err("expected IN:OUT or IN:OUT:COMMAND".to_owned());
         }
@@ -150,19 +149,6 @@ impl Block {
     }
 }
 
-/// Splits off the path before the next colon, allowing for a drive letter.
-fn path(text: &str) -> (&str, &str) {
-    let mut letters = text.chars();
-    let has_drive = letters.next().is_some_and(|letter| letter.is_ascii_alphabetic())
-        && letters.next() == Some(':')
-        && letters.next().is_some_and(|letter| letter != ':');
-    let begin = if has_drive { 2 } else { 0 };
-    match text[begin..].find(':') {
-        Some(end) => (&text[..begin + end], &text[begin + end + 1..]),
-        None => (text, ""),
-    }
-}
-
 fn check(item: Item<'_>) -> Converted<Option<Line>> {
     let line = values::line(item)?;
     if line.as_ref().is_some_and(|line| !line.to_string().contains(PATH_PLACE)) {
@@ -198,8 +184,8 @@ mod tests {
             ("in:out:nginx -s reload", "in", "out", Some("nginx -s reload")),
             ("in:out:curl http://a:80/::x", "in", "out", Some("curl http://a:80/::x")),
             ("in:out: a b ", "in", "out", Some(" a b ")),
-            ("in:c:command", "in", "c:command", None),
-            ("c:in:out", "c:in", "out", None),
+            ("in:c:command", "in", "c", Some("command")),
+            ("c:in:out", "c", "in", Some("out")),
             ("in:out:", "in", "out", None),
         ] {
             let settings = Block::of_flag(text).unwrap().settings(&COMMON, false).unwrap();

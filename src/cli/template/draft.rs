@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use super::agent::AgentDraft;
 use super::block::{Block, TemplateDefaults};
 use super::flags::{Args, CONFIG};
-use super::keys::{KEYS, TEMPLATE_KEYS};
+use super::keys::{KEYS, MOVED_KEYS, TEMPLATE_KEYS};
 use super::process::Process;
 use super::values;
 use crate::cli::settings_file;
@@ -69,7 +69,7 @@ pub(super) struct Draft {
     pub(super) reload_signal: Option<Signal>,
     pub(super) pid_file: Option<PathBuf>,
     pub(super) parse_only: bool,
-    /// Warnings about keys that are accepted but have no effect.
+    /// Warnings about keys that are deprecated or have no effect.
     pub(super) warnings: Vec<String>,
     asking: QuerySettings,
     is_asked_again: bool,
@@ -247,9 +247,19 @@ impl Draft {
 
     /// Applies the content of an HCL or JSON file.
     fn take_file(&mut self, name: &str, text: &str) -> anyhow::Result<()> {
-        let (object, lines) = parse(text).with_context(|| format!("cannot parse {name}"))?;
-        let value = Value::Object(object);
+        let (mut object, lines) = parse(text).with_context(|| format!("cannot parse {name}"))?;
         let (mut notes, mut templates) = (Diagnostics::default(), Vec::new());
+        // The moved keys are applied first, so that the `consul` block takes precedence.
+        object.retain(|written, value| {
+            let Some(key) = MOVED_KEYS.iter().find(|key| key.eq_ignore_ascii_case(written)) else {
+                return true;
+            };
+            if !value.is_null() {
+                self.take_moved(name, key, Item { value, lines: lines.of(written) }, &mut notes);
+            }
+            false
+        });
+        let value = Value::Object(object);
         notes.read(KEYS, "", Item { value: &value, lines: &lines }, &mut |key, item| {
             if key == "template" {
                 templates.extend(item.elements());
@@ -259,7 +269,14 @@ impl Draft {
         });
         for item in templates {
             let mut block = Block::default();
-            notes.read(TEMPLATE_KEYS, "", item, &mut |key, item| block.set(key, item));
+            notes.read(TEMPLATE_KEYS, "", item, &mut |key, item| {
+                if key == "perms" {
+                    let line =
+                        text.lines().flat_map(|line| line.split('\r')).nth(item.line().saturating_sub(1));
+                    values::check_mode_is_octal(item, line.unwrap_or_default())?;
+                }
+                block.set(key, item)
+            });
             self.blocks.push(block);
         }
         if !notes.without_effect.is_empty() {
@@ -273,6 +290,26 @@ impl Draft {
         let errors: Vec<String> =
             notes.errors.iter().map(|(line, error)| format!("line {line}: {error}")).collect();
         bail!("{name}: {}", errors.join("; "))
+    }
+
+    /// Applies one of the [`MOVED_KEYS`], and warns with the name of its successor.
+    fn take_moved(&mut self, file: &str, key: &str, item: Item<'_>, notes: &mut Diagnostics) {
+        let is_interval = key == "retry" && !item.single().value.is_object();
+        let successor = if is_interval { "consul.retry.backoff".to_owned() } else { format!("consul.{key}") };
+        let line = item.line();
+        self.warnings
+            .push(format!("{file}: line {line}: the top-level key `{key}` is deprecated; use `{successor}`"));
+        if find(KEYS, &successor) == Row::Group {
+            notes.read(KEYS, &successor, item, &mut |key, item| {
+                // In the top-level block, `verify` implies HTTPS. Ignoring that would send the token unencrypted.
+                if key == "consul.ssl.verify" {
+                    self.agent.encrypt_by_default();
+                }
+                self.set(key, item)
+            });
+        } else if let Err(wrong) = self.set(&successor, item) {
+            notes.errors.push((line, format!("{key}: {wrong}")));
+        }
     }
 
     fn set(&mut self, name: &str, item: Item<'_>) -> Converted<()> {

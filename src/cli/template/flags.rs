@@ -94,6 +94,8 @@ const FLAGS: &[Flag] = &[
     flag("consul-transport-disable-keep-alives", Switch, "consul.transport", ""),
     flag("consul-transport-max-idle-conns-per-host", Value("NUMBER"), "consul.transport", ""),
     flag("consul-transport-tls-handshake-timeout", Value("TIME"), "consul.transport", ""),
+    flag("reap", Switch, "reap", ""),
+    flag("dump-signal", Value("SIGNAL"), "dump_signal", ""),
     flag("dedup", Switch, "deduplicate", ""),
     flag("log-file", Value("PATH"), "log_file", ""),
     flag("log-rotate-bytes", Value("NUMBER"), "log_file", ""),

@@ -59,7 +59,12 @@ pub(super) const KEYS: Keys = &[
     ("telemetry", NoEffect),
     ("vault", NoEffect),
     ("nomad", NoEffect),
+    ("reap", NoEffect),
+    ("dump_signal", NoEffect),
 ];
+
+/// Top-level keys of early consul-template releases that are now in the `consul` block.
+pub(super) const MOVED_KEYS: [&str; 4] = ["auth", "retry", "ssl", "token"];
 
 /// Keys of a `template` block.
 pub(super) const TEMPLATE_KEYS: Keys = &[

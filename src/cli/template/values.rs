@@ -105,6 +105,23 @@ pub(super) fn mode(item: Item<'_>) -> Converted<Option<u32>> {
     Ok(Some(mode).filter(|mode| *mode != 0))
 }
 
+/// Rejects a mode such as `644`, which lacks the leading zero and is therefore decimal. `line` is the line that it is
+/// written on. Deliberate decimal modes, such as JSON's 420 for 0644, do not look like permissions and are accepted.
+pub(super) fn check_mode_is_octal(item: Item<'_>, line: &str) -> Converted<()> {
+    let Some(number) = item.single().value.as_u64() else { return Ok(()) };
+    let Ok(intended @ 0o400..=0o7777) = u32::from_str_radix(&number.to_string(), 8) else { return Ok(()) };
+    // Usually, all access includes reading, and the owner has at least as much as the group, and the group as others.
+    let classes = [0, 3, 6].map(|shift| (intended >> shift) & 0o7);
+    let looks_like_permissions = classes.is_sorted() && classes.iter().all(|class| matches!(class, 0 | 4..));
+    let sets_sticky_bit = number & 0o1000 != 0;
+    if (looks_like_permissions || sets_sticky_bit) && !line.contains(&format!("0{number:o}")) {
+        return Err(format!(
+            "{number} is a decimal number, which means mode 0{number:o}; write 0{number}, or \"0{number}\" in JSON"
+        ));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -119,3 +119,45 @@ fn acts_as_consul_template_when_invoked_by_that_name() {
     assert_eq!((code, text.as_str()), (0, ""));
     assert!(errors.contains("deduplicate has no effect") && !errors.contains("vault"), "{errors}");
 }
+
+#[test]
+fn a_single_letter_in_the_template_flag_is_a_file_name() {
+    let fixture = Fixture::without_agent();
+    fixture.write("i", "text");
+    assert_eq!(fixture.run(&["-once", "-template", "i:o:cat o"]), (0, "text".to_owned(), String::new()));
+}
+
+#[test]
+fn names_from_early_releases_work_and_the_warning_names_their_successors() {
+    let fixture = Fixture::new();
+    fixture.put("a", "1");
+    fixture.write(
+        "in.ctmpl",
+        r#"{{ key_or_default "a" "x" }} {{ key_or_default "b" "x" }} {{ key_exists "a" }}"#,
+    );
+    let (_, _, errors) = fixture.run(&["-once", "-template", "in.ctmpl:out"]);
+    assert_eq!(fixture.read("out").as_deref(), Some("1 x true"), "{errors}");
+    assert!(
+        errors.contains("in.ctmpl:1:4: the function `key_or_default` is deprecated; use `keyOrDefault`"),
+        "{errors}"
+    );
+    for (config, variable, warning) in [
+        (
+            r#"token = "old""#,
+            "TOKEN=old",
+            "line 1: the top-level key `token` is deprecated; use `consul.token`",
+        ),
+        (r#"{"consul": {"token": "new"}, "token": "old"}"#, "TOKEN=new", "`consul.token`"),
+        (r#"auth { username = "a" password = "b" }"#, "AUTH=a:b", "`consul.auth`"),
+        ("ssl { verify = false }", "SSL=true", "`consul.ssl`"),
+        ("ssl { enabled = false verify = false }", "SSL=false", "`consul.ssl`"),
+        (r#"retry = "10s""#, "", "`consul.retry.backoff`"),
+        ("retry { attempts = 3 }", "", "`consul.retry`"),
+        ("reap = true", "", "no effect: reap"),
+    ] {
+        fixture.write("config", config);
+        let (code, environment, errors) = fixture.run(&["-once", "-config", "config", "-exec", "env"]);
+        assert!(code == 0 && errors.contains(warning), "{config}: {errors}");
+        assert!(environment.contains(&format!("CONSUL_HTTP_{variable}")), "{config}: {environment}");
+    }
+}

@@ -123,3 +123,29 @@ fn diff_shows_line_endings_and_bytes_that_are_not_utf8() {
         assert_eq!(output.stdout, [b"--- out\n+++ out (new)\n@@ -1,1 +1,1 @@\n", lines].concat(), "{new:?}");
     }
 }
+
+#[test]
+fn permissions_without_a_leading_zero_are_refused() {
+    let fixture = Fixture::without_agent();
+    let hcl = r#"template { contents = "x" destination = "out" perms = MODE }"#;
+    let json = r#"{"template": {"contents": "x", "destination": "out", "perms": MODE}}"#;
+    let run = |config: &str, perms: &str| {
+        fixture.write("config", &config.replace("MODE", perms));
+        fixture.run(&["-once", "-config", "config"])
+    };
+    for perms in ["644", "600", "711", "400", "440", "500", "2755", "4755"] {
+        for (code, _, errors) in [run(hcl, perms), run(json, perms)] {
+            assert!(code == 15 && errors.contains(&format!("write 0{perms},")), "{perms}: {errors}");
+        }
+    }
+    for (config, perms, want) in [
+        (hcl, "0764", 0o764),
+        (hcl, "02640", 0o2640),
+        (hcl, "\"600\"", 0o600),
+        (&*format!("\r\n\r{hcl}"), "0764", 0o764),
+        (json, "420", 0o644),
+        (json, "504", 0o770),
+    ] {
+        assert_eq!((run(config, perms).0, mode(&fixture, "out")), (0, want), "{perms}");
+    }
+}

@@ -96,7 +96,7 @@ pub struct Template(Body);
 
 #[derive(Debug)]
 enum Body {
-    Go(Source),
+    Go(Box<Source>),
     Tera(Box<native::Engine>),
 }
 
@@ -143,24 +143,38 @@ impl Template {
         }
         let or = |own: &'_ String, usual: &str| if own.is_empty() { usual.to_owned() } else { own.clone() };
         let (left, right) = (or(&options.left_delimiter, "{{"), or(&options.right_delimiter, "}}"));
-        let trees = syntax::parse(text, left.as_bytes(), right.as_bytes()).map_err(|fault| {
-            let (line, column) = error::position(text, fault.at);
-            TemplateError {
-                phase: Phase::Parse,
-                file: name.to_owned(),
-                line,
-                column,
-                context: String::new(),
-                message: fault.message,
-                missing: BTreeSet::new(),
-            }
-        })?;
-        Ok(Self(Body::Go(Source {
+        let (trees, deprecated) =
+            syntax::parse(text, left.as_bytes(), right.as_bytes()).map_err(|fault| {
+                let (line, column) = error::position(text, fault.at);
+                TemplateError {
+                    phase: Phase::Parse,
+                    file: name.to_owned(),
+                    line,
+                    column,
+                    context: String::new(),
+                    message: fault.message,
+                    missing: BTreeSet::new(),
+                }
+            })?;
+        let warnings = deprecated.into_iter().map(|(function, (successor, at))| {
+            let (line, column) = error::position(text, at);
+            format!("{name}:{line}:{column}: the function `{function}` is deprecated; use `{successor}`")
+        });
+        Ok(Self(Body::Go(Box::new(Source {
             name: name.to_owned(),
             text: text.to_vec(),
             trees,
+            warnings: warnings.collect(),
             options: options.clone(),
-        })))
+        }))))
+    }
+
+    /// Warnings about the deprecated functions that the template uses.
+    pub(crate) fn warnings(&self) -> &[String] {
+        match &self.0 {
+            Body::Go(source) => &source.warnings,
+            Body::Tera(_) => &[],
+        }
     }
 
     /// Renders the template with the data that is currently available.

@@ -113,9 +113,18 @@ static BY_NAME: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     all
 });
 
-/// Looks up a function by name.
+/// The current name of a function that early consul-template releases called `name`.
+pub(crate) fn successor(name: &str) -> Option<&'static str> {
+    match name {
+        "key_exists" => Some("keyExists"),
+        "key_or_default" => Some("keyOrDefault"),
+        _ => None,
+    }
+}
+
+/// Looks up a function by its current or former name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
-    BY_NAME.get(name)
+    BY_NAME.get(successor(name).unwrap_or(name))
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Function> {

@@ -27,6 +27,7 @@ pub(crate) struct Source {
     pub(crate) name: String,
     pub(crate) text: Vec<u8>,
     pub(crate) trees: Trees,
+    pub(crate) warnings: Vec<String>,
     pub(crate) options: Options,
 }
 

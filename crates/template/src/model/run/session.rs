@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::error::LIMIT_ADVICE;
-use super::super::functions::{Function, Outcome, Patterns, Run};
+use super::super::functions::{Function, Outcome, Patterns, Run, successor};
 use super::super::value::types::MAP;
 use super::super::value::{Map, Value};
 use super::super::{Answer, Facts, Options, Question, Rendered};
@@ -127,7 +127,7 @@ impl<'t> Session<'t> {
     pub(crate) fn call(&mut self, function: &Function, values: &[Value]) -> Outcome {
         let is_denied = self.options.function_denylist.iter().any(|denied| match denied.strip_suffix('*') {
             Some(start) => function.name.starts_with(start),
-            None => function.name == denied,
+            None => function.name == successor(denied).unwrap_or(denied),
         });
         if is_denied {
             return Err("function is disabled".to_owned());

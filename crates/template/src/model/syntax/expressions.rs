@@ -141,7 +141,7 @@ impl Parser<'_> {
     fn term(&mut self) -> Parsed<Option<Operand>> {
         let token = self.peek_after_space().clone();
         let term = match token.kind {
-            Kind::Identifier => Term::Function(self.function(&token.lossy())?),
+            Kind::Identifier => Term::Function(self.function(&token.lossy(), token.at)?),
             Kind::Dot => Term::Dot,
             Kind::Keyword if token.is("nil") => Term::Nil,
             Kind::Variable => {
@@ -176,7 +176,10 @@ impl Parser<'_> {
         read.or_else(|reason| self.fault(reason))
     }
 
-    fn function(&self, name: &str) -> Parsed<&'static Function> {
+    fn function(&mut self, name: &str, at: usize) -> Parsed<&'static Function> {
+        if let Some(successor) = functions::successor(name) {
+            self.deprecated.entry(name.to_owned()).or_insert((successor, at));
+        }
         match functions::find(name) {
             Some(function) => Ok(function),
             None => self.fault(format!("function {} not defined", quote(name.as_bytes()))),

@@ -1,6 +1,6 @@
 //! Builds the syntax tree of a Go template. Error messages match Go's.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::super::value::Text;
 use super::lexer::{Kind, Token, tokens};
@@ -13,6 +13,9 @@ const DEPTH_MAX: usize = 100;
 
 /// The templates in a file, by name. The main template has the empty name.
 pub(crate) type Trees = HashMap<Text, List>;
+
+/// The deprecated function names in a file, each with its successor and the byte offset of its first use.
+pub(crate) type Deprecated = BTreeMap<String, (&'static str, usize)>;
 
 /// A syntax error and its byte offset.
 #[derive(Debug)]
@@ -52,10 +55,11 @@ pub(super) struct Parser<'t> {
     ranges: usize,
     pub(super) depth: usize,
     trees: Trees,
+    pub(super) deprecated: Deprecated,
 }
 
 /// Parses a template with the delimiters `left` and `right`.
-pub(crate) fn parse(text: &[u8], left: &[u8], right: &[u8]) -> Result<Trees, Fault> {
+pub(crate) fn parse(text: &[u8], left: &[u8], right: &[u8]) -> Result<(Trees, Deprecated), Fault> {
     let mut parser = Parser {
         tokens: tokens(text, left, right),
         next: 0,
@@ -67,10 +71,11 @@ pub(crate) fn parse(text: &[u8], left: &[u8], right: &[u8]) -> Result<Trees, Fau
         ranges: 0,
         depth: 0,
         trees: Trees::new(),
+        deprecated: Deprecated::new(),
     };
     let root = parser.root()?;
     parser.add(Text::default(), root)?;
-    Ok(parser.trees)
+    Ok((parser.trees, parser.deprecated))
 }
 
 /// Whether `list` contains only whitespace.
