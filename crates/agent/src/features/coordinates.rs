@@ -32,6 +32,8 @@ pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
     let mut estimator = Estimator::new(seed);
     round_trips.set_note(note(estimator.coordinate()));
     let mut due = tokio::time::interval(WRITE_INTERVAL);
+    // The first tick would be immediate, when nothing has been measured yet.
+    due.reset();
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
