@@ -10,6 +10,7 @@ mod features;
 mod formation;
 pub mod handle;
 pub mod http;
+mod join_address;
 mod keys;
 pub mod leader;
 pub mod local;

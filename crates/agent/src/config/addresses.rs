@@ -15,7 +15,7 @@ use corediscover_model::address::{
 
 use super::HttpAddress;
 use super::fragment::Fragment;
-use crate::membership::join_warning;
+use crate::join_address::join_warning;
 
 /// The agent's listen and advertise addresses.
 pub(super) struct Addresses {

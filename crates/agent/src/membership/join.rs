@@ -9,8 +9,9 @@ use corediscover_model::membership::{MemberStatus, OtherCluster};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use super::{Gossip, Joining, addresses};
+use super::{Gossip, Joining};
 use crate::handle::JoinReport;
+use crate::join_address;
 
 /// Initial delay between join rounds. Machines that boot at the same time find each other in the second round.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
@@ -119,7 +120,7 @@ async fn configured(gossip: &Gossip, wishes: &Joining) -> BTreeSet<SocketAddr> {
     let default_port = gossip.own_addresses[0].port();
     let mut addresses = BTreeSet::new();
     for text in &wishes.retry_join {
-        match addresses::resolve(text, default_port).await {
+        match join_address::resolve(text, default_port).await {
             Ok(found) => addresses.extend(found),
             Err(error) => debug!("{error:#}"),
         }

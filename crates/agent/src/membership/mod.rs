@@ -2,7 +2,6 @@
 //!
 //! One task owns the state machine; other parts use a [`Gossip`] handle. The rules of the protocol are in the model.
 
-mod addresses;
 mod driver;
 mod flaps;
 mod join;
@@ -36,11 +35,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-pub(crate) use self::addresses::{join_warning, without_credentials};
 use self::driver::{Command, Driver, Traffic};
 use self::secured::GossipSecurity;
 pub use self::secured::{Found, PeerIdentity};
 use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
+use crate::join_address::{self, without_credentials};
 
 /// Gossip's port, UDP and TCP (Consul's `serf_lan`).
 pub const PORT: u16 = 8301;
@@ -303,7 +302,7 @@ impl Gossip {
     pub async fn join(&self, addresses: &[String]) -> JoinReport {
         let default_port = self.own_addresses[0].port();
         let outcomes = join_all(addresses.iter().map(|text| async move {
-            match addresses::resolve(text, default_port).await {
+            match join_address::resolve(text, default_port).await {
                 Ok(found) => join_all(found.into_iter().map(|to| self.join_address(to))).await,
                 Err(error) => vec![Err((without_credentials(text).to_owned(), format!("{error:#}")))],
             }

@@ -27,6 +27,7 @@ use crate::config::{Definition, HttpAddress, Settings};
 use crate::consensus::Server;
 use crate::dns::{DnsSettings, Strategy};
 use crate::handle::{Consensus, Identity, ReloadRequest, Replica};
+use crate::join_address::without_credentials;
 use crate::{acl, http, local};
 
 /// File that is locked while an agent uses the data directory.
@@ -248,7 +249,7 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
         ("HTTPSPort", port(settings.ports.https)),
         (IGNORED_PROTECTION, json!(settings.ignored_protection)),
         ("NodeName", json!(settings.node_name)),
-        ("RetryJoinLAN", json!(settings.retry_join)),
+        ("RetryJoinLAN", settings.retry_join.iter().map(|text| without_credentials(text)).collect()),
         ("SerfAdvertiseAddrLAN", json!(format!("tcp://{gossip}"))),
         ("SerfPortLAN", json!(settings.ports.serf_lan)),
         ("ServerMode", json!(settings.server)),

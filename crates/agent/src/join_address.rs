@@ -21,7 +21,7 @@ struct HostPort<'a> {
 }
 
 /// Resolves `text` (a host with an optional port) to all its socket addresses.
-pub(super) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec<SocketAddr>> {
+pub(crate) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec<SocketAddr>> {
     let HostPort { host, port } = parse(text, default_port)?;
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
@@ -40,7 +40,7 @@ pub(super) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec
 
 /// Returns a warning if no agent can ever be joined at `text`. Host names are not resolved.
 pub(crate) fn join_warning(text: &str) -> Option<String> {
-    let error = parse(text, super::PORT).err()?;
+    let error = parse(text, 0).err()?;
     Some(format!("retry_join: {}, so the agent cannot join through this entry; {ADVICE}", causes(&error)))
 }
 
