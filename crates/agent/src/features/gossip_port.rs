@@ -15,16 +15,13 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::handle::{AgentHandle, Order, ReadMode};
-use crate::leader::Connectivity;
+use crate::leader::{Connectivity, UNANSWERED_MAX};
 
 /// Interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1024);
 /// Consecutive equal results required for a report. A few occur normally right after this machine, or
 /// its only peer, has started.
 const CONFIRMATIONS_MIN: u32 = 5;
-/// How long all gossip probes may fail before outgoing packets are tested. The test must end before gossip marks
-/// the other members as failed, which takes 4 s when no member confirms the suspicion.
-const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 /// Timeout for another agent's response on its gossip port while all gossip probes fail.
 const RESPONSE_WAIT_SHORT: Duration = Duration::from_secs(1);
 /// How long the port may receive nothing before it is considered blocked. Normally a member is probed about
@@ -145,8 +142,7 @@ async fn report(agent: &AgentHandle, found: Option<&GossipPort>) {
     }
 }
 
-/// Transfers leadership, because a leader cut off from gossip would mark every machine as failed and remove
-/// all services from DNS.
+/// Transfers leadership, because a leader cut off from gossip cannot detect which machines have failed.
 async fn give_up_lead(agent: &AgentHandle) {
     let raft = agent.consensus.status().await;
     let leads = raft.leader_name.as_ref() == Some(&agent.identity.node_name);

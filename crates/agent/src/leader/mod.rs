@@ -39,6 +39,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const NODES_SETTLE: Duration = Duration::from_millis(500);
 /// Delay after a reconciliation, per member, so that machines that join together are written in one batch.
 const RECONCILE_PACE: Duration = Duration::from_micros(200);
+/// How long all gossip probes may fail before this agent suspects its own network. Gossip needs at least as long
+/// to mark a silent member as failed.
+pub(crate) const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 
 /// The members from gossip, updated on each change.
 pub type MembersReceiver = watch::Receiver<MemberList>;
@@ -61,8 +64,22 @@ pub fn start(
     leading: watch::Receiver<bool>,
     spawner: &Spawner,
 ) {
+    start_with(|| None, settings, replica, consensus, members, leading, spawner);
+}
+
+/// Like [`start`]. `unanswered_for` returns how long all of this agent's gossip probes have been failing.
+pub(crate) fn start_with(
+    unanswered_for: impl Fn() -> Option<Duration> + Send + Sync + 'static,
+    settings: Settings,
+    replica: Arc<Replica>,
+    consensus: Arc<dyn Consensus>,
+    members: MembersReceiver,
+    leading: watch::Receiver<bool>,
+    spawner: &Spawner,
+) {
+    let unanswered_for = Box::new(unanswered_for);
     let (seen, heard) = (MemberList::default(), BTreeSet::new());
-    let duties = LeaderTasks { settings, replica, consensus, members, leading, seen, heard };
+    let duties = LeaderTasks { settings, replica, consensus, members, leading, unanswered_for, seen, heard };
     spawner.start("leader", duties.run(spawner.stop_token()));
 }
 
@@ -72,6 +89,7 @@ struct LeaderTasks {
     consensus: Arc<dyn Consensus>,
     members: MembersReceiver,
     leading: watch::Receiver<bool>,
+    unanswered_for: Box<dyn Fn() -> Option<Duration> + Send + Sync>,
     /// The members at the last call of [`LeaderTasks::listen`].
     seen: MemberList,
     /// See [`LeaderView::heard`].
@@ -178,8 +196,21 @@ impl LeaderTasks {
         }
     }
 
+    /// Whether the failures that gossip reports must be this machine's own. A leader with other voters can write
+    /// only while some of them are running, and those would respond to its probes.
+    async fn is_cut_off(&self) -> bool {
+        let has_failures = self.seen.failed().next().is_some();
+        has_failures
+            && (self.unanswered_for)().is_some_and(|time| time >= UNANSWERED_MAX)
+            && self.consensus.status().await.peers.iter().filter(|peer| peer.voter).count() > 1
+    }
+
     async fn reconcile(&mut self, leading_for: Duration) -> anyhow::Result<()> {
         self.listen();
+        anyhow::ensure!(
+            !self.is_cut_off().await,
+            "this leader's gossip reaches no member, so it cannot determine which of them have failed"
+        );
         let members = self.seen.to_vec();
         let view = LeaderView {
             members: &members,

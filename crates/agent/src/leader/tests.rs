@@ -17,9 +17,10 @@ use corediscover_model::membership::{Member, MemberList, MemberStatus};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{Settings, follow_dead_nodes, start};
+use super::{Settings, follow_dead_nodes, start_with};
 use crate::handle::{
-    Consensus, ConsensusStatus, Freshness, NoLeader, ProposeError, ReadError, ReadMode, Replica, ServerRead,
+    Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError, ReadMode,
+    Replica, ServerRead,
 };
 use crate::testing::poll;
 
@@ -29,6 +30,8 @@ struct OneMachine {
     catalog: Mutex<Catalog>,
     fails: AtomicBool,
     proposals: AtomicUsize,
+    voters: AtomicUsize,
+    unanswered_for: Mutex<Option<Duration>>,
 }
 
 impl OneMachine {
@@ -68,7 +71,26 @@ impl Consensus for OneMachine {
     }
 
     async fn status(&self) -> ConsensusStatus {
-        unreachable!("not used by the leader's duties")
+        let voter = Peer {
+            id: 1,
+            name: String::new(),
+            address: String::new(),
+            voter: true,
+            leader: false,
+            incarnation: String::new(),
+        };
+        ConsensusStatus {
+            state: ConsensusState::Leader,
+            term: 1,
+            leader_address: None,
+            leader_name: None,
+            last_log_index: 0,
+            last_log_term: None,
+            commit_index: 0,
+            applied_index: 0,
+            peers: vec![voter; self.voters.load(Ordering::SeqCst)],
+            storage: None,
+        }
     }
 }
 
@@ -105,7 +127,9 @@ fn server_with(autopilot: Autopilot) -> Server {
     let tasks = Tasks::default();
     let settings = Settings { node_name: "me".to_owned(), datacenter: "dc1".to_owned(), autopilot };
     let replica = machine.replica.clone();
-    start(settings, replica, machine.clone(), receiver, is_leading, &tasks.spawner());
+    let prober = machine.clone();
+    let unanswered_for = move || *prober.unanswered_for.lock();
+    start_with(unanswered_for, settings, replica, machine.clone(), receiver, is_leading, &tasks.spawner());
     Server { machine, members: sender, leading, tasks }
 }
 
@@ -201,4 +225,21 @@ async fn every_agent_tracks_dead_members_and_bumps_the_replica_version() {
     sender.send_replace(members(&[("me", MemberStatus::Alive), ("Web", MemberStatus::Alive)]));
     until("the recovered member is not listed", || dead.load().is_empty()).await;
     tasks.run_until(async {}).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_whose_probes_all_fail_records_failures_only_if_it_is_the_only_voter() {
+    for (voters, expected) in [(3, Status::Passing), (1, Status::Critical)] {
+        let server = server();
+        let machine = &server.machine;
+        machine.voters.store(voters, Ordering::SeqCst);
+        server.leading.send_replace(true);
+        until("the members are in the catalog", || machine.health("web").is_some()).await;
+        *machine.unanswered_for.lock() = Some(Duration::from_secs(2));
+        server.members.send_replace(members(&[("me", MemberStatus::Alive), ("web", MemberStatus::Failed)]));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert_eq!(machine.health("web"), Some(expected), "{voters} voters");
+        *machine.unanswered_for.lock() = None;
+        until("the failure is recorded", || machine.health("web") == Some(Status::Critical)).await;
+    }
 }

@@ -111,7 +111,17 @@ impl RunningServer {
         };
         let leading = assembly::leading(&server, group);
         group.start("sessions", sessions.run(leading.clone(), group.stop_token()));
-        leader::start(leader_settings, replica, consensus, gossip.changes(), leading, group);
+        let prober = gossip.clone();
+        let unanswered_for = move || prober.unanswered_for();
+        leader::start_with(
+            unanswered_for,
+            leader_settings,
+            replica,
+            consensus,
+            gossip.changes(),
+            leading,
+            group,
+        );
         Ok(Self { server, identity, router, group: group.clone() })
     }
 }
