@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use super::build::{Build, IDLE_CLOSE};
 use super::groups::{CLOSED, Kind, UNKNOWN};
 use super::rules::HostHeader;
-use super::runtime::server;
+use super::runtime::{server, server_id};
 use super::site::{Backend, Site};
 use super::tags::Wire;
 use super::weights::WEIGHT_DEFAULT;
@@ -265,7 +265,7 @@ fn servers(text: &mut String, backend: &Backend) -> fmt::Result {
             write!(options, " weight {}", slot.weight)?;
         }
         // HAProxy compares the name of each server that has no id with the names of all others.
-        let (name, id) = (server(number), number + 1);
+        let (name, id) = (server(number), server_id(number));
         match &slot.holds {
             Some((_, address)) => writeln!(text, "    server {name} {address} id {id}{options}")?,
             None => writeln!(text, "    server {name} {NOWHERE} id {id}{options} disabled")?,

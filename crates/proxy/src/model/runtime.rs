@@ -54,7 +54,13 @@ pub enum Command {
 
 /// Returns the HAProxy server name for a slot index.
 pub(super) fn server(slot: usize) -> String {
-    format!("s{}", slot + 1)
+    format!("s{}", server_id(slot))
+}
+
+/// Returns the numeric server id for a slot index. Commands use it because HAProxy 2.6 searches a backend's
+/// servers one by one, which takes twice as long by name.
+pub(super) fn server_id(slot: usize) -> usize {
+    slot + 1
 }
 
 /// Builds a request from at most [`COMMANDS_MAX`] commands. `map` is the path of the URL map file.
@@ -63,14 +69,14 @@ pub fn request(commands: &[Command], map: &str) -> String {
     for command in commands {
         texts.push(match command {
             Command::Serve { backend, slot, address } => {
-                let server = format!("set server {backend}/{}", server(*slot));
+                let server = format!("set server {backend}/#{}", server_id(*slot));
                 format!("{server} addr {} port {};{server} state ready", address.ip(), address.port())
             }
             Command::Rest { backend, slot } => {
-                format!("set server {backend}/{} state maint", server(*slot))
+                format!("set server {backend}/#{} state maint", server_id(*slot))
             }
             Command::Weigh { backend, slot, weight } => {
-                format!("set server {backend}/{} weight {weight}", server(*slot))
+                format!("set server {backend}/#{} weight {weight}", server_id(*slot))
             }
             Command::Lead { url, backend } => format!("add map {map} {url} {backend}"),
             Command::Turn { url, backend } => format!("set map {map} {url} {backend}"),
@@ -120,14 +126,14 @@ mod tests {
         assert_eq!(
             request(&commands, "/run/1.map").split(';').collect::<Vec<_>>(),
             [
-                "set server web/s1 addr 10.0.0.1 port 80",
-                "set server web/s1 state ready",
-                "set server web/s2 addr fd00::1 port 80",
-                "set server web/s2 state ready",
+                "set server web/#1 addr 10.0.0.1 port 80",
+                "set server web/#1 state ready",
+                "set server web/#2 addr fd00::1 port 80",
+                "set server web/#2 state ready",
                 "add map /run/1.map web. web",
                 "set map /run/1.map a. web",
                 "del map /run/1.map b.",
-                "set server web/s3 state maint",
+                "set server web/#3 state maint",
             ]
         );
     }
