@@ -247,8 +247,6 @@ impl State {
     pub(super) fn remove_service(&mut self, service_id: &str) {
         for check_id in self.checks_of(service_id) {
             self.remove_check(&check_id);
-            // The catalog removes it together with its service.
-            self.dirty.checks.remove(&check_id);
         }
         if let Some(old) = self.owned.services.remove(service_id) {
             self.services_by_name.remove(&old.name, service_id);

@@ -345,6 +345,21 @@ async fn the_first_outputs_of_a_check_that_never_passed_sync_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_service_that_returns_before_the_sync_loses_its_old_checks() {
+    let agent = Agent::start(settings(None));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    agent.local.register_service(service("web", vec![ttl("old", "", 100)])).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(agent.machine.check("old").is_some());
+    // These calls do not yield, so the sync sees both changes together.
+    agent.local.shared.deregister_service("web").unwrap();
+    agent.local.shared.register_service(service("web", vec![])).unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(agent.machine.check("old"), None);
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn check_can_lower_but_not_raise_the_output_limit() {
     let local = LocalState::open(settings(None)).unwrap();
     for (own, kept) in [(5, 5), (10_000, 4096)] {
