@@ -90,14 +90,18 @@ impl Caller {
     }
 
     /// Reads one subject of the current catalog. `index` returns the subject's index in the unfiltered catalog.
+    /// `client_index` is the index of a blocking query, or 0.
     pub(crate) fn read(
         &self,
         replica: &Replica,
         subject: &Subject,
+        client_index: u64,
         index: impl Fn(&Catalog) -> u64,
     ) -> Reading {
         match &self.known {
-            Some(known) => known.sights.stamps.read(replica, &known.identity.permissions, subject, index),
+            Some(known) => {
+                known.sights.stamps.read(replica, &known.identity.permissions, subject, client_index, index)
+            }
             None => Reading::in_full(replica, None, subject, index),
         }
     }

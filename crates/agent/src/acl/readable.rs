@@ -8,8 +8,8 @@ use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use corediscover_model::acl::Permissions;
-use corediscover_model::catalog::{Catalog, Selection, Visible};
+use corediscover_model::acl::{Access, Kind, Permissions};
+use corediscover_model::catalog::{Catalog, Selection, TableName, Visible};
 use parking_lot::Mutex;
 
 use crate::handle::{Replica, Topic};
@@ -82,9 +82,11 @@ impl Readable {
             Selection::Node(node) => seen.hides_of_node(node),
             Selection::Service(service) => seen.hides_of_service(service),
             // Only the handlers know which of these rows were requested: see `Read::note_hidden`.
-            Selection::Nothing | Selection::Checks | Selection::NodeWithChecks(_) | Selection::Table(_) => {
-                false
-            }
+            Selection::Nothing
+            | Selection::Checks
+            | Selection::FailingChecks
+            | Selection::NodeWithChecks(_)
+            | Selection::Table(_) => false,
         }
     }
 }
@@ -119,7 +121,7 @@ impl Reading {
     }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 struct Stamp {
     /// The unfiltered index at which the other fields were computed.
     source: u64,
@@ -136,35 +138,50 @@ pub(super) struct Stamps {
 }
 
 impl Stamps {
-    /// Reads the current catalog. `index` returns the subject's index in the unfiltered catalog.
+    /// See [`super::Caller::read`].
     pub(super) fn read(
         &self,
         replica: &Replica,
         may: &Permissions,
         subject: &Subject,
+        client_index: u64,
         index: impl Fn(&Catalog) -> u64,
     ) -> Reading {
-        if subject.selection.is_readable_in_full(may) {
+        let selection = &subject.selection;
+        if selection.is_readable_in_full(may) {
             return Reading::in_full(replica, Some(may), subject, index);
         }
-        let mut stamps = self.by_subject.lock();
-        // Take the snapshot under the lock, so that a stamp never moves back to an earlier state.
-        let catalog = Readable::new(replica.snapshot(), Some(may), &subject.selection);
+        let catalog = Readable::new(replica.snapshot(), Some(may), selection);
         // A recovered cluster may use indexes again.
         let key = self.hasher.hash_one((subject, catalog.whole.cluster(), catalog.whole.servers().epoch));
         let source = index(&catalog.whole);
-        let stamp = match stamps.get(&key).copied() {
+        // The lock is not held while rows are hashed, because that can take milliseconds.
+        let before = self.by_subject.lock().get(&key).copied();
+        let mut stamp = match before {
             Some(stamp) if stamp.source == source => stamp,
-            before => {
-                if before.is_none() && stamps.len() >= RESULTS_MAX {
-                    stamps.clear();
-                }
-                let stamp = self.stamp(&catalog, &subject.selection, source, before);
-                stamps.insert(key, stamp);
-                stamp
-            }
+            _ => self.stamp(&catalog, selection, source, before),
         };
+        if is_always_empty(selection, may) {
+            stamp.index = 1;
+        } else if stamp.index < client_index && client_index <= source {
+            // The client got its index from another agent, possibly for rows that have been removed again.
+            stamp.index = source;
+        }
+        if before != Some(stamp) {
+            self.replace(key, before, stamp);
+        }
         Reading { catalog, index: stamp.index, hides: stamp.hides }
+    }
+
+    /// Stores a stamp, unless another request has replaced `before` meanwhile.
+    fn replace(&self, key: u64, before: Option<Stamp>, stamp: Stamp) {
+        let mut stamps = self.by_subject.lock();
+        if before.is_none() && stamps.len() >= RESULTS_MAX {
+            stamps.clear();
+        }
+        if stamps.get(&key) == before.as_ref() {
+            stamps.insert(key, stamp);
+        }
     }
 
     fn stamp(&self, catalog: &Readable, selection: &Selection, source: u64, before: Option<Stamp>) -> Stamp {
@@ -180,5 +197,17 @@ impl Stamps {
             _ => source,
         };
         Stamp { source, rows_hash, index, hides: catalog.hides(selection) }
+    }
+}
+
+/// Whether the result is empty whatever the catalog contains, so that its index need not reveal any activity.
+fn is_always_empty(selection: &Selection, may: &Permissions) -> bool {
+    let reads_no = |kind| !may.allows_any(Access::Read, |other| other == kind);
+    match selection {
+        Selection::Node(_) | Selection::NodeWithChecks(_) | Selection::Table(TableName::Coordinates) => {
+            reads_no(Kind::Node)
+        }
+        Selection::Service(_) => reads_no(Kind::Node) || reads_no(Kind::Service),
+        _ => false,
     }
 }

@@ -10,7 +10,7 @@ use super::Api;
 use super::cache::Listing;
 use super::cache_control::Source;
 use super::error::HttpError;
-use super::read::{fits, list};
+use super::read::{Read, fits, list};
 use super::request::{Request, same_datacenter};
 use super::response::ApiResponse;
 use super::vet::{CatalogAuthorizer, has};
@@ -72,7 +72,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
 pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::SERVICE)?;
-    let read = api.read(request, node_topic(api, name), |catalog| node_index(catalog, name)).await?;
+    let read = read_node(api, request, name).await?;
     Ok(read.json(|out, catalog| {
         rows::node_with_services(out, find_node(catalog, name), |service| {
             fits(filter.as_ref(), |row| rows::node_service(row, service))
@@ -83,7 +83,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
 pub(super) async fn node_services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::SERVICE)?;
-    let read = api.read(request, node_topic(api, name), |catalog| node_index(catalog, name)).await?;
+    let read = read_node(api, request, name).await?;
     Ok(read.json(|out, catalog| {
         rows::node_with_service_list(out, find_node(catalog, name), |service| {
             fits(filter.as_ref(), |row| rows::node_service(row, service))
@@ -108,9 +108,23 @@ fn find_node<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a NodeRow> {
     if found.next().is_some() { None } else { first }
 }
 
-fn node_topic(api: &Api, name: &str) -> Topic {
-    let catalog = api.agent.replica.load();
-    Topic::Node(find_node(&catalog, name).map_or_else(|| key_of(name), |row| key_of(&row.node.node)))
+async fn read_node(api: &Api, request: &Request, name: &str) -> Result<Read, HttpError> {
+    let index = |catalog: &Catalog| node_index(catalog, name);
+    let topic = node_topic(&api.agent.replica.snapshot(), name);
+    let read = api.read(request, topic.clone(), index).await?;
+    let current = node_topic(&read.whole, name);
+    if current == topic {
+        return Ok(read);
+    }
+    // The node with this ID was renamed during the wait, so the wrong rows were selected.
+    let again = request.at_once(request.caller.clone());
+    let read = Box::pin(api.read(&again, current, index)).await?;
+    request.hide(|| again.has_hidden());
+    Ok(read)
+}
+
+fn node_topic(catalog: &Catalog, name: &str) -> Topic {
+    Topic::Node(find_node(catalog, name).map_or_else(|| key_of(name), |row| key_of(&row.node.node)))
 }
 
 fn node_index(catalog: &Catalog, name: &str) -> u64 {

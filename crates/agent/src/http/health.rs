@@ -66,10 +66,11 @@ pub(super) async fn checks(api: &Api, request: &Request) -> Result<ApiResponse, 
 pub(super) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let state = request.name("Missing check state")?;
     let filter = request.filter(filter::CHECK)?;
-    let read = api.read(request, Topic::Checks, Catalog::checks_index).await?;
     let status = [Status::Passing, Status::Warning, Status::Critical]
         .into_iter()
         .find(|status| status.as_str() == state);
+    let selection = if status > Some(Status::Passing) { Selection::FailingChecks } else { Selection::Checks };
+    let read = api.read(request, Subject { topic: Topic::Checks, selection }, Catalog::checks_index).await?;
     if status.is_none() && state != "any" {
         return Ok(read.answer("[]"));
     }

@@ -123,7 +123,7 @@ struct Api {
 impl Api {
     /// Handles a request whose route is resolved and whose body has been read.
     async fn answer(&self, route: &Route, request: &Request) -> ApiResponse {
-        let dispatched = if request.has_costly_filter() {
+        let dispatched = if request.has_costly_filter() || self.has_costly_acls(route, request) {
             Box::pin(compute_each_poll(self.dispatch(route, request))).await
         } else {
             self.dispatch(route, request).await

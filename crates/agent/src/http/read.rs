@@ -8,13 +8,13 @@ use corediscover_host::runtime::compute;
 use corediscover_model::api::json;
 use corediscover_model::catalog::{Catalog, Selection};
 
-use super::Api;
 use super::cache::{CacheKey, Listing};
 use super::cache_control::Source;
 use super::error::HttpError;
 use super::filter::RowFilter;
 use super::request::{ReadOptions, Request};
 use super::response::{ApiResponse, ReadMeta};
+use super::{Api, Permission, Route};
 use crate::acl::{Readable, Reading, Subject};
 use crate::handle::{Freshness, ReadMode, blocking};
 
@@ -59,11 +59,7 @@ impl Read {
 
     /// Whether iterating over the whole catalog takes long enough to delay other tasks.
     pub(super) fn is_large(&self) -> bool {
-        let mut rows = 0;
-        self.whole.nodes().any(|node| {
-            rows += 1 + node.services.len() + node.checks.len();
-            rows >= ROWS_MANY
-        })
+        is_large(&self.whole)
     }
 
     /// Marks the response as filtered if ACLs hide any of the rows that `count` counts.
@@ -79,7 +75,29 @@ impl Read {
     }
 }
 
+fn is_large(catalog: &Catalog) -> bool {
+    let mut rows = 0;
+    catalog.nodes().any(|node| {
+        rows += 1 + node.services.len() + node.checks.len();
+        rows >= ROWS_MANY
+    })
+}
+
 impl Api {
+    /// Whether applying the caller's ACLs to the requested rows may take long enough to delay other tasks.
+    pub(super) fn has_costly_acls(&self, route: &Route, request: &Request) -> bool {
+        let is_partial = |may| !Selection::Discovery.is_readable_in_full(may);
+        if route.permission != Permission::Visible || !request.caller.permissions().is_some_and(is_partial) {
+            return false;
+        }
+        let catalog = self.agent.replica.load();
+        if request.rest.is_empty() || route.path == "/v1/health/state/*" {
+            return is_large(&catalog);
+        }
+        let instances = catalog.service(&request.rest).map(|row| row.instances.len());
+        instances.max(catalog.node(&request.rest).map(|row| row.services.len())) >= Some(ROWS_MANY)
+    }
+
     /// Reads the catalog with the request's options. A blocking query is woken by changes to `subject` and
     /// waits until `index` increases.
     pub(super) async fn read(
@@ -126,7 +144,8 @@ impl Api {
             }
         }
         if options.index > 0
-            && request.caller.read(&self.agent.replica, &subject, &index).index <= options.index
+            && request.caller.read(&self.agent.replica, &subject, options.index, &index).index
+                <= options.index
         {
             source = Source::Fetched;
             self.wait(request, &subject, &options, &index).await;
@@ -145,7 +164,7 @@ impl Api {
         index: &impl Fn(&Catalog) -> u64,
     ) {
         let replica = &self.agent.replica;
-        let look = |_: &Catalog| (request.caller.read(replica, subject, index).index, ());
+        let look = |_: &Catalog| (request.caller.read(replica, subject, options.index, index).index, ());
         blocking(replica, subject.topic.clone(), options.index, options.wait, look).await;
     }
 
@@ -162,9 +181,9 @@ impl Api {
         let Reading { mut catalog, index, hides } = if options.index > 0 && request.caller.is_restricted() {
             // The token may have been revoked during the wait.
             let caller = self.agent.acl.caller(request.caller.secret().clone()).await?;
-            caller.read(replica, subject, index)
+            caller.read(replica, subject, options.index, index)
         } else {
-            request.caller.read(replica, subject, index)
+            request.caller.read(replica, subject, options.index, index)
         };
         request.hide(|| hides);
         let whole = catalog.whole().clone();

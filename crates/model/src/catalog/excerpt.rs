@@ -11,7 +11,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::tables::coordinates::Coordinates;
-use super::{Catalog, CheckRows, Instance, Key, NodeRow, Service, ServiceRow, TableName, key_of};
+use super::{
+    Catalog, Check, CheckRows, Instance, Key, NodeRow, Service, ServiceRow, Status, TableName, key_of,
+};
 use crate::acl::{Access, Kind, Permissions, Resource};
 
 /// The rows that a request asks for.
@@ -24,6 +26,8 @@ pub enum Selection {
     Services,
     /// All checks, with their nodes and services.
     Checks,
+    /// The checks that are not passing, with their nodes.
+    FailingChecks,
     /// All nodes, services and checks.
     Discovery,
     /// One node with its services.
@@ -53,7 +57,7 @@ impl Selection {
         }
     }
 
-    /// Whether rows of all nodes are selected.
+    /// Whether a large part of the catalog is selected.
     fn is_wide(&self) -> bool {
         matches!(
             self,
@@ -66,7 +70,10 @@ impl Selection {
     }
 
     fn has_checks(&self) -> bool {
-        matches!(self, Self::Checks | Self::Discovery | Self::NodeWithChecks(_) | Self::Service(_))
+        matches!(
+            self,
+            Self::Checks | Self::FailingChecks | Self::Discovery | Self::NodeWithChecks(_) | Self::Service(_)
+        )
     }
 }
 
@@ -90,8 +97,7 @@ impl Catalog {
             part.tables = self.tables.only(TableName::Coordinates, Some(may));
         }
         let mut builder = Builder { whole: self, part: &mut part, selection, may };
-        let reads_most = may.reads_by_default(Kind::Node) && may.reads_by_default(Kind::Service);
-        if reads_most && selection.is_wide() || Selection::Discovery.is_readable_in_full(may) {
+        if Selection::Discovery.is_readable_in_full(may) || selection.is_wide() && builder.reads_most() {
             builder.share_and_remove_hidden();
         } else {
             builder.add_selected();
@@ -119,7 +125,10 @@ impl Catalog {
             Selection::Table(_) => rmp_serde::to_vec(&self.tables).ok().hash(state),
             _ => {
                 for (key, row) in &self.nodes {
-                    if !matches!(selection, Selection::Services | Selection::Checks) {
+                    if !matches!(
+                        selection,
+                        Selection::Services | Selection::Checks | Selection::FailingChecks
+                    ) {
                         (key, row.node.modify_index).hash(state);
                     }
                     if !matches!(selection, Selection::Nodes | Selection::Checks) {
@@ -151,6 +160,22 @@ impl Builder<'_> {
 
     fn hides_service(&self, service: &Service) -> bool {
         !self.may.allows(Resource::Service(&service.name), Access::Read)
+    }
+
+    /// Estimates whether more rows are readable than hidden.
+    fn reads_most(&self) -> bool {
+        let (whole, may) = (self.whole, self.may);
+        let nodes = || 2 * candidates(&whole.nodes, may.covering(Kind::Node, true)).len() > whole.nodes.len();
+        let services = || {
+            let names = candidates(&whole.services, may.covering(Kind::Service, true));
+            let readable: usize = names.into_iter().map(|key| whole.services[key].instances.len()).sum();
+            // Stop counting once the catalog is twice as large, so that a narrow token visits few rows.
+            whole
+                .services()
+                .try_fold(2 * readable, |left, row| left.checked_sub(row.instances.len()))
+                .is_some()
+        };
+        (may.reads_by_default(Kind::Node) || nodes()) && (may.reads_by_default(Kind::Service) || services())
     }
 
     /// Builds the excerpt at a cost that follows the number of hidden rows.
@@ -191,6 +216,7 @@ impl Builder<'_> {
             Selection::Nodes | Selection::Table(TableName::Coordinates) => self.add_nodes(),
             Selection::Nothing | Selection::Table(_) => {}
             Selection::Services => self.add_services(),
+            Selection::FailingChecks => self.add_failing_checks(),
             Selection::Checks | Selection::Discovery => {
                 self.add_nodes();
                 self.add_services();
@@ -213,6 +239,23 @@ impl Builder<'_> {
     fn add_services(&mut self) {
         for key in candidates(&self.whole.services, self.may.covering(Kind::Service, true)) {
             self.whole.instances(key).for_each(|instance| self.add_instance(instance));
+        }
+    }
+
+    fn add_failing_checks(&mut self) {
+        for (key, row) in &self.whole.nodes {
+            let is_readable = |check: &&Arc<Check>| {
+                check.is_node_level() || self.may.allows(Resource::Service(&check.service_name), Access::Read)
+            };
+            let failing = [Status::Warning, Status::Critical]
+                .into_iter()
+                .flat_map(|status| row.checks.with_status(Some(status)));
+            let checks: CheckRows = failing.filter(is_readable).cloned().collect();
+            if !checks.is_empty()
+                && let Some(added) = self.add_node(key, row)
+            {
+                added.checks = checks;
+            }
         }
     }
 

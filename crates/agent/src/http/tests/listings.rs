@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::TestApi;
+use super::blocking::until;
 use super::permissions::READER;
 
 const PATHS: [&str; 9] = [
@@ -64,4 +65,49 @@ async fn a_hidden_node_changes_neither_the_body_nor_the_index_of_a_listing() {
             api.manage("PUT", "/v1/catalog/deregister", r#"{"Node":"secret"}"#).await;
         }
     }
+}
+
+const READS_WEB: &str = r#"service "web" { policy = "read" } node_prefix "open" { policy = "read" }"#;
+
+#[tokio::test]
+async fn failing_checks_of_hidden_nodes_and_services_are_not_listed() {
+    let api = TestApi::guarded().await;
+    api.grant(READS_WEB);
+    register(&api, "open", "blue", "critical").await;
+    register(&api, "secret", "blue", "critical").await;
+    let other = r#"{"Node":"open","SkipNodeUpdate":true,"Service":{"Service":"secret"},"Check":{"Name":"down","ServiceID":"secret"}}"#;
+    api.manage("PUT", "/v1/catalog/register", other).await;
+    let reply = api.send_as(READER.0, "GET", "/v1/health/state/critical", "").await;
+    assert!(reply.text().contains("open") && !reply.text().contains("secret"), "{}", reply.text());
+    for path in ["/v1/health/service/web", "/v1/health/service/unknown", "/v1/catalog/node/open"] {
+        assert_eq!(api.get(path).await.index(), 1, "{path} without a token");
+    }
+}
+
+#[tokio::test]
+async fn an_index_from_another_agent_does_not_hide_a_removal() {
+    let (api, path) = (TestApi::guarded().await, "/v1/health/service/web");
+    api.grant(READS_WEB);
+    register(&api, "open", "blue", "passing").await;
+    api.send_as(READER.0, "GET", path, "").await;
+    register(&api, "open-2", "blue", "passing").await;
+    let index = api.manage("GET", path, "").await.index();
+    api.manage("PUT", "/v1/catalog/deregister", r#"{"Node":"open-2"}"#).await;
+    assert!(api.send_as(READER.0, "GET", &format!("{path}?index={index}&wait=1s"), "").await.index() > index);
+}
+
+#[tokio::test]
+async fn a_blocking_query_by_node_id_follows_a_rename() {
+    let (api, id) = (TestApi::guarded().await, "40000000-0000-4000-8000-000000000001");
+    api.grant(READS_WEB);
+    let node = |name: &str| json!({"Node": name, "ID": id, "Address": "10.0.0.1"}).to_string();
+    api.manage("PUT", "/v1/catalog/register", &node("open-1")).await;
+    let path = format!("/v1/catalog/node/{id}?index={}", api.replica.load().index());
+    let watched = api.replica.watched_topics();
+    let rename = async {
+        until("the query blocks", || api.replica.watched_topics() > watched).await;
+        api.manage("PUT", "/v1/catalog/register", &node("open-2")).await
+    };
+    let (reply, _) = tokio::join!(api.send_as(READER.0, "GET", &path, ""), rename);
+    assert_eq!(reply.json()["Node"]["Node"], "open-2");
 }
