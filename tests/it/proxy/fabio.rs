@@ -132,6 +132,10 @@ fn restrictions_hold_on_every_route_to_the_service() {
     let allow = format!("allow={}ip:127.0.0.3/30,IP:fd00::/8", "ip:192.0.2.1,".repeat(70));
     register(&proxy, "shop", &["s.test/", "s.test/public", &format!("s.test/admin {allow}")]);
     register(&proxy, "blog", &["b.test/ deny=ip:127.0.0.9"]);
+    register(&proxy, "wiki", &["www.w.test/", "*.w.test/edit deny=ip:127.0.0.9", "/users deny=ip:127.0.0.9"]);
+    let split =
+        r#"{"Name": "split", "Port": 1, "Tags": ["urlprefix-c.test/ deny=ip:192.0.2.1", "ip:127.0.0.9"]}"#;
+    assert!(proxy.machine.put("/v1/agent/service/register", split));
     register(&proxy, "db", &[&format!(":5432 proto=tcp {allow}")]);
     register(&proxy, "staff", &["s.test/staff auth=basic", "open.test/", ":5433 proto=tcp"]);
     proxy.settle();
@@ -151,6 +155,12 @@ fn restrictions_hold_on_every_route_to_the_service() {
         (HTTP, "shop.any.test", "/admin", [200, 403]),
         (HTTP, "b.test", "/", [200, 403]),
         (HTTP, "blog", "/", [200, 403]),
+        (HTTP, "s.test", "/;x/admin", [200, 403]),
+        (HTTP, "s.test", "/x/..%5cadmin", [400, 400]),
+        (HTTP, "b.test:80,s.test", "/", [400, 400]),
+        (HTTP, "www.w.test", "/edit", [200, 403]),
+        (HTTP, "www.w.test", "/users", [200, 403]),
+        (HTTP, "c.test", "/", [403, 403]),
         (5432, "any", "/", [200, 0]),
         (HTTP, "db", "/", [200, 403]),
         (HTTP, "s.test", "/staff", [403, 403]),

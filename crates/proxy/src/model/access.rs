@@ -111,8 +111,12 @@ fn path_below<'a>(route: &Route, restricted: &'a Route) -> Option<&'a str> {
     else {
         return None;
     };
-    let is_fallback = host == restricted_host || host.is_empty() || route.is_wildcard();
+    let may_overlap = host == restricted_host
+        || host.is_empty()
+        || restricted_host.is_empty()
+        || route.is_wildcard()
+        || restricted.is_wildcard();
     let is_below = longer.strip_prefix(path.as_str()).is_some_and(|rest| rest.starts_with('/'));
-    // An escape in the tag would never match a decoded path, so the prefix ends before the first one.
-    longer.split('%').next().filter(|_| is_fallback && is_below)
+    // An escape or a parameter in the tag would never match a normalised path, so the prefix ends before the first one.
+    longer.split(['%', ';']).next().filter(|_| may_overlap && is_below)
 }

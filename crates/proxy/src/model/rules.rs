@@ -75,9 +75,11 @@ impl Rules {
 
     fn write_access(&self, text: &mut String) -> fmt::Result {
         if self.access.checks_paths {
+            // The route was chosen by the last host in a list, but an instance may use the first.
+            writeln!(text, "    http-request deny deny_status 400 if {{ req.hdr_cnt(host) gt 1 }}")?;
             writeln!(
                 text,
-                "    http-request deny deny_status 400 if !{{ path,url_dec -m found }} || {{ path,url_dec -m reg '/[.][.]?([/;]|$)' }}"
+                r"    http-request deny deny_status 400 if !{{ path,url_dec -m found }} || {{ path,url_dec -m reg '/[.][.]?([/;]|$)|[\\]' }}"
             )?;
         }
         let conditions = self.write_lists(text, "var(txn.client) -m ip")?;
@@ -119,7 +121,8 @@ fn path_condition(Restriction { path, .. }: &Restriction) -> String {
     if path.is_empty() {
         String::new()
     } else {
-        format!(" {{ path,url_dec,regsub(/+,/,g) -i -m beg {path} }}")
+        // Servlet containers remove `;parameters` from each segment before they decode it.
+        format!(" {{ path,regsub(;[^/]*,,g),url_dec,regsub(/+,/,g) -i -m beg {path} }}")
     }
 }
 

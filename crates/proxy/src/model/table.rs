@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use corediscover_provision::model::spec::Domain;
 
-use super::access::ServiceAccess;
+use super::access::{AddressList, ServiceAccess};
 use super::groups::{Kind, Member, Services};
 use super::instance::Instance;
 use super::problem::{Problem, ProblemKind, shortened};
@@ -99,6 +99,7 @@ impl<'a> Table<'a> {
     fn add_service(&mut self, service: &Service<'a>, named: NamedRoutes<'a>, scope: &Scope<'_>) {
         let tagged = by_tag(&service.instances);
         let (mut wishes, mut is_closed) = (Vec::new(), false);
+        let is_restricted = tagged.keys().any(|tag| tags::route(tag).is_some() && tags::restricts(tag));
         for (&tag, instances) in &tagged {
             match tags::route(tag) {
                 Some(Ok(wish)) => wishes.push((tag, wish, instances)),
@@ -108,6 +109,11 @@ impl<'a> Table<'a> {
                     wishes.extend(tags::without_options(tag).map(|wish| (tag, wish, instances)));
                 }
                 Some(Err(reason)) => self.report(ProblemKind::IgnoredTag, service, tag, reason),
+                None if is_restricted && AddressList::parse(false, tag.trim()).is_ok() => {
+                    is_closed = true;
+                    let reason = r"this tag seems to be split off an address list: in SERVICE_TAGS, write its comma as `\,`";
+                    self.report(ProblemKind::Closed, service, tag, reason.to_owned());
+                }
                 None => {}
             }
         }
