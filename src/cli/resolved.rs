@@ -193,8 +193,11 @@ fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     // The test lookup only shows whether the resolver would answer containers, not whether they query it.
     if found.container.is_some() {
         let (domain, address, port) = (&target.domain, target.agent.ip(), target.agent.port());
-        let apply =
-            format!("corediscover resolved apply --domain {domain} --address {address} --dns-port {port}");
+        let mode = found.mode.map(|mode| format!(" --mode {mode}")).unwrap_or_default();
+        let bridge = found.containers.get(1).map(|bridge| format!(" --bridge {bridge}")).unwrap_or_default();
+        let apply = format!(
+            "corediscover resolved apply --domain {domain} --address {address} --dns-port {port}{mode}{bridge}"
+        );
         if let Some(problem) = container_problem(&apply)? {
             found.container = Some(Lookup::Failed(problem.cause));
             fix = Some(problem.fix);
