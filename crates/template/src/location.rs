@@ -8,7 +8,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use corediscover_host::hint::fault;
 use rustix::fs::{Mode, OFlags, PROC_SUPER_MAGIC, fstatfs, mkdirat, openat, readlinkat};
@@ -172,17 +172,30 @@ impl Walk {
                 writers.and(self.writers)
             };
         }
+        let target = readlinkat(link, "", Vec::new())?;
+        let target = Path::new(OsStr::from_bytes(target.as_bytes()));
         if writers != Writers::None {
             if self.remaining.is_empty() {
                 return Err(refusal(&self.path.join(name), writers));
             }
-            if is_root {
+            if is_root && !self.stays_inside(target)? {
                 self.foreign_links.push((self.path.join(name), writers));
             }
         }
-        let target = readlinkat(link, "", Vec::new())?;
-        self.prepend(Path::new(OsStr::from_bytes(target.as_bytes())));
+        self.prepend(target);
         Ok(())
+    }
+
+    /// Whether a link leads to a place below its own directory. Such a link cannot redirect a write to another tree.
+    fn stays_inside(&self, target: &Path) -> io::Result<bool> {
+        let is_sticky = Mode::from_raw_mode(self.directory.metadata()?.mode()).contains(Mode::SVTX);
+        let mut steps = target
+            .strip_prefix(&self.path)
+            .ok()
+            .filter(|_| target.is_absolute())
+            .unwrap_or(target)
+            .components();
+        Ok(!is_sticky && steps.all(|step| matches!(step, Component::Normal(_) | Component::CurDir)))
     }
 
     fn create_directory(&self, name: &OsStr) -> anyhow::Result<File> {
@@ -203,7 +216,7 @@ impl Walk {
         Ok(Location { directory: self.directory, path: self.path.join(&name), name, is_descriptor })
     }
 
-    /// A user's link, such as `current -> releases/5`, may only lead to a directory whose `owner` is that user, who could
+    /// A user's link that leaves its directory may only lead to a directory whose `owner` is that user, who could
     /// write there anyway.
     fn check_foreign_links(&self, owner: Option<u32>) -> anyhow::Result<()> {
         let refused =

@@ -44,11 +44,16 @@ fn the_target_of_a_symlink_is_replaced_atomically() {
     link(&fixture, "real/next", "../real/file", 0);
     link(&fixture, "dangling", "made/file", 0);
     link(&fixture, "home/current", "v5", USER);
+    link(&fixture, "group/current", "v6", USER);
     let reader = File::open(fixture.path("real/file")).unwrap();
     reader.set_permissions(Permissions::from_mode(0o640)).unwrap();
-    for (destination, target) in
-        [("out", "real/file"), ("dangling", "made/file"), ("home/current/file", "home/v5/file")]
-    {
+    for (destination, target) in [
+        ("out", "real/file"),
+        ("dangling", "made/file"),
+        ("home/current/file", "home/v5/file"),
+        ("home/current/made/file", "home/v5/made/file"),
+        ("group/current/file", "group/v6/file"),
+    ] {
         let (code, _, errors) = render_to(&fixture, destination);
         assert_eq!((code, fixture.read(target).as_deref()), (0, Some("new")), "{destination}: {errors}");
     }

@@ -40,10 +40,8 @@ pub(super) fn unusual(question: &Question, result: &Value) -> Vec<UnusualName> {
         for (name, form) in fields {
             add(field(row, name), Some(*form));
         }
-        if matches!(question, Question::Services { .. }) {
-            for tag in items(field(row, "Tags")) {
-                add(tag, None);
-            }
+        for tag in items(field(row, "Tags")) {
+            add(tag, None);
         }
     }
     names
@@ -116,12 +114,14 @@ fn with_dotted_name(session: &Session<'_>, first: &Text, query: Query) -> Query 
 /// Parses a query that is invalid only because it contains unusual names, such as `My App|any`. The names are hidden
 /// from the parser, longest first, behind placeholders of the same length.
 fn parse_around_names(session: &Session<'_>, text: &str, form: Form) -> Option<Query> {
-    let mut names: Vec<_> =
-        seen(session).map(|name| name.text.lossy()).filter(|name| text.contains(&**name)).collect();
+    let spellings = seen(session)
+        .map(|name| name.text.lossy())
+        .flat_map(|name| [name.to_lowercase(), name.to_uppercase(), name.into_owned()]);
+    let mut names: Vec<_> = spellings.filter(|name| text.contains(name)).collect();
     names.sort_by_key(|name| Reverse(name.len()));
     let mut masked = text.to_owned();
     names.iter().find_map(|name| {
-        masked = masked.replace(&**name, &"_".repeat(name.len()));
+        masked = masked.replace(name, &"_".repeat(name.len()));
         let query = Query::parse(&masked, form).filter(|query| query.unknown_state().is_none())?;
         // The name follows `TAG.`, or the slash that a path may begin with.
         let start =
