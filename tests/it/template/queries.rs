@@ -50,9 +50,13 @@ fn names_from_the_catalog_are_not_read_as_query_syntax() {
     {
         register(&fixture, name, port, tag);
     }
-    for query in
-        [".Name", r#".Name "any""#, r#"(print .Name "|any")"#, r#"(print (index .Tags 0) "." .Name)"#]
-    {
+    for query in [
+        ".Name",
+        "(.Name | toLower)",
+        r#".Name "any""#,
+        r#"(print .Name "|any")"#,
+        r#"(print (index .Tags 0) "." .Name)"#,
+    ] {
         assert_eq!(ports(query), "1234", "{query}");
     }
     assert_eq!(ports(r#""a.b""#), "", "a constant keeps its meaning");
