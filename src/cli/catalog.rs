@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::arguments::pair;
-use super::connection::{ConnectionArgs, explain};
+use super::connection::{ConnectionArgs, READ_INSTANCES, explain, note_filtering};
 use super::output::listed;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source, table};
 
@@ -105,6 +105,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             if rows.is_empty() {
                 output.note("No nodes match the given query - try expanding your search.");
             }
+            note_filtering(&client, if service.is_some() { READ_INSTANCES } else { "`node:read`" }, output);
             match rows.as_slice() {
                 rows if json => pretty(&rows)?,
                 [] => String::new(),
@@ -125,6 +126,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             if services.is_empty() {
                 output.note("No services match the given query - try expanding your search.");
             }
+            note_filtering(&client, if node.is_some() { READ_INSTANCES } else { "`service:read`" }, output);
             if json { pretty(&services)? } else { services_text(&services, tags) }
         }
     };

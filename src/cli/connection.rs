@@ -17,6 +17,9 @@ pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:8500";
 pub(super) const TOKEN_ADVICE: &str =
     "pass a token that has the required permissions with -token-file or CONSUL_HTTP_TOKEN_FILE";
 
+/// The permissions that are needed to see the instances of a service.
+pub(super) const READ_INSTANCES: &str = "`service:read` and `node:read`";
+
 /// Flags of every command that queries an agent. `Debug` is not derived because they may contain a token.
 #[derive(clap::Args, Default)]
 pub(crate) struct ConnectionArgs {
@@ -52,12 +55,6 @@ impl ConnectionArgs {
         let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
         let token = token::read(self.token_file.as_deref(), self.token.as_deref())?;
         Ok(self.tls.client(address, token)?.with_token_file(self.token_file.as_deref()))
-    }
-
-    /// Whether a token or a token file was given.
-    pub(super) fn has_token(&self) -> bool {
-        let has_file = self.token_file.as_ref().is_some_and(|path| !path.as_os_str().is_empty());
-        has_file || self.token.as_ref().is_some_and(|token| !token.is_empty())
     }
 
     /// Sends a PUT request to the agent; `what` is the prefix of the error message.
@@ -97,6 +94,16 @@ pub(super) fn accepted(
             Ok(None)
         }
         answer => explain(answer, what).map(Some),
+    }
+}
+
+/// Prints a hint if ACLs may have filtered what `client` has read. `needed` names the permissions for a full result.
+pub(super) fn note_filtering(client: &Client, needed: &str, output: &mut Output) {
+    if client.may_be_filtered() {
+        output.note(&format!(
+            "{HINT_PREFIX}this result may be incomplete because of ACLs: pass a token that has {needed} with \
+             -token-file or CONSUL_HTTP_TOKEN_FILE"
+        ));
     }
 }
 

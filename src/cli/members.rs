@@ -1,6 +1,6 @@
 //! `corediscover members`: lists the cluster's gossip members.
 
-use super::connection::{ConnectionArgs, explain};
+use super::connection::{ConnectionArgs, explain, note_filtering};
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, table};
 use crate::client::Member;
 use crate::hint::HINT_PREFIX;
@@ -57,6 +57,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         wanted.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let found = block_on(async { Ok(client.get_json::<Vec<Member>>("/v1/agent/members", &query).await) })?;
     let mut members = explain(found, "Error retrieving members")?;
+    note_filtering(&client, "`node:read`", output);
     members.retain(|member| status.is_match(status_text(member.status)));
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if members.is_empty() {

@@ -12,6 +12,7 @@ mod types;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -180,6 +181,7 @@ pub struct Client {
     /// Basic auth credentials for a proxy in front of the agent.
     login: Option<HeaderValue>,
     token: Token,
+    may_be_filtered: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -226,7 +228,7 @@ impl Client {
         }
         let http = builder.build().map_err(ClientError::Build)?;
         let base = base.into();
-        Ok(Self { http, address, base, login: None, token })
+        Ok(Self { http, address, base, login: None, token, may_be_filtered: Arc::default() })
     }
 
     /// Sets the file that the token came from, if there is one. After a 403 response, the client reads the file
@@ -260,6 +262,12 @@ impl Client {
         }
         (is_empty && self.token.current().is_none() && reply.denies_by_default())
             .then_some("ACLs are enabled and there is no token (set CONSUL_HTTP_TOKEN_FILE)")
+    }
+
+    /// Whether ACLs may have filtered any response to this client or its clones. Without a token, agents do not
+    /// report filtering, so it is assumed if the default policy is deny.
+    pub fn may_be_filtered(&self) -> bool {
+        self.may_be_filtered.load(Ordering::Relaxed)
     }
 
     /// The agent's address.
@@ -362,7 +370,11 @@ impl Client {
             })
             .collect();
         let body = response.bytes().await.map_err(unreachable)?;
-        Ok(Reply { status, headers, body })
+        let reply = Reply { status, headers, body };
+        if reply.is_filtered() || reply.denies_by_default() && self.token.current().is_none() {
+            self.may_be_filtered.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
     }
 
     /// Sends a request with this client's credentials. A write may be repeated too, because 403 means that the

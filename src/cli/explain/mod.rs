@@ -3,11 +3,11 @@
 mod containers;
 mod text;
 
-use super::connection::{self, ConnectionArgs};
+use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
-use crate::client::{Client, ClientError, Reply, escape};
+use crate::client::{Client, ClientError, escape};
 use crate::hint::{advise, causes};
-use crate::model::explain::{Chain, Explanation, Kind};
+use crate::model::explain::{Chain, Explanation, Kind, Link, State, Step};
 
 /// API path, to which the name is appended.
 const PATH: &str = "/v1/agent/explain/";
@@ -20,8 +20,8 @@ const ELSEWHERE: &str =
     "hint: an unregistered container is visible only on its own machine: run this command there as root";
 
 /// Hint for a name that ACLs may be hiding.
-const HIDDEN: &str = "hint: ACLs may be hiding this name: pass a token that can read it with -token-file or \
-                      CONSUL_HTTP_TOKEN_FILE";
+const HIDDEN: &str = "hint: ACLs may be hiding this name from you, even if it is in the catalog and in DNS: pass a token \
+                      that has `service:read` and `node:read` with -token-file or CONSUL_HTTP_TOKEN_FILE";
 
 /// Arguments of `explain`.
 #[derive(clap::Args)]
@@ -43,20 +43,27 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let name = args.name.as_deref().unwrap_or_default();
-    let (explanation, may_be_hidden, unseen) = block_on(async {
-        let (mut explanation, may_be_hidden) = ask(&client, name, &args.connection).await?;
+    let (explanation, unseen) = block_on(async {
+        let mut explanation = ask(&client, name, &args.connection).await?;
         let added = containers::add(&mut explanation, &client, args.docker_host.as_deref()).await;
-        Ok((explanation, may_be_hidden, added.err()))
+        Ok((explanation, added.err()))
     })?;
     let text =
         if args.json { serde_json::to_string_pretty(&explanation)? + "\n" } else { text::text(&explanation) };
     output.data(&text)?;
+    // An instance of this agent seems to be missing from the catalog if the token may not read its node.
+    let is_unlisted = |link: &Link| link.step == Step::Catalog && link.state == State::Missing;
+    let is_absent = explanation.kind == Kind::Nothing
+        || explanation.chains.iter().flat_map(|chain| &chain.links).any(is_unlisted);
+    if is_absent && client.may_be_filtered() {
+        output.note(HIDDEN);
+        return Ok(EXIT_FAILED);
+    }
+    note_filtering(&client, READ_INSTANCES, output);
     if explanation.kind != Kind::Nothing && explanation.chains.iter().all(|chain| chain.in_dns) {
         return Ok(EXIT_FINE);
     }
-    if explanation.kind == Kind::Nothing && may_be_hidden {
-        output.note(HIDDEN);
-    } else if let Some(why) = unseen {
+    if let Some(why) = unseen {
         output.note(&format!("could not inspect this machine's containers: {}", causes(&why)));
     } else if explanation.kind == Kind::Nothing
         && !explanation.subject.is_empty()
@@ -67,13 +74,10 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FAILED)
 }
 
-/// Fetches the agent's explanation, and whether ACLs may have filtered it.
-async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Result<(Explanation, bool)> {
+/// Fetches the agent's explanation.
+async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Result<Explanation> {
     let path = format!("{PATH}{}", escape(name.trim()));
-    let answer = client.get(&path, &args.query()).await.and_then(Reply::accepted).and_then(|reply| {
-        let may_be_hidden = reply.is_filtered() || !args.has_token() && reply.denies_by_default();
-        Ok((reply.json(&path)?, may_be_hidden))
-    });
+    let answer = client.get_json::<Explanation>(&path, &args.query()).await;
     let is_old = matches!(&answer, Err(ClientError::Status { code: 404, .. }));
     connection::explain(answer, "cannot explain the name").map_err(|error| {
         if is_old {

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 
 use self::import::{below, read};
-use super::connection::{ConnectionArgs, explain};
+use super::connection::{ConnectionArgs, explain, note_filtering};
 use super::output::listed;
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source};
 
@@ -146,12 +146,16 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
     let reply = explain(reply, "Error querying Consul agent")?;
     if reply.status == NOT_FOUND {
         if get.keys || get.recurse {
+            note_filtering(&client, "`key:read`", output);
             return Ok(EXIT_FINE);
         }
         output.note(&format!("Error! No key exists at: {key}"));
         return Ok(EXIT_FAILED);
     }
     let reply = explain(reply.accepted(), "Error querying Consul agent")?;
+    if get.keys || get.recurse {
+        note_filtering(&client, "`key:read`", output);
+    }
     if get.keys {
         let keys: Vec<String> =
             serde_json::from_slice(&reply.body).context("cannot parse the agent's key list")?;
@@ -256,6 +260,7 @@ fn export(connection: &ConnectionArgs, prefix: &str, output: &mut Output) -> any
     let (client, query) = (connection.client()?, connection.query());
     let listed = block_on(async { Ok(client.kv_list(key_of(prefix), &query).await) })?;
     let entries: Vec<Entry> = explain(listed, "Error! Failed reading keys")?;
+    note_filtering(&client, "`key:read`", output);
     let exported: Vec<ExportedEntry> = entries
         .into_iter()
         .map(|entry| ExportedEntry {
