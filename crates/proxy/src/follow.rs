@@ -155,6 +155,8 @@ struct WatchState {
     complaint: Option<String>,
     /// The last logged warning about services hidden by ACLs.
     hidden: Option<&'static str>,
+    /// Whether the warning about instances hidden by ACLs has been logged.
+    has_hidden_instances: bool,
 }
 
 impl WatchState {
@@ -178,6 +180,13 @@ impl WatchState {
             }
             Subject::Service(name) => {
                 let found: Arc<[Instance]> = instances(&reply.body)?.into();
+                // The list of names needs no `node:read`, so only this response shows that it is missing.
+                if reply.is_filtered() && !std::mem::replace(&mut self.has_hidden_instances, true) {
+                    tracing::warn!(
+                        "ACLs hide instances of the service {name:?}, so they are not served: the proxy's token \
+                         needs `node:read` as well as `service:read`"
+                    );
+                }
                 self.has_news |= self.catalog.services.get(name) != Some(&found);
                 self.catalog.services.insert(name.clone(), found);
             }
