@@ -1,5 +1,7 @@
 //! `corediscover monitor`: streams the agent's log.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 
 use super::connection::{ConnectionArgs, explain};
@@ -8,6 +10,9 @@ use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
 
 /// API path of the log stream.
 pub(super) const PATH: &str = "/v1/agent/monitor";
+
+/// Timeout of the request that finds out why the stream ended.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Arguments of `monitor`.
 #[derive(clap::Args)]
@@ -41,6 +46,16 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             };
             let Ok(Some(part)) = part else { break };
             output.bytes(&part)?;
+        }
+        // The agent also ends the stream when the token loses its permission. Only a new request shows that.
+        let retried = tokio::select! {
+            _ = signals.next() => None,
+            log = tokio::time::timeout(RETRY_TIMEOUT, client.stream(PATH, &query)) => log.ok(),
+        };
+        if let Some(Err(error)) = retried
+            && error.is_forbidden()
+        {
+            return explain(Err(error), "The agent ended the monitor because it no longer accepts the token");
         }
         output.note("\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.");
         Ok(EXIT_FAILED)
