@@ -191,6 +191,18 @@ impl Probe {
         self.board.report(&self.id, self.order.generation, status, &output);
     }
 
+    fn log_change(&self, status: Status) {
+        if status == Status::Passing {
+            tracing::info!(check = self.id, "check is now passing");
+        } else {
+            tracing::warn!(
+                check = self.id,
+                "check is now {}; `GET /v1/agent/checks` shows its output",
+                status.as_str()
+            );
+        }
+    }
+
     /// Runs the check repeatedly. The first run is delayed by a random fraction of the interval, to spread
     /// out checks that were registered together. If the first run must happen soon, the second run gets that
     /// random delay instead. The interval is measured from the end of a run.
@@ -200,6 +212,8 @@ impl Probe {
         let mut thresholds = Thresholds::new(&self.order.definition);
         // The Docker exec ID of the previous run, if it is still running.
         let mut left = None;
+        // Starts as passing, so that a check that fails from its first run is logged too.
+        let mut logged = Status::Passing;
         tokio::time::sleep(rand::random_range(Duration::ZERO..first_within)).await;
         let mut pause = if self.order.soon { rand::random_range(Duration::ZERO..interval) } else { interval };
         loop {
@@ -211,6 +225,9 @@ impl Probe {
             }
             // The check keeps its status until enough consecutive results reach the threshold.
             if let Some(status) = thresholds.judge(result) {
+                if std::mem::replace(&mut logged, status) != status {
+                    self.log_change(status);
+                }
                 self.report((status, output));
             }
             tokio::time::sleep(pause).await;
