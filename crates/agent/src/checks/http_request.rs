@@ -132,6 +132,9 @@ fn parse_url(url: &str) -> Result<Url, String> {
         Ok(parsed) if matches!(parsed.scheme(), "http" | "https") => return Ok(parsed),
         Ok(parsed) => parsed.scheme().to_owned(),
         Err(_) if !url.contains(':') => String::new(),
+        Err(_) if !url.contains("://") => {
+            return Err("the URL has no scheme: begin it with http:// or https://".to_owned());
+        }
         Err(error) => return Err(error.to_string()),
     };
     Err(format!("unsupported protocol scheme {scheme:?}"))

@@ -345,9 +345,10 @@ fn resolve_data_dir(given: Option<PathBuf>, dev: bool) -> anyhow::Result<Option<
     }
     match given.filter(|dir| !dir.as_os_str().is_empty()) {
         Some(dir) => Ok(Some(dir)),
-        None => {
-            Err(fault("data_dir cannot be empty", "set a directory with -data-dir, or use -dev for testing"))
-        }
+        None => Err(fault(
+            "data_dir cannot be empty",
+            "set `data_dir` in a configuration file; `agent` also accepts -data-dir, or -dev for testing",
+        )),
     }
 }
 
