@@ -33,7 +33,11 @@ impl AddressList {
         };
         let networks = value.split(',').map(|item| {
             network(item).ok_or_else(|| {
-                format!("`{item}` is not an address or network: write it like `ip:10.0.0.0/8`")
+                if item.parse::<Network>().is_ok() {
+                    format!("`{item}` lacks the prefix `ip:`: write `ip:{item}`")
+                } else {
+                    format!("`{item}` is not an address or network: write it like `ip:10.0.0.0/8`")
+                }
             })
         });
         Ok(Self { allows, networks: networks.collect::<Result<_, _>>()? })

@@ -58,8 +58,11 @@ pub(super) struct TagRoute {
 }
 
 /// Parses a tag that adds a domain to the service's name: `example_com` or `example.com`. Versions such as
-/// `1.25` are not domains.
+/// `1.25` and route tags are not domains.
 pub(super) fn domain(tag: &str) -> Option<Domain> {
+    if tag.starts_with(ROUTE) {
+        return None;
+    }
     let domain: Domain = tag.replace('_', ".").parse().ok()?;
     let (_, top) = domain.as_str().rsplit_once('.')?;
     top.starts_with(|first: char| first.is_ascii_alphabetic()).then_some(domain)
@@ -308,6 +311,7 @@ mod tests {
             ("1.25", None),
             ("blue", None),
             ("traefik.enable=true", None),
+            ("urlprefix-noslash.test", None),
         ] {
             assert_eq!(domain(tag).as_ref().map(Domain::as_str), found, "{tag}");
         }
