@@ -14,7 +14,10 @@ const SERVER = {
 /** Formats each kind of change as a sentence. */
 const SENTENCES = {
   node: change => [link('machine', change.Node), change.To === 'added' ? ' joined the catalog' : ' left the catalog'],
-  instance: change => [link('service', change.Service), INSTANCE[change.To], link('machine', change.Node)],
+  instance: change => [
+    link('service', change.Service), INSTANCE[change.To], link('machine', change.Node),
+    change.ServiceID !== change.Service && [' (', name(change.ServiceID), ')'],
+  ],
   check: change => [
     name(change.Check), ' of ', change.Service && [link('service', change.Service), ' on '], link('machine', change.Node),
     ` is ${change.From === change.To ? 'still ' : ''}${change.To}`,
