@@ -4,6 +4,7 @@
 mod aarch64;
 mod acl;
 mod acl_hidden;
+mod acl_hints;
 mod acl_policy;
 mod address;
 mod architecture;
