@@ -190,10 +190,9 @@ impl Stamps {
         let rows_hash = hasher.finish();
         let index = match (before, selection) {
             (Some(before), _) if before.rows_hash == rows_hash => before.index,
-            // The unfiltered index would show whether the name is hidden or does not exist.
-            (None, Selection::Node(_) | Selection::Service(_)) if catalog.node_count() == 0 => {
-                catalog.whole.discovery_index()
-            }
+            // A hidden name gets the same index as one that does not exist.
+            (None, Selection::Node(name)) => catalog.node_index(name),
+            (None, Selection::Service(name)) => catalog.service_index(name),
             _ => source,
         };
         Stamp { source, rows_hash, index, hides: catalog.hides(selection) }
@@ -204,9 +203,7 @@ impl Stamps {
 fn is_always_empty(selection: &Selection, may: &Permissions) -> bool {
     let reads_no = |kind| !may.allows_any(Access::Read, |other| other == kind);
     match selection {
-        Selection::Node(_) | Selection::NodeWithChecks(_) | Selection::Table(TableName::Coordinates) => {
-            reads_no(Kind::Node)
-        }
+        Selection::Table(TableName::Coordinates) => reads_no(Kind::Node),
         Selection::Service(_) => reads_no(Kind::Node) || reads_no(Kind::Service),
         _ => false,
     }

@@ -79,7 +79,7 @@ async fn failing_checks_of_hidden_nodes_and_services_are_not_listed() {
     api.manage("PUT", "/v1/catalog/register", other).await;
     let reply = api.send_as(READER.0, "GET", "/v1/health/state/critical", "").await;
     assert!(reply.text().contains("open") && !reply.text().contains("secret"), "{}", reply.text());
-    for path in ["/v1/health/service/web", "/v1/health/service/unknown", "/v1/catalog/node/open"] {
+    for path in ["/v1/health/service/web", "/v1/health/service/unknown", "/v1/coordinate/nodes"] {
         assert_eq!(api.get(path).await.index(), 1, "{path} without a token");
     }
 }
