@@ -185,8 +185,8 @@ pub(crate) struct Args {
     consuls: ConsulFlags,
     /// Stay in the cluster after SIGINT, which the systemd unit sends for a restart. The unit sets the variable,
     /// because an earlier release would reject the flag.
-    #[arg(long, hide = true, env = "COREDISCOVER_SKIP_LEAVE_ON_INTERRUPT")]
-    skip_leave_on_interrupt: Option<bool>,
+    #[arg(long, hide = true, env = "COREDISCOVER_SKIP_LEAVE_ON_INTERRUPT", value_parser = clap::builder::FalseyValueParser::new())]
+    skip_leave_on_interrupt: bool,
     /// Exit when the parent process exits.
     #[arg(long, hide = true, action = ArgAction::SetTrue)]
     end_with_parent: bool,
@@ -260,7 +260,7 @@ impl Args {
             enable_local_script_checks: self.enable_local_script_checks,
             log_level: self.log_level,
             pid_file: self.pid_file,
-            skip_leave_on_interrupt: self.skip_leave_on_interrupt,
+            skip_leave_on_interrupt: self.skip_leave_on_interrupt.then_some(true),
             ui: self.ui.or(self.ui_dir.map(|_| true)),
             warnings,
             ..Fragment::default()
