@@ -38,7 +38,7 @@ impl Client {
         let mut expanded = pieces.next().unwrap_or_default().to_owned();
         for piece in pieces {
             let length = piece.bytes().take_while(u8::is_ascii_lowercase).count();
-            expanded += &match &piece[..length] {
+            let value = match &piece[..length] {
                 "n" => self.number.to_string(),
                 "group" => (self.number % 100).to_string(),
                 "address" => Ipv4Addr::from_bits((10 << 24) + self.number).to_string(),
@@ -48,6 +48,7 @@ impl Client {
                 "id" => self.id.clone(),
                 other => format!("${other}"),
             };
+            expanded += &value;
             expanded += &piece[length..];
         }
         expanded

@@ -307,7 +307,7 @@ mod tests {
             let seen = Visible::new(whole.clone(), &may, Extent::ReadableNodes).part;
             for key in whole.services.keys() {
                 prop_assert_eq!(all.service(key), seen.service(key));
-                let checks = |part: &Catalog| part.instances(key).flat_map(|one| Vec::from_iter(one.checks())).cloned().collect::<Vec<_>>();
+                let checks = |part: &Catalog| part.instances(key).flat_map(|one| one.checks().collect::<Vec<_>>()).cloned().collect::<Vec<_>>();
                 prop_assert_eq!(checks(&whole.excerpt(&Selection::Service(key.clone()), &may)), checks(&seen));
             }
         }

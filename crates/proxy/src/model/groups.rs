@@ -219,7 +219,7 @@ mod tests {
                 ..tagged(&["a_test", "urlprefix-/b", "urlprefix-:26 proto=tcp"])
             };
             let found = groups(&services(&[("web", vec![tagged(&[tag]), other])]), &settings());
-            assert_eq!(Vec::from_iter(found.groups.keys()), ["closed:"], "{tag}");
+            assert_eq!(found.groups.keys().collect::<Vec<_>>(), ["closed:"], "{tag}");
             assert!(urls(&found.groups)[0].ends_with("/b/ web-80. web. web.a.test./"), "{tag}");
             assert!(found.faults.first().unwrap().contains("is closed on every route"), "{tag}");
         }

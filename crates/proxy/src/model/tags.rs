@@ -162,7 +162,7 @@ impl<'a> Options<'a> {
                 Some(("pxyproto", value @ ("true" | "false"))) => options.has_header = value == "true",
                 Some(("weight", value)) => options.share = weights::share(value)?,
                 Some(("prepend", path)) => {
-                    options.rewrite.prepend = parse_path(path.trim_start_matches('/'))?
+                    options.rewrite.prepend = parse_path(path.trim_start_matches('/'))?;
                 }
                 Some(("redirect", value)) => options.rewrite.redirect = Some(Redirect::parse(value)?),
                 Some(("host", "dst")) => options.rewrite.host = Some(HostHeader::Instance),
@@ -175,7 +175,7 @@ impl<'a> Options<'a> {
                     options.rewrite.host = Some(HostHeader::Fixed(host.to_owned()));
                 }
                 Some((name @ ("allow" | "deny"), value)) => {
-                    options.lists.push(AddressList::parse(name == "allow", value)?)
+                    options.lists.push(AddressList::parse(name == "allow", value)?);
                 }
                 _ => return Err(format!("`{word}` is not supported: the options are {OPTIONS}")),
             }
