@@ -9,14 +9,14 @@ pub fn shuffle<T>(items: &mut [T], mut seed: u64) {
     }
 }
 
-/// Yields the items in random order. Unlike with [`shuffle`], the cost depends only on how many are taken.
-pub(crate) fn sample<T>(items: &[T], mut seed: u64) -> impl Iterator<Item = &T> {
+/// Yields the numbers below `count` in random order. Unlike with [`shuffle`], the cost depends only on how many are taken.
+pub(crate) fn sample(count: usize, mut seed: u64) -> impl Iterator<Item = usize> {
     // The positions whose item a Fisher–Yates shuffle would have replaced so far.
     let mut moved = BTreeMap::new();
-    (0..items.len()).rev().map(move |last| {
+    (0..count).rev().map(move |last| {
         let picked = pick(&mut seed, last);
         let replacement = moved.get(&last).copied().unwrap_or(last);
-        &items[moved.insert(picked, replacement).unwrap_or(picked)]
+        moved.insert(picked, replacement).unwrap_or(picked)
     })
 }
 
@@ -43,7 +43,7 @@ mod tests {
             .map(|seed| {
                 let mut items = [1, 2, 3];
                 shuffle(&mut items, seed);
-                assert!(sample(&[1, 2, 3], seed).eq(items.iter().rev()));
+                assert!(sample(3, seed).map(|at| [1, 2, 3][at]).eq(items.into_iter().rev()));
                 items
             })
             .collect();

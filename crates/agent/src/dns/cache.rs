@@ -98,7 +98,7 @@ impl Cache {
     fn prepare(&mut self, query: &Query<'_>, version: u64, output: &mut Vec<u8>) -> CacheOutcome {
         let question = self.responder.question(&query.to_name(), query.kind);
         let is_ours = question.target != Target::Outside;
-        // The first reverse lookup after a change indexes the whole catalog, which would block the worker.
+        // The first reverse lookup indexes the whole catalog, which would block the worker.
         if matches!(question.target, Target::Reverse(_)) || !is_ours && self.responder.recursion {
             return CacheOutcome::Unusual;
         }

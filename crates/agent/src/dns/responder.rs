@@ -13,7 +13,7 @@ use corediscover_model::dns::{
     Zones, answer, depends_on_client, fit, records_needed,
 };
 
-use super::searches::{Conditions, Searches};
+use super::searches::Searches;
 use crate::acl::{DnsFilter, DnsView};
 use crate::handle::Replica;
 
@@ -94,40 +94,37 @@ impl Responder {
             Target::Query(_) => head.edns.as_mut().and_then(Edns::answer_for_subnet),
             _ => None,
         };
-        // Read the number before the view, so that a change in between invalidates the kept searches.
-        let sight = self.sight_number();
         let restricted = self.restricted();
         let is_restricted = restricted.is_some();
         let seen = restricted.unwrap_or_else(|| DnsView::all(self.replica.snapshot()));
         let catalog = &seen.visible.part;
         let queries =
             is_restricted.then(|| Queries { all: seen.visible.whole.table(), by_token: &seen.by_token });
-        let conditions =
-            Conditions { epoch: catalog.servers().epoch, sight, dead_nodes: self.dead_nodes.load_full() };
+        let hidden = self.dead_nodes.load();
         let view = View {
             catalog,
             zones: &self.zones,
             policy: &self.policy,
-            hidden: &conditions.dead_nodes,
+            hidden: &hidden,
             agent: &self.agent,
             client: subnet.or(client),
             seed,
             time: unix_time(),
             queries,
         };
-        let (mut found, candidates) = if let Some(service) = LargeService::of(&view, question) {
-            let candidates = self.searches.candidates(&service, question, &conditions);
-            (service.answer(&candidates, records_needed(&head, transport, &self.policy)), Some(candidates))
+        let mut addresses_only = None;
+        let mut found = if let Some(service) = LargeService::of(&view, question) {
+            let candidates = self.searches.candidates(question, catalog.index());
+            let mut candidates = candidates.lock();
+            let found = service.answer(&mut candidates, records_needed(&head, transport, &self.policy));
+            addresses_only = Some(candidates.has_addresses_only());
+            found
         } else if let Target::Reverse(network) = question.target {
-            (self.searches.addresses(catalog, &conditions).answer(&view, question, network), None)
+            self.searches.addresses.lock().answer(&view, question, network)
         } else {
-            (answer(&view, question), None)
+            answer(&view, question)
         };
-        let is_self_contained = |name: &str| {
-            candidates
-                .as_ref()
-                .map_or_else(|| has_addresses_only(catalog, name), |all| all.has_addresses_only)
-        };
+        let is_self_contained = |name| addresses_only.unwrap_or_else(|| has_addresses_only(catalog, name));
         // An SOA answer also lists the zone's name servers, so it depends on more than one service.
         let has_servers = question.kind == RecordType::SOA;
         let basis = match &question.target {

@@ -33,8 +33,6 @@ use crate::connection_limits::Slot;
 
 /// Maximum size of the request line and headers in bytes. A 60 KiB key in the URL fits.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of request headers. Clients send about ten.
-const HEADERS_MAX: usize = 100;
 
 /// State shared by the requests of one connection. Requests clone this `Arc` instead of `api`, whose
 /// reference count is contended by all threads.
@@ -97,11 +95,11 @@ where
         ours.slot.begin();
         Arc::clone(&ours).respond(request, is_all_sent)
     });
+    // Hyper allows 100 headers by default. Setting that limit explicitly would slow down each request.
     let mut connection = http1::Builder::new()
         .timer(IdleTimer::default())
         .header_read_timeout(shared.api.settings.limits.idle_deadline)
         .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX)
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service);
     let closing = async {

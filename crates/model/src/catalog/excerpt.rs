@@ -16,6 +16,9 @@ use super::{
 };
 use crate::acl::{Access, Kind, Permissions, Resource};
 
+/// For a service with this many instances, removing the hidden rows may cost less than copying the selected ones.
+const INSTANCES_MANY: usize = 256;
+
 /// The rows that a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Selection {
@@ -58,7 +61,10 @@ impl Selection {
     }
 
     /// Whether a large part of the catalog is selected.
-    fn is_wide(&self) -> bool {
+    fn is_wide(&self, catalog: &Catalog) -> bool {
+        if let Self::Service(key) = self {
+            return catalog.services.get(key).is_some_and(|row| row.instances.len() >= INSTANCES_MANY);
+        }
         matches!(
             self,
             Self::Nodes
@@ -97,7 +103,7 @@ impl Catalog {
             part.tables = self.tables.only(TableName::Coordinates, Some(may));
         }
         let mut builder = Builder { whole: self, part: &mut part, selection, may };
-        if Selection::Discovery.is_readable_in_full(may) || selection.is_wide() && builder.reads_most() {
+        if Selection::Discovery.is_readable_in_full(may) || selection.is_wide(self) && builder.reads_most() {
             builder.share_and_remove_hidden();
         } else {
             builder.add_selected();
@@ -106,7 +112,7 @@ impl Catalog {
     }
 
     /// Takes all nodes, services and checks of `whole`, without copying them.
-    pub(super) fn share_discovery(&mut self, whole: &Self) {
+    pub(crate) fn share_discovery(&mut self, whole: &Self) {
         self.nodes.clone_from(&whole.nodes);
         self.nodes_by_id.clone_from(&whole.nodes_by_id);
         self.services.clone_from(&whole.services);
@@ -121,6 +127,20 @@ impl Catalog {
                 let rows: Vec<_> =
                     self.nodes.keys().filter_map(|key| Some((key, coordinates.of(key)?))).collect();
                 rmp_serde::to_vec(&rows).ok().hash(state);
+            }
+            Selection::Service(key) => {
+                let mut last_node = None;
+                for Instance { row, service } in self.instances(key) {
+                    (&row.node.node, row.node.modify_index, &service.id, service.modify_index).hash(state);
+                    // The instances of a node are adjacent, and its checks are hashed once.
+                    let is_first = last_node.replace(&row.node.node) != Some(&row.node.node);
+                    let checks = row
+                        .checks
+                        .of_service("")
+                        .take_while(|_| is_first)
+                        .chain(row.checks.of_service(&service.id));
+                    checks.for_each(|check| (&check.check_id, check.modify_index).hash(state));
+                }
             }
             Selection::Table(_) => rmp_serde::to_vec(&self.tables).ok().hash(state),
             _ => {

@@ -1,5 +1,6 @@
 //! Reads nodes, services and checks, and provides the index that each blocking query waits on.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -51,6 +52,23 @@ impl NodeRow {
     pub fn services_changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a str> {
         changed_keys(&old.services, &self.services)
     }
+}
+
+/// The ids of the services that a change of a node's row affects.
+fn affected_services<'a>(before: Option<&'a NodeRow>, after: Option<&'a NodeRow>) -> BTreeSet<&'a str> {
+    if let Some((before, after)) = before.zip(after).filter(|(before, after)| before.node == after.node) {
+        let changed = after.checks.changed_since(&before.checks);
+        let checks = changed.flat_map(|id| [before.checks.get(id), after.checks.get(id)]).flatten();
+        let ids: BTreeSet<_> = checks
+            .map(|check| check.service_id.as_str())
+            .chain(after.services_changed_since(before))
+            .collect();
+        // A check of the node itself affects all its services.
+        if !ids.contains("") {
+            return ids;
+        }
+    }
+    before.into_iter().chain(after).flat_map(|row| row.services.keys()).map(|id| &**id).collect()
 }
 
 /// The keys that were added, changed or removed.
@@ -162,6 +180,21 @@ impl Catalog {
             DiffItem::Add(_, row) => (None, Some(&**row)),
             DiffItem::Update { old: (_, before), new: (_, after) } => (Some(&**before), Some(&**after)),
             DiffItem::Remove(_, row) => (Some(&**row), None),
+        })
+    }
+
+    /// The instances whose service, checks or node differ from `old`, as pairs of old and new instances.
+    pub(crate) fn instances_changed_since<'a>(
+        &'a self,
+        old: &'a Self,
+    ) -> impl Iterator<Item = (Option<Instance<'a>>, Option<Instance<'a>>)> {
+        self.nodes_changed_since(old).flat_map(|(before, after)| {
+            let instance = |row: Option<&'a NodeRow>, id: &str| {
+                Some(Instance { row: row?, service: row?.services.get(id)? })
+            };
+            affected_services(before, after)
+                .into_iter()
+                .map(move |id| (instance(before, id), instance(after, id)))
         })
     }
 

@@ -149,7 +149,7 @@ pub fn answer(view: &View<'_>, question: &Question) -> Answer {
 pub(super) fn answer_at_depth(view: &View<'_>, question: &Question, depth: usize) -> Answer {
     match (&question.target, question.kind) {
         (Target::Outside, _) => not_ours(),
-        (Target::Reverse(network), _) => AddressIndex::of(view.catalog).answer(view, question, *network),
+        (Target::Reverse(network), _) => AddressIndex::default().answer(view, question, *network),
         (_, RecordType::AXFR | RecordType::IXFR) => Answer::empty(Rcode::NotImp),
         (_, RecordType::SOA) => {
             let (servers, glue) = name_servers(view, question);
@@ -260,7 +260,7 @@ pub fn is_healthy(view: &View<'_>, instance: &Instance<'_>) -> bool {
 }
 
 /// The healthy instances, in random order.
-pub(super) fn healthy<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'a>> {
+fn healthy<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'a>> {
     let mut instances: Vec<_> = view
         .catalog
         .instances(name)
@@ -300,13 +300,15 @@ pub(super) fn of_instances(
 
 /// Whether a name below this one resolves to a service. For example, `_web._tcp` is below `_tcp`, and
 /// `v1.2.web` (tag `v1.2`) is below `2.web`.
-pub(super) fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
+fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
     let Some(tag) = tag else { return name.starts_with('_') };
-    let is_below = |own: &String| {
-        let own = own.to_ascii_lowercase();
-        own.strip_suffix(tag).is_some_and(|first| first.ends_with('.'))
-    };
-    healthy(view, name, None).iter().any(|instance| instance.service.tags.iter().any(is_below))
+    healthy(view, name, None).iter().any(|instance| has_tag_below(instance, tag))
+}
+
+pub(super) fn has_tag_below(instance: &Instance<'_>, tag: &str) -> bool {
+    let is_below =
+        |own: &String| own.to_ascii_lowercase().strip_suffix(tag).is_some_and(|first| first.ends_with('.'));
+    instance.service.tags.iter().any(is_below)
 }
 
 fn service_addresses(

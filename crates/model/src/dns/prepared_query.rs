@@ -4,7 +4,7 @@ use super::answer::{Answer, Rcode, View, nothing, of_instances};
 use super::policy::seconds;
 use super::question::{Question, Target};
 use crate::catalog::tables::prepared_queries::{NEAR_CLIENT, PreparedQueries, PreparedQuery, Source};
-use crate::catalog::{Catalog, Instance, key_of};
+use crate::catalog::{Catalog, key_of};
 use crate::duration;
 
 /// Whether the answer varies by client, because the query sorts instances by proximity to the client.
@@ -24,20 +24,14 @@ pub(super) fn prepared_query(view: &View<'_>, question: &Question, name: &str, d
         Ok(None) => return nothing(view, question, has_names_below()),
         Err(_) => return Answer::empty(Rcode::ServFail),
     };
-    let instances = found_by(view, &query);
+    let source = Source { agent: view.agent, client: view.client, near: "", seed: view.seed };
+    let mut instances = query.run(view.searched_by(&query), &source);
+    instances
+        .retain(|instance| view.hidden.is_empty() || !view.hidden.contains(&key_of(&instance.node().node)));
     if instances.is_empty() {
         return nothing(view, question, has_names_below());
     }
     of_instances(view, question, &instances, ttl(view, &query), depth)
-}
-
-/// The instances that a query finds on nodes that are not considered dead.
-pub(super) fn found_by<'a>(view: &View<'a>, query: &PreparedQuery) -> Vec<Instance<'a>> {
-    let source = Source { agent: view.agent, client: view.client, near: "", seed: view.seed };
-    let mut instances = query.run(view.searched_by(query), &source);
-    instances
-        .retain(|instance| view.hidden.is_empty() || !view.hidden.contains(&key_of(&instance.node().node)));
-    instances
 }
 
 /// Returns the query's TTL in seconds, falling back to that of the service.

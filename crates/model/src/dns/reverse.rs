@@ -1,8 +1,7 @@
 //! Reverse lookups: the name of the node or service that has an address.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use super::answer::{Answer, Rcode, RecursorQuery, View, not_ours, nothing};
 use super::name::Name;
@@ -10,35 +9,48 @@ use super::policy::seconds;
 use super::question::{Network, Question};
 use super::record::{Record, RecordData, RecordType};
 use super::resolve::node_name;
-use crate::catalog::{Catalog, Node, Service};
+use crate::catalog::{Catalog, Instance, Key, NodeRow, key_of};
 
-/// The nodes and services of a catalog by address. It stays valid until a node or a service changes.
-#[derive(Debug)]
-pub struct AddressIndex(BTreeMap<IpAddr, Vec<Owner>>);
+/// The nodes and services of a catalog by address. Each lookup first applies the changes since the last one.
+#[derive(Debug, Default)]
+pub struct AddressIndex {
+    seen: Catalog,
+    owners: BTreeSet<(IpAddr, Owner)>,
+}
 
-#[derive(Debug)]
+/// Nodes sort first, because a node takes precedence over the services at its address.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
-    Node(Arc<Node>),
-    Service(Arc<Service>),
+    Node(Key),
+    Service { node: Key, id: Box<str> },
 }
 
 impl AddressIndex {
-    pub fn of(catalog: &Catalog) -> Self {
-        let nodes = catalog.nodes().map(|row| (&row.node.address, Owner::Node(row.node.clone())));
-        let services = catalog.nodes().flat_map(|row| row.services.values());
-        let services = services.map(|service| (&service.address, Owner::Service(service.clone())));
-        let mut owners: BTreeMap<IpAddr, Vec<Owner>> = BTreeMap::new();
-        // A node takes precedence over the services at its address.
-        for (address, owner) in nodes.chain(services) {
-            if let Ok(address) = address.parse() {
-                owners.entry(address).or_default().push(owner);
+    fn follow(&mut self, catalog: &Catalog) {
+        let node =
+            |row: &NodeRow| Some((row.node.address.parse().ok()?, Owner::Node(key_of(&row.node.node))));
+        let service = |Instance { row, service }: Instance<'_>| {
+            let address = service.address.parse().ok()?;
+            Some((address, Owner::Service { node: key_of(&row.node.node), id: service.id.as_str().into() }))
+        };
+        let nodes = catalog
+            .nodes_changed_since(&self.seen)
+            .map(|(old, new)| (old.and_then(node), new.and_then(node)));
+        let services = catalog
+            .instances_changed_since(&self.seen)
+            .map(|(old, new)| (old.and_then(service), new.and_then(service)));
+        for (old, new) in nodes.chain(services) {
+            if let Some(old) = old {
+                self.owners.remove(&old);
             }
+            self.owners.extend(new);
         }
-        Self(owners)
+        self.seen.share_discovery(catalog);
     }
 
     /// Answers a question whose target is [`super::Target::Reverse`] with this network.
-    pub fn answer(&self, view: &View<'_>, question: &Question, network: Option<Network>) -> Answer {
+    pub fn answer(&mut self, view: &View<'_>, question: &Question, network: Option<Network>) -> Answer {
+        self.follow(view.catalog);
         let is_pointer = matches!(question.kind, RecordType::PTR | RecordType::ANY);
         let found = network.and_then(|network| Some((network, self.pointer(view, network)?)));
         match found {
@@ -55,10 +67,14 @@ impl AddressIndex {
     /// The TTL and the name of the first node or service with an address in `network`.
     fn pointer(&self, view: &View<'_>, network: Network) -> Option<(u32, Name)> {
         let zone = &view.zones.primary;
-        let inside = self.0.range(network.first..).take_while(|(address, _)| network.contains(**address));
-        inside.flat_map(|(_, owners)| owners).find_map(|owner| match owner {
-            Owner::Node(node) => Some((seconds(view.policy.node_ttl), node_name(view, zone, &node.node)?)),
-            Owner::Service(service) => {
+        let rest = self.owners.range((network.first, Owner::Node(Key::default()))..);
+        rest.take_while(|(address, _)| network.contains(*address)).find_map(|(_, owner)| match owner {
+            Owner::Node(key) => Some((
+                seconds(view.policy.node_ttl),
+                node_name(view, zone, &view.catalog.node(key)?.node.node)?,
+            )),
+            Owner::Service { node, id } => {
+                let service = view.catalog.node(node)?.services.get(&**id)?;
                 let name = zone.under(&format!("{}.service.{}", service.name, view.zones.datacenter))?;
                 Some((view.policy.ttl_of_service(&service.name), name))
             }

@@ -57,7 +57,7 @@ impl PreparedQuery {
 }
 
 impl ServiceQuery {
-    fn wants(&self, instance: &Instance<'_>) -> bool {
+    pub(crate) fn wants(&self, instance: &Instance<'_>) -> bool {
         let worst = if self.only_passing { Status::Passing } else { Status::Warning };
         let counts = |id: &String| !self.ignore_check_ids.iter().flatten().any(|ignored| ignored == id);
         let has_tag = |tag: &String| match tag.strip_prefix('!') {

@@ -1,0 +1,115 @@
+//! Kept candidates and address indexes give the same answers as a fresh search, after every kind of change.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use serde_json::{Value, json};
+
+use super::{Candidates, LargeService};
+use crate::api::catalog::{decode_deregister, decode_register};
+use crate::catalog::tables::prepared_queries::{PreparedQueries, PreparedQuery, ServiceQuery};
+use crate::catalog::{Catalog, Command};
+use crate::dns::{AddressIndex, Policy, Queries, Question, RecordType, Target, View, Zones, answer};
+
+fn register(body: &Value) -> Command {
+    Command::Register(Box::new(decode_register(body).unwrap().0))
+}
+
+fn instance(number: u16, name: &str, status: &str) -> Command {
+    let (address, tag) = match number {
+        1 => ("fd00::1".to_owned(), "six"),
+        2 => ("db.example".to_owned(), "named"),
+        3 => (String::new(), "v1.single"),
+        _ if number.is_multiple_of(2) => (String::new(), "shared"),
+        _ => (format!("10.1.0.{}", number % 200), "own"),
+    };
+    let id = number.to_string();
+    register(&json!({
+        "Node": format!("n{}", number % 3), "Address": format!("10.0.0.{}", number % 3),
+        "Service": {"ID": id, "Service": name, "Address": address, "Tags": [tag], "Port": number % 7},
+        "Check": {"Name": id, "ServiceID": id, "Status": status},
+    }))
+}
+
+/// Each change, with the node that is dead afterwards.
+fn changes() -> Vec<(Command, &'static str)> {
+    let deregister = |body: Value| Command::Deregister(decode_deregister(&body).unwrap().0);
+    vec![
+        (instance(0, "web", "passing"), "n0"),
+        (instance(0, "web", "passing"), ""),
+        (instance(3, "web", "critical"), ""),
+        (instance(5, "web", "critical"), ""),
+        (instance(101, "other", "passing"), ""),
+        (instance(3, "web", "warning"), ""),
+        (deregister(json!({"Node": "n1", "ServiceID": "1"})), ""),
+        (register(&json!({"Node": "n1", "Address": "10.1.0.101"})), ""),
+        (register(&json!({"Node": "n2", "Address": "10.0.0.2", "Check": {"Name": "disk"}})), ""),
+        (deregister(json!({"Node": "n2", "CheckID": "disk"})), ""),
+        (deregister(json!({"Node": "n1"})), ""),
+    ]
+}
+
+#[test]
+fn kept_searches_follow_every_change() {
+    let mut catalog = Catalog::default();
+    for number in 0..240 {
+        catalog.apply(catalog.index() + 1, &instance(number, "web", "passing")).result.unwrap();
+    }
+    let zones = Zones { primary: "consul".parse().unwrap(), alternative: None, datacenter: "dc1".into() };
+    let service = ServiceQuery { service: "web".into(), only_passing: true, ..ServiceQuery::default() };
+    let queries = PreparedQueries::from(vec![PreparedQuery {
+        id: "1".into(),
+        name: "all".into(),
+        service,
+        ..PreparedQuery::default()
+    }]);
+    let (mut kept, mut addresses) = (HashMap::<_, Candidates>::new(), AddressIndex::default());
+    for (change, dead) in changes() {
+        catalog.apply(catalog.index() + 1, &change).result.unwrap();
+        let by_token = [].into();
+        let view = View {
+            catalog: &catalog,
+            zones: &zones,
+            policy: &Policy::default(),
+            hidden: &BTreeSet::from([dead.into()]),
+            agent: "n1",
+            client: None,
+            seed: catalog.index(),
+            time: 0,
+            queries: Some(Queries { all: &queries, by_token: &by_token }),
+        };
+        let tags = ["", "six.", "named.", "v1.single.", "single.", "shared.", "own.", "unknown."];
+        for name in
+            tags.map(|tag| format!("{tag}web.service.consul")).into_iter().chain(["all.query.consul".into()])
+        {
+            for kind in [RecordType::A, RecordType::AAAA, RecordType::SRV, RecordType::ANY, RecordType::CNAME]
+            {
+                let question = Question::parse(&name.parse().unwrap(), kind, &zones);
+                let full = answer(&view, &question);
+                let records: HashSet<_> = full.answers.iter().collect();
+                let candidates = kept.entry((name.clone(), kind.0)).or_default();
+                for count in [4, 1000] {
+                    let sampled = LargeService::of(&view, &question).unwrap().answer(candidates, count);
+                    let want = (full.rcode, full.answers.len().min(count));
+                    assert_eq!(
+                        (sampled.rcode, sampled.answers.len()),
+                        want,
+                        "{name} {kind:?} after {change}"
+                    );
+                    assert!(
+                        sampled.answers.iter().all(|record| records.contains(record)),
+                        "{name} {kind:?} after {change}"
+                    );
+                }
+            }
+        }
+        for name in ["101.0.1.10.in-addr.arpa", "1.0.0.10.in-addr.arpa", "103.0.1.10.in-addr.arpa"] {
+            let question = Question::parse(&name.parse().unwrap(), RecordType::PTR, &zones);
+            let Target::Reverse(network) = question.target else { panic!("{name}") };
+            assert_eq!(
+                addresses.answer(&view, &question, network),
+                answer(&view, &question),
+                "{name} after {change}"
+            );
+        }
+    }
+}
