@@ -49,7 +49,7 @@ pub(super) fn next_change(
         servers.iter().any(|server| server.id == id && server.status == MemberStatus::Left)
             && !servers.iter().any(|server| server.id == id && server.is_alive())
     };
-    let goes = |known: &&ConfiguredServer| has_left(known.id) || table.retired.contains(&known.id);
+    let goes = |known: &&ConfiguredServer| has_left(known.id) || is_retired(known.id, table);
     let others = || configured.iter().filter(|known| !known.leader);
     if let Some(known) = others().filter(goes).find(|known| can_spare(known.id, configured, members)) {
         return Some(ServerChange::Remove(known.id));
@@ -123,13 +123,18 @@ fn may_join(
     members: &[Member],
     table: &ServerTable,
 ) -> bool {
-    #[cfg(any(test, feature = "testing"))]
-    if mutants::is(Mutant::RetiredTakenIn) {
-        return true;
-    }
-    !table.retired.contains(&server.id)
+    !is_retired(server.id, table)
         && server.nomination.is_none_or(|serial| is_open_nomination(serial, table))
         && has_place(server, configured, members, table)
+}
+
+fn is_retired(id: u64, table: &ServerTable) -> bool {
+    // The fault must affect both adding and removing. Otherwise they alternate forever, and no simulated time passes.
+    #[cfg(any(test, feature = "testing"))]
+    if mutants::is(Mutant::RetiredTakenIn) {
+        return false;
+    }
+    table.retired.contains(&id)
 }
 
 /// Whether there is room for a server that was started with server flags instead of being nominated. Once the
