@@ -98,7 +98,7 @@ $(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
 	touch $@
 
 # Consul clients that Debian does not package, or builds without Consul support.
-CLIENTS := coredns=1.8.4 prometheus=2.34.0 traefik=3.7.1
+CLIENTS := coredns=1.8.4 nomad=1.11.3 prometheus=2.34.0 traefik=3.7.1 vault=2.0.1
 CLIENTS_INSTALLED := target/clients/$(subst $() ,+,$(subst =,-,$(CLIENTS)))
 test-clients: $(CLIENTS_INSTALLED)
 $(CLIENTS_INSTALLED):

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::agents::Cluster;
+use super::agents::{Agent, Cluster};
 use super::etcd::{self, Etcd, Puts};
 use super::http::{self, Requests};
 use super::load::{self, Load};
@@ -39,10 +39,21 @@ async fn ours(place: &Sandbox, servers: usize, time: Duration) -> Result<(Load, 
 
 /// Writes to the leader over this many connections.
 pub(crate) async fn puts(cluster: &Cluster, connections: usize, time: Duration) -> Result<Load> {
-    let address = (cluster.leader().address, 8500).into();
+    puts_at(cluster, cluster.leader(), "", connections, time).await
+}
+
+/// Like [`puts`], at any agent. `query` is appended to each URL.
+pub(crate) async fn puts_at(
+    cluster: &Cluster,
+    agent: &Agent,
+    query: &str,
+    connections: usize,
+    time: Duration,
+) -> Result<Load> {
+    let address = (agent.address, 8500).into();
     let mut clients = Vec::new();
     for connection in 0..connections {
-        let put = |key: &str, byte| http::bytes("PUT", &format!("/v1/kv/{key}"), &[byte; VALUE_BYTES]);
+        let put = |key: &str, byte| http::bytes("PUT", &format!("/v1/kv/{key}{query}"), &[byte; VALUE_BYTES]);
         let keys = keys(connection);
         // The values alternate, because a write that changes nothing is cheaper.
         let passes = b"vw".map(|byte| keys.iter().map(|key| put(key, byte)).collect::<Vec<_>>());

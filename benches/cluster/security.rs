@@ -42,6 +42,7 @@ const READ: &str = "/v1/health/service/web?passing";
 
 pub(crate) async fn measure(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let mut rows = writes(place, time).await?;
+    rows.extend(guarded_writes(place, time).await?);
     rows.push(idle(place).await?);
     rows.push(guarded_reads(place, time).await?);
     Ok(rows)
@@ -91,15 +92,36 @@ async fn writes(place: &Sandbox, time: Duration) -> Result<Vec<Row>> {
     let [without, key, certificates] = &loads;
     let mut rows = Vec::new();
     for (kind, loads) in [("cluster key", key), ("cluster key and certificates", certificates)] {
-        let what = |figure: &str| format!("KV PUT, 3 servers, {CONNECTIONS} connections, {kind}: {figure}");
-        let (ours, peer) = (median(loads, |load| load.rate), median(without, |load| load.rate));
-        let rate = row(what("throughput"), "put/s", Better::More, ours, peer);
-        rows.push(Row { goal: Some(peer * SHARE_MIN), ..rate });
-        let (ours, peer) = (median(loads, |load| load.cpu), median(without, |load| load.cpu));
-        let cpu = row(what("CPU of all servers"), "µs/put", Better::Less, ours, peer);
-        rows.push(Row { goal: Some(peer / SHARE_MIN), ..cpu });
+        rows.extend(write_rows(kind, "servers", loads, without));
     }
     Ok(rows)
+}
+
+/// Measures writes at a client agent with a token that the servers check, and without ACLs.
+async fn guarded_writes(place: &Sandbox, time: Duration) -> Result<[Row; 2]> {
+    let rules = RULES.replace("web/", "bench/");
+    let (mut with, mut without) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let cluster = start_guarded(place, 3, 1, &rules).await?;
+        with.push(
+            kv::puts_at(&cluster, &cluster.agents[3], &format!("?token={TOKEN}"), CONNECTIONS, time).await?,
+        );
+        drop(cluster);
+        let cluster = start(place, 3, 1, &json!({})).await?;
+        without.push(kv::puts_at(&cluster, &cluster.agents[3], "", CONNECTIONS, time).await?);
+    }
+    Ok(write_rows("at a client, ACLs", "agents", &with, &without))
+}
+
+/// The rows for the throughput of writes, and for the CPU time that they cost the named processes.
+fn write_rows(kind: &str, processes: &str, loads: &[Load], without: &[Load]) -> [Row; 2] {
+    let what = |figure: &str| format!("KV PUT, 3 servers, {CONNECTIONS} connections, {kind}: {figure}");
+    let (ours, peer) = (median(loads, |load| load.rate), median(without, |load| load.rate));
+    let rate =
+        Row { goal: Some(peer * SHARE_MIN), ..row(what("throughput"), "put/s", Better::More, ours, peer) };
+    let (ours, peer) = (median(loads, |load| load.cpu), median(without, |load| load.cpu));
+    let cpu = row(what(&format!("CPU of all {processes}")), "µs/put", Better::Less, ours, peer);
+    [rate, Row { goal: Some(peer / SHARE_MIN), ..cpu }]
 }
 
 /// Measures the idle CPU of a client agent with and without a cluster key, at the same time.
@@ -123,16 +145,21 @@ async fn idle(place: &Sandbox) -> Result<Row> {
     Ok(row(what, "% of a core", Better::Less, shares[0], shares[1]))
 }
 
-/// A default read at the leader with a token, and without ACLs.
-async fn guarded_reads(place: &Sandbox, time: Duration) -> Result<Row> {
+/// Starts a cluster with ACLs, in which [`TOKEN`] has these rules.
+async fn start_guarded(place: &Sandbox, servers: usize, clients: usize, rules: &str) -> Result<Cluster> {
     let tokens = json!({ "initial_management": MANAGEMENT, "default": MANAGEMENT });
     let acl = json!({ "acl": { "enabled": true, "default_policy": "deny", "tokens": tokens } });
-    let guarded = start(place, 1, 0, &acl).await?;
-    let policy = json!({ "Name": "web", "Rules": RULES });
+    let guarded = start(place, servers, clients, &acl).await?;
+    let policy = json!({ "Name": "web", "Rules": rules });
     guarded.leader().put("/v1/acl/policy", &policy.to_string()).await?;
     let token = json!({ "SecretID": TOKEN, "Policies": [{ "Name": "web" }] });
     guarded.leader().put("/v1/acl/token", &token.to_string()).await?;
+    Ok(guarded)
+}
 
+/// A default read at the leader with a token, and without ACLs.
+async fn guarded_reads(place: &Sandbox, time: Duration) -> Result<Row> {
+    let guarded = start_guarded(place, 1, 0, RULES).await?;
     let open = start(place, 1, 0, &json!({})).await?;
     let kinds = [(guarded, format!("{READ}&token={TOKEN}")), (open, READ.to_owned())];
     for (cluster, path) in &kinds {

@@ -9,8 +9,8 @@ use super::arguments::path_or_nothing;
 use super::consul_flags::ConsulFlags;
 use super::{EXIT_FINE, Output, Usage, block_on, settings_file, signals};
 use crate::agent::config::{
-    ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment, Settings, Source,
-    parse_file, read_paths,
+    AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment,
+    Settings, Source, parse_file, read_paths,
 };
 use crate::agent::{Agent, Birth};
 use crate::hint::advise_if_none;
@@ -152,6 +152,10 @@ pub(crate) struct Args {
     /// Upstream DNS server for names outside the cluster's domain; may be repeated.
     #[arg(long)]
     recursor: Vec<String>,
+    /// Require a cluster key, and a token for everything except DNS and reading services and nodes. The agent
+    /// creates tokens for root and for this machine's units.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    secure: Option<bool>,
     /// Gossip port.
     #[arg(long)]
     serf_lan_port: Option<i64>,
@@ -209,6 +213,7 @@ impl Args {
         let replace_after = span("-replace-after", self.replace_after)?;
         let warnings = self.consuls.warning()?.into_iter().collect();
         Ok(Fragment {
+            acl: AclFragment { secure: self.secure, ..AclFragment::default() },
             encrypt: EncryptFragment {
                 encrypt: self.encrypt,
                 encrypt_file: self.encrypt_file,

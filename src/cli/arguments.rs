@@ -42,10 +42,13 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "debug",
     "keygen",
     "keyring",
+    "login",
+    "logout",
     "maint",
     "monitor",
     "services",
     "tls",
+    "ui-token",
     "validate",
 ];
 

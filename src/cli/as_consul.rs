@@ -30,6 +30,8 @@ const COMMANDS: &[&str] = &[
     "kv",
     "leave",
     "lock",
+    "login",
+    "logout",
     "maint",
     "members",
     "monitor",

@@ -16,7 +16,7 @@ pub(crate) struct Args {
     /// `curl https://discovery.etcd.io/new?size=3`.
     #[arg(long, value_name = "URL", conflicts_with_all = ["etcd", "join"])]
     discovery: Option<Url>,
-    /// Configure and start fleet even with --etcd. Without --etcd, fleet is always started.
+    /// Configure and start fleet even with --etcd. Without --etcd, fleet is started unless --secure is given.
     #[arg(long)]
     fleet: bool,
 }

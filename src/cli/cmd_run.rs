@@ -35,6 +35,9 @@ pub(crate) struct Args {
     /// does not].
     #[arg(long, value_name = "NAME")]
     hostname: Option<String>,
+    /// Run the agent with -secure. Every machine needs the same key from `keygen` in /etc/corediscover/cluster-key.
+    #[arg(long)]
+    secure: bool,
     /// `ADVERTISE[::JOIN[::client]]`, followed by arguments for `docker run`. Put IPv6 addresses in brackets.
     #[arg(value_name = "SPEC", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
@@ -44,6 +47,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let (spec, arguments) = args.words.split_first().ok_or_else(|| fault("the address is missing", USAGE))?;
     let usage =
         |error: anyhow::Error| error.context(Usage("cannot build a docker command from these arguments"));
+    if arguments.iter().any(|word| word == "--secure") {
+        return Err(usage(fault("--secure would be passed to docker", "put --secure before the address")));
+    }
     let spec: RunSpec = spec.parse().hint(format_args!("usage: {USAGE}")).map_err(usage)?;
     let expect = args.expect.or_else(|| std::env::var("EXPECT").ok().filter(|text| !text.is_empty()));
     let expect = match expect {
@@ -63,8 +69,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         hostname: args.hostname,
         arguments: arguments.to_vec(),
     };
-    let line =
-        run.line().hint("put the value in a file and pass it to docker with --env-file").map_err(usage)?;
+    let line = if args.secure { run.secure_line() } else { run.line() };
+    let line = line.hint("put the value in a file and pass it to docker with --env-file").map_err(usage)?;
     output.data(&line)?;
     Ok(EXIT_FINE)
 }

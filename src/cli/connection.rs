@@ -9,6 +9,7 @@ use super::tls_options::TlsArgs;
 use super::{Output, block_on, token};
 use crate::client::{Address, Client, ClientError, Reply};
 use crate::hint::{HINT_PREFIX, WithHint as _, advise, split_answer};
+use crate::model::acl::{MachineToken, Secret};
 
 /// Default address of the agent.
 pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:8500";
@@ -16,6 +17,10 @@ pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:8500";
 /// Hint for permission errors.
 pub(super) const TOKEN_ADVICE: &str =
     "pass a token that has the required permissions with -token-file or CONSUL_HTTP_TOKEN_FILE";
+
+/// Hint for a request without a token on a secured machine.
+const SUDO_ADVICE: &str =
+    "ACLs are enabled: run the command with sudo, or pass a token with -token-file or CONSUL_HTTP_TOKEN_FILE";
 
 /// The permissions that are needed to see the instances of a service.
 pub(super) const READ_INSTANCES: &str = "`service:read` and `node:read`";
@@ -51,10 +56,25 @@ fn given_address() -> ValueParser {
 }
 
 impl ConnectionArgs {
+    /// A client with the given token, or else with root's machine token.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
-        let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
+        token::or_root(self.client_with_given_token()?)
+    }
+
+    /// A client with the given token, or else with the machine token of a unit.
+    pub(super) fn unit_client(&self, unit: MachineToken) -> anyhow::Result<Client> {
+        token::or_unit(self.client_with_given_token()?, unit)
+    }
+
+    pub(super) fn client_with_given_token(&self) -> anyhow::Result<Client> {
         let token = token::read(self.token_file.as_deref(), self.token.as_deref())?;
-        Ok(self.tls.client(address, token)?.with_token_file(self.token_file.as_deref()))
+        Ok(self.client_with(token)?.with_token_file(self.token_file.as_deref()))
+    }
+
+    /// A client that sends `token`, whatever the flags and the environment specify.
+    pub(super) fn client_with(&self, token: Secret) -> anyhow::Result<Client> {
+        let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
+        self.tls.client(address, token)
     }
 
     /// Sends a PUT request to the agent; `what` is the prefix of the error message.
@@ -100,22 +120,32 @@ pub(super) fn accepted(
 /// Prints a hint if ACLs may have filtered what `client` has read. `needed` names the permissions for a full result.
 pub(super) fn note_filtering(client: &Client, needed: &str, output: &mut Output) {
     if client.may_be_filtered() {
+        let sudo = if token::needs_sudo() { ", or use sudo" } else { "" };
         output.note(&format!(
             "{HINT_PREFIX}this result may be incomplete because of ACLs: pass a token that has {needed} with \
-             -token-file or CONSUL_HTTP_TOKEN_FILE"
+             -token-file or CONSUL_HTTP_TOKEN_FILE{sudo}"
         ));
     }
 }
 
-/// Whether the agent rejected a request because of its token.
-fn lacks_token(code: u16, body: &str) -> bool {
-    code == 403 && (body.contains("lacks permission") || body.contains("ACL not found"))
+/// Returns a hint if the agent rejected a request because of its token.
+fn token_advice(code: u16, body: &str) -> Option<&'static str> {
+    match code {
+        403 if body.contains("lacks permission") => Some(TOKEN_ADVICE),
+        403 if body.contains("ACL not found") => Some(
+            "the token was deleted, has expired, or is not a SecretID of this cluster; pass another token with \
+             -token-file or CONSUL_HTTP_TOKEN_FILE",
+        ),
+        _ => None,
+    }
 }
 
 /// Formats an error response as one line in Consul's format, which scripts search for, plus an optional hint.
 fn refusal<'a>(what: &str, code: u16, body: &'a str) -> (String, Option<&'a str>) {
     let (body, advice) = split_answer(body);
-    let advice = advice.or_else(|| lacks_token(code, body).then_some(TOKEN_ADVICE));
+    let sudo =
+        (code == 403 && body.contains("anonymous token") && token::needs_sudo()).then_some(SUDO_ADVICE);
+    let advice = sudo.or(advice).or_else(|| token_advice(code, body));
     let error = ClientError::Status { code, body: body.to_owned() };
     (format!("{what}: {error}"), advice)
 }

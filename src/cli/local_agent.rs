@@ -5,14 +5,17 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Context as _;
 use async_trait::async_trait;
 use clap::Parser;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{agent, logging};
+use crate::agent::acl::Acl;
 use crate::agent::config::{Fragment, Settings, Source};
 use crate::agent::consensus::FOLDER as RAFT_FOLDER;
 use crate::agent::{Agent, Birth, KEY_RING_FILE, probe};
 use crate::bootstrap::{AgentHandle, AgentRunner, AgentStatus};
 use crate::hint::fault;
+use crate::model::acl::SecurityMode;
 use crate::model::election::{Plan, Role};
 use crate::model::names::ClusterId;
 use crate::tasks::StopRequest;
@@ -56,6 +59,8 @@ pub(super) struct LocalAgent {
     /// The settings at the start of the process.
     settings: Settings,
     source: Arc<Source>,
+    /// The ACL state of the agent, once it has started.
+    acl: watch::Sender<Option<Acl>>,
     /// The signal that stops the process, which determines whether the agent leaves the cluster.
     pub(super) signal: Arc<OnceLock<StopRequest>>,
 }
@@ -69,6 +74,7 @@ impl LocalAgent {
         Self {
             source: Arc::new(Source::new(settings.clone(), read, taken)),
             settings,
+            acl: watch::Sender::new(None),
             signal: Arc::default(),
         }
     }
@@ -94,6 +100,16 @@ impl AgentRunner for LocalAgent {
         Ok(there || self.settings.data_dir.as_deref().map_or(Ok(false), crate::agent::was_server)?)
     }
 
+    fn is_secure(&self) -> bool {
+        self.settings.acl.settings.secure
+            || self.acl.borrow().as_ref().is_some_and(|acl| acl.security_mode() == SecurityMode::On)
+    }
+
+    fn needs_key(&self) -> bool {
+        let has_keyring = self.settings.data_dir.as_ref().is_some_and(|dir| dir.join(KEY_RING_FILE).exists());
+        self.is_secure() && self.acl.borrow().is_none() && self.settings.encrypt.key.is_none() && !has_keyring
+    }
+
     async fn start(&self, plan: Plan) -> anyhow::Result<AgentHandle> {
         let mut settings = self.source.settings();
         let initial = match plan.role {
@@ -106,8 +122,9 @@ impl AgentRunner for LocalAgent {
         settings.retry_join.extend(plan.join);
         let birth = Birth::Decided { cluster: plan.cluster_id, initial, keys: plan.keys };
         let agent = Box::pin(Agent::start(settings, birth, self.source())).await?;
+        self.acl.send_replace(Some(agent.acl()));
         let keys = agent.keys();
-        let (status_sender, status) = tokio::sync::watch::channel(AgentStatus::default());
+        let (status_sender, status) = watch::channel(AgentStatus::default());
         let mut state = agent.state();
         let stop = CancellationToken::new();
         let (stopped, signal) = (stop.clone(), self.signal.clone());
@@ -139,6 +156,7 @@ impl AgentRunner for LocalAgent {
     }
 
     async fn archive(&self, cluster_id: &ClusterId) -> anyhow::Result<()> {
+        self.acl.send_replace(None);
         // Move the keyring aside too, because it belongs to the abandoned cluster.
         for name in [RAFT_FOLDER, KEY_RING_FILE] {
             let path = self.raft_folder()?.with_file_name(name);

@@ -4,8 +4,6 @@ use clap::error::ErrorKind;
 
 use crate::hint::fault;
 
-const NO_LOGIN: &str = "there are no auth methods; create tokens with `acl token create`";
-const NO_LOGIN_ADVICE: &str = "pass the token in CONSUL_HTTP_TOKEN or with -token-file";
 const NO_MESH: &str = "there is no service mesh";
 const NO_MESH_ADVICE: &str = "services discover each other through DNS, for example web.service.consul";
 const ONE_DATACENTER: &str = "there is only one datacenter";
@@ -15,10 +13,6 @@ const PAID_ADVICE: &str = "`--help` lists the available commands";
 
 /// Each unsupported command, with the reason and an alternative.
 const COMMANDS: &[(&str, &str, &str)] = &[
-    ("login", NO_LOGIN, NO_LOGIN_ADVICE),
-    ("logout", NO_LOGIN, NO_LOGIN_ADVICE),
-    ("acl auth-method", NO_LOGIN, NO_LOGIN_ADVICE),
-    ("acl binding-rule", NO_LOGIN, NO_LOGIN_ADVICE),
     ("connect", NO_MESH, NO_MESH_ADVICE),
     ("intention", NO_MESH, NO_MESH_ADVICE),
     ("resource", NO_MESH, NO_MESH_ADVICE),

@@ -40,6 +40,7 @@ mod lint;
 mod local_agent;
 mod lock;
 mod logging;
+mod login;
 mod maint;
 mod man;
 mod members;
@@ -47,6 +48,7 @@ mod missing;
 mod monitor;
 mod operator;
 mod output;
+mod pass_tokens;
 mod proxy;
 mod reboot;
 mod registrator;
@@ -60,6 +62,7 @@ mod signals;
 mod snapshot;
 mod source;
 mod spec_args;
+mod spec_key;
 mod status;
 mod sysext;
 mod table;
@@ -67,6 +70,7 @@ mod template;
 mod tls;
 mod tls_options;
 mod token;
+mod ui_token;
 mod uninstall;
 mod units;
 mod up;
@@ -185,12 +189,20 @@ enum Command {
     Exec(exec::Args),
     /// Run a command while holding a cluster-wide lock.
     Lock(lock::Args),
+    /// Exchange a JWT for an ACL token.
+    Login(login::Args),
+    /// Delete a token that `login` created.
+    Logout(login::LogoutArgs),
     /// Run a command whenever a key, service or node changes.
     Watch(watch::Args),
     /// List datacenters, nodes and services.
     Catalog(catalog::Args),
     /// Manage ACL tokens, policies and roles.
     Acl(Box<acl::Args>),
+    /// Print a short-lived ACL token for the web UI.
+    UiToken(ui_token::Args),
+    /// Pass ACL tokens from the agent to the other units.
+    PassTokens(pass_tokens::Args),
     /// Register and deregister services with the agent.
     Services(services::Args),
     /// Read and write Consul's configuration entries.
@@ -306,9 +318,13 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Event(args) => event::run(args, output),
         Command::Exec(args) => exec::run(args, output),
         Command::Lock(args) => lock::run(args, output),
+        Command::Login(args) => login::run(args, output),
+        Command::Logout(args) => login::logout(&args),
         Command::Watch(args) => watch::run(args, output),
         Command::Catalog(args) => catalog::run(args, output),
         Command::Acl(args) => acl::run(*args, output),
+        Command::UiToken(args) => ui_token::run(&args, output),
+        Command::PassTokens(args) => pass_tokens::run(&args),
         Command::Services(args) => services::run(args, output),
         Command::Config(args) => config::run(args, output),
         Command::Validate(args) => validate::run(args, output),

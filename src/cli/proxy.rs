@@ -13,6 +13,7 @@ use super::connection::ConnectionArgs;
 use super::{EXIT_FINE, block_on, lock, logging, settings_file, signals};
 use crate::hint::WithHint as _;
 use crate::model;
+use crate::model::acl::MachineToken;
 use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::spec::{Domain, SpecError};
 use crate::proxy::{self, Settings};
@@ -77,7 +78,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         crate::host::end_with_parent()?;
     }
     args.connection.http_addr = settings_file::at_agent(args.connection.http_addr, args.settings.as_deref())?;
-    let client = args.connection.client()?;
+    let client = args.connection.unit_client(MachineToken::Proxy)?;
     let options = args.connection.query().into_iter();
     let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let site = model::proxy::Settings {

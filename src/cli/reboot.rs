@@ -16,6 +16,7 @@ use super::{EXIT_FINE, Output, block_on, logging, settings_file};
 use crate::client::{Client, ClientError, Reply};
 use crate::hint::causes;
 use crate::host::{self, program};
+use crate::model::acl::MachineToken;
 use crate::model::provision::in_force::VARIABLE;
 
 /// API path of the reboot lock.
@@ -77,7 +78,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         RebootCommand::Watch(mut args) => {
             args.connection.http_addr =
                 settings_file::at_agent(args.connection.http_addr, args.settings.as_deref())?;
-            let client = args.connection.client()?;
+            let client = args.connection.unit_client(MachineToken::Reboot)?;
             logging::start("info")?;
             block_on(watch(&client, &args.file, &args.command))
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use crate::agent::config::Fragment;
+use crate::agent::config::{AclFragment, Fragment};
 use crate::hint::WithHint as _;
 use crate::host::files::read_text;
 use crate::host::interfaces;
@@ -35,6 +35,7 @@ pub(super) fn for_agent(path: &Path) -> anyhow::Result<Fragment> {
         domain: file.domain.map(|domain| domain.as_str().to_owned()),
         port_dns: file.dns_port.map(|port| port.number().into()),
         client_addr: (!addresses.is_empty()).then(|| addresses.join(" ")),
+        acl: AclFragment { secure: file.secure, ..AclFragment::default() },
         ..Fragment::default()
     })
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
+use super::spec_key::KeySource;
 use super::{EXIT_FINE, Output, Usage};
 use crate::hint::{WithHint as _, advise, fault};
 use crate::host::files::{self, MODE_PUBLIC};
@@ -51,6 +52,14 @@ pub(super) struct SpecArgs {
     /// automatically.
     #[arg(long, value_name = "PATH")]
     encrypt_file: Option<MachineFile>,
+    /// Require a cluster key, and an ACL token for everything but DNS and reading services and nodes. Root and
+    /// the units get their tokens automatically.
+    #[arg(long)]
+    secure: bool,
+    /// File on this machine with the cluster key for --secure [default: corediscover.key beside the spec file or in
+    /// the current directory, which is created if it is missing].
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["encrypt_file", "print_spec"])]
+    key_file: Option<PathBuf>,
     /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
     #[arg(long)]
     proxy: bool,
@@ -115,20 +124,51 @@ impl SpecArgs {
     /// Merges the shared flags, the command's own settings in `more`, and the spec file. With `--print-spec`,
     /// prints the result.
     pub(super) fn request(self, format: Format, more: Draft, output: &mut Output) -> anyhow::Result<Request> {
+        self.request_for_tree(format, more, None, output)
+    }
+
+    /// Like [`Self::request`], but refuses a key file in `tree`, a directory that is published as a whole.
+    pub(super) fn request_for_tree(
+        self,
+        format: Format,
+        more: Draft,
+        tree: Option<&Path>,
+        output: &mut Output,
+    ) -> anyhow::Result<Request> {
         let (print_spec, explains) = (self.print_spec, self.explain);
-        let spec = self.into_spec(format, more).map_err(|error| match error.downcast_ref::<SpecError>() {
-            Some(fault) => {
-                let advice = match fault {
-                    SpecError::Tls(fault) => fault.advice().to_owned(),
-                    _ => format!("see `corediscover {} --help`", format.name()),
-                };
-                advise(error, advice).context(Usage("these options conflict with each other"))
-            }
-            None => error,
-        })?;
+        let key_source = KeySource::new(self.key_file.clone(), self.spec_file.as_deref());
+        let mut spec =
+            self.into_spec(format, more).map_err(|error| match error.downcast_ref::<SpecError>() {
+                Some(fault) => {
+                    let advice = match fault {
+                        SpecError::Tls(fault) => fault.advice().to_owned(),
+                        _ => format!("see `corediscover {} --help`", format.name()),
+                    };
+                    advise(error, advice).context(Usage("these options conflict with each other"))
+                }
+                None => error,
+            })?;
         if print_spec {
             output.data(&spec_file::print(&spec, format)?)?;
             return Ok(Request::Done);
+        }
+        if spec.needs_key() {
+            if let Some(path) = tree.and_then(|tree| key_source.within(tree)) {
+                return Err(fault(
+                    format!(
+                        "the cluster key {} would become part of the image, which every user can read",
+                        path.display()
+                    ),
+                    "pass a directory to --out that contains nothing else, such as `--out corediscover`",
+                ));
+            }
+            spec.key = Some(key_source.load(format, output)?);
+        } else if matches!(key_source, KeySource::Given(_)) {
+            let error = fault(
+                "the key would not be used",
+                "add --secure; with `encrypt_file` or etcd credentials, omit --key-file, because the machines get their key from there",
+            );
+            return Err(error.context(Usage("--key-file does not apply to these settings")));
         }
         Ok(Request::Make(RenderJob { spec: Box::new(spec), explains }))
     }
@@ -139,15 +179,20 @@ impl SpecArgs {
         Ok(flags.over(file).into_spec(format)?)
     }
 
-    /// Returns the merged settings and whether `--explain` was given, for commands that generate several
-    /// formats. Returns `None` if `--print-spec` was given.
+    /// Returns the merged settings and whether `--explain` was given, for `serve-provision`, which generates
+    /// several formats. Returns `None` if `--print-spec` was given.
     pub(super) fn into_draft(self) -> anyhow::Result<Option<(Draft, bool)>> {
         if self.print_spec {
             return Ok(None);
         }
-        let explains = self.explain;
+        let (explains, has_key) = (self.explain, self.key_file.is_some());
         let (flags, file) = self.drafts(Draft::default())?;
-        Ok(Some((flags.over(file), explains)))
+        let draft = flags.over(file);
+        if has_key || draft.clone().into_spec(Format::CloudInit).is_ok_and(|spec| spec.needs_key()) {
+            let error = fault(SpecError::KeyNotServed, "see `corediscover serve-provision --help`");
+            return Err(error.context(Usage("these settings cannot be served")));
+        }
+        Ok(Some((draft, explains)))
     }
 
     /// Returns two drafts: one from the flags and the command's own settings in `more`, and one from the spec
@@ -164,6 +209,7 @@ impl SpecArgs {
             etcd_user: self.etcd_user_file,
             join: self.join,
             encrypt_file: self.encrypt_file,
+            secure: self.secure.then_some(true),
             proxy: self.proxy.then_some(true),
             binary: combine(self.binary)?,
             datacenter: self.datacenter,

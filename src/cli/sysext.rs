@@ -40,7 +40,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let request = args.spec.request(Format::Sysext, Draft::default(), output)?;
+    let request =
+        args.spec.request_for_tree(Format::Sysext, Draft::default(), args.out.as_deref(), output)?;
     if let (Request::Make(made), Some(out)) = (request, args.out) {
         let architecture = match &args.program {
             Some(path) => {

@@ -1,21 +1,59 @@
 //! Reads the ACL token from a file or an environment variable. Unlike command lines, both are hidden from
-//! other users.
+//! other users. A command without such a token uses a machine token.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use rustix::process::geteuid;
 
-use crate::client::read_token_file;
-use crate::model::acl::Secret;
+use crate::client::{Client, MachineTokenSource, read_token_file};
+use crate::host::sockets;
+use crate::model::acl::{MachineToken, Secret};
+use crate::model::installation::{DATA_DIR, DATA_DIR_VARIABLE};
 
 /// Returns the token from `file`, or else `text`, or else an empty token. As in Consul, the file takes
-/// precedence.
+/// precedence unless it is empty.
 pub(super) fn read(file: Option<&Path>, text: Option<&str>) -> anyhow::Result<Secret> {
     // Unit files unset a variable by setting it to the empty string.
     let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) else {
         return Ok(text.unwrap_or_default().into());
     };
-    read_token_file(path).context("cannot use the ACL token file")
+    let secret = read_token_file(path).context("cannot use the ACL token file")?;
+    Ok(if secret.is_empty() { text.unwrap_or_default().into() } else { secret })
+}
+
+/// The data directory in which commands look for machine tokens; `None` if the environment turns them off.
+pub(super) fn data_dir() -> Option<PathBuf> {
+    let path = std::env::var_os(DATA_DIR_VARIABLE).unwrap_or_else(|| DATA_DIR.into());
+    (!path.is_empty()).then(|| path.into())
+}
+
+/// Gives a client without a token the management token of this machine, if root runs the command or the
+/// environment names a data directory. The agent's own user does not get it unasked, because it runs script checks.
+pub(super) fn or_root(client: Client) -> anyhow::Result<Client> {
+    let is_wanted = geteuid().is_root() || std::env::var_os(DATA_DIR_VARIABLE).is_some();
+    let Some(data_dir) = data_dir().filter(|_| is_wanted) else { return Ok(client) };
+    let source =
+        MachineTokenSource { token: MachineToken::Root, data_dir, has_copy: false, is_required: false };
+    Ok(client.or_machine_token(source)?)
+}
+
+/// Gives a client without a token the token of a unit. It never falls back to root's token, so a command has the
+/// same permissions under sudo as in its unit.
+pub(super) fn or_unit(client: Client, token: MachineToken) -> anyhow::Result<Client> {
+    let Some(data_dir) = data_dir() else { return Ok(client) };
+    // Other users will never get the token, and may render what can be read without one.
+    let is_expected =
+        || geteuid().is_root() || sockets::own_unit().is_some_and(|unit| unit.starts_with("corediscover-"));
+    // Filtered results look like deleted data, which these two would remove from files and routes.
+    let is_required = matches!(token, MachineToken::Template | MachineToken::Proxy) && is_expected();
+    let has_copy = data_dir == Path::new(DATA_DIR);
+    Ok(client.or_machine_token(MachineTokenSource { token, data_dir, has_copy, is_required })?)
+}
+
+/// Whether this machine is secured, so that the command would have a token under sudo.
+pub(super) fn needs_sudo() -> bool {
+    !geteuid().is_root() && Path::new(MachineToken::RUN_DIRECTORY).exists()
 }
 
 /// Like [`read`], with `CONSUL_HTTP_TOKEN` as the fallback.
@@ -43,6 +81,8 @@ mod tests {
         assert_eq!(read(Some(&file), Some("b")).unwrap(), "a".into());
         assert_eq!(read(Some(Path::new("")), Some("b")).unwrap(), "b".into());
         assert_eq!(read(None, None).unwrap(), "".into());
+        std::fs::write(&file, " \n").unwrap();
+        assert_eq!(read(Some(&file), Some("b")).unwrap(), "b".into(), "an empty file is ignored");
         std::fs::write(&file, "b1946ac9\nmore").unwrap();
         let error = format!("{:#}", read(Some(&file), None).unwrap_err());
         assert!(error.contains("more than one line") && !error.contains("b1946ac9"), "{error}");

@@ -27,7 +27,7 @@ use crate::model::fleet::shell::quote;
 use crate::model::fleet::survey as fleet;
 use crate::model::provision::binary::{BINARY_PATH, LINK_PATH};
 use crate::model::provision::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READERS, VARIABLE};
-use crate::model::provision::units::{AGENT, INSTALLED, REGISTRATOR};
+use crate::model::provision::units::{AGENT, KNOWN, REGISTRATOR};
 use crate::model::resolved::LINK_ADDRESS;
 use crate::resolved::withdraw;
 
@@ -67,7 +67,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
             "remove a container with `docker rm`, or stop a manually started agent with `corediscover leave`";
         return Err(fault("systemd is not running, so nothing was installed as a service", advice));
     }
-    let units: Vec<&str> = INSTALLED.into_iter().filter(|unit| unit_files::find(unit).is_some()).collect();
+    let units: Vec<&str> = KNOWN.iter().copied().filter(|unit| unit_files::find(unit).is_some()).collect();
     if let Some(unit) = units
         .iter()
         .filter_map(|unit| unit_files::find(unit))
@@ -125,6 +125,10 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     remove_data(&data, purge, output)?;
     if args.purge {
         remove(Path::new(CONFIGURATION), output)?;
+    } else if Path::new(KEY_FILE).exists() {
+        output.note(&format!(
+            "the cluster key is kept in {KEY_FILE}; delete that file if you retire this machine"
+        ));
     }
     for dir in [fleet::UNITS, fleet::LOADED, FLEET_DATA] {
         // This fails if the directory still contains the user's units, which are kept.
@@ -265,7 +269,7 @@ fn remove_units(units: &[&str], purge: bool, output: &mut Output) -> anyhow::Res
     }
     // Do this even if no units remain: an earlier run may have been interrupted after removing them.
     remove_settings(output)?;
-    for unit in INSTALLED {
+    for unit in KNOWN {
         remove(&Path::new(UNITS).join(unit), output)?;
         if purge {
             remove(&Path::new(UNITS).join(format!("{unit}.d")), output)?;

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_FINE, Output, Usage};
 use crate::hint::WithHint as _;
+use crate::host::files::{MODE_PRIVATE, write_atomic};
 use crate::model::provision::draft::Draft;
 use crate::model::provision::etcd::Url;
 use crate::model::provision::format::Format;
-use crate::model::provision::vagrant::{BoxName, Machines, OwnBox, vagrant_with};
+use crate::model::provision::vagrant::{BoxName, KEY_COPY, Machines, OwnBox, vagrant_with};
 
 /// Arguments of `vagrant`.
 #[derive(clap::Args)]
@@ -39,6 +40,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let url = args.box_url.map(|url| url.to_string());
         let own_box = args.own_box.map(|name| OwnBox { name, url });
         write_files(&out, &made, vagrant_with(&made.spec, args.machines, own_box.as_ref())?, output)?;
+        if let Some(key) = &made.spec.key {
+            let path = out.join(KEY_COPY);
+            write_atomic(&path, key.to_base64().as_bytes(), MODE_PRIVATE)?;
+            output.data(&format!("{}\n", path.display()))?;
+        }
     }
     Ok(EXIT_FINE)
 }

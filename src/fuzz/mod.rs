@@ -40,6 +40,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("http_query", crate::agent::http::fuzz::query),
     ("http_range", crate::provision_server::fuzz_range),
     ("log_segment", crate::agent::consensus::fuzz::log_segment),
+    ("login", crate::agent::login::fuzz::input),
     ("prepared_query", crate::model::catalog::tables::prepared_queries::fuzz::definition),
     ("proxy", crate::model::proxy::fuzz::answers),
     ("rpc_frames", crate::agent::rpc::fuzz::frames),

@@ -90,6 +90,7 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         ]),
         "http_range" => texts(&["bytes=0-4", "bytes=-3", "bytes=5-"]),
         "log_segment" => consensus::fuzz::log_seeds(),
+        "login" => logins(),
         "prepared_query" => prepared_queries(),
         "proxy" => proxies(),
         "rpc_frames" => rpc::fuzz::seeds(),
@@ -111,6 +112,18 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         other => panic!("no seeds for {other}"),
     };
     seeds.into_iter().enumerate().map(|(number, seed)| (format!("{:02}", number + 1), seed)).collect()
+}
+
+/// A JWT, its claims, a key set, and the bodies of requests.
+fn logins() -> Vec<Vec<u8>> {
+    texts(&[
+        "eyJhbGciOiJFZERTQSJ9.eyJhdWQiOiJhIiwiZXhwIjoxMDAwfQ.AAAA",
+        r#"{"aud": ["a"], "iat": 990, "exp": 1e4, "sub": "web", "a": [1.5], "groups": ["x", true]}"#,
+        r#"{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}, {"kty": "EC", "crv": "P-256", "x": "AQ", "y": "AQ"}]}"#,
+        r#"{"Name": "m", "Type": "jwt", "MaxTokenTTL": "1h", "Config": {"ClockSkewLeeway": -1, "JWTValidationPubKeys": ["-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEA11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo=\n-----END PUBLIC KEY-----"]}}"#,
+        r#"{"Selector": "x in list.groups", "BindType": "templated-policy", "BindName": "builtin/node", "BindVars": {"Name": "${value.name}"}}"#,
+        r#"{"AuthMethod": "m", "BearerToken": "a.b.c", "Meta": {"k": "v"}}"#,
+    ])
 }
 
 /// Prepared query definitions, each followed by names to look up.

@@ -4,6 +4,7 @@
 //! are idle.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod acls;
 mod by_ignition;
 mod by_manual;
 #[allow(dead_code, reason = "only `soak` uses it here")]

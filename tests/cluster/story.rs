@@ -139,7 +139,8 @@ impl<'a> RequestLoop<'a> {
         Self::repeat(machine, "/run/writing", &["timeout", &seconds.to_string(), "sh", "-c", Self::WRITE])
     }
 
-    fn repeat(machine: &'a Machine, place: &'static str, command: &[&str]) -> Self {
+    /// Starts repeating any command. `place` is a path that no other loop on this machine uses.
+    pub(crate) fn repeat(machine: &'a Machine, place: &'static str, command: &[&str]) -> Self {
         machine.start(&[&["sh", "-c", Self::SCRIPT, place], command].concat());
         machine.until(&["cat", place], |text| text.contains(' '));
         Self { machine, place }

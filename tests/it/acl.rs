@@ -20,7 +20,7 @@ const RULES: &str = r#"
     key_prefix "web/" { policy = "write" }"#;
 
 /// Creates an agent with ACLs enabled and the management token in a configuration file.
-fn machine(name: &str, flags: &[&str]) -> Machine {
+pub(crate) fn machine(name: &str, flags: &[&str]) -> Machine {
     let mut machine = Machine::agent(name, flags);
     let file = machine.home().join("acl.hcl");
     let acl = format!(

@@ -85,6 +85,7 @@ const PLACES: &[(&str, &[&str])] = &[
             "crates/resolver/src/probe.rs",
         ],
     ),
+    ("jwtk::", &["crates/agent/src/login/"]),
     ("ssh2::", &["crates/fleet/src/"]),
     ("tera::", &["crates/provision/src/model/render.rs", "crates/template/src/model/native/"]),
     (
@@ -92,6 +93,7 @@ const PLACES: &[(&str, &[&str])] = &[
         &[
             "crates/client/src/",
             "crates/bootstrap/src/etcd_v2/",
+            "crates/agent/src/login/fetch.rs",
             "crates/agent/src/watches/post.rs",
             "crates/host/src/names/",
         ],

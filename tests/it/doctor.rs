@@ -61,6 +61,9 @@ fn doctor_lists_skipped_checks_without_agent_etcd_and_docker() {
     assert_eq!(check(&report, "keys")["not_checked"][0], "no etcd endpoint responds");
     let agent = check(&report, "cluster")["not_checked"][0].as_str().unwrap();
     assert!(agent.starts_with("no agent responds at http://127.0.0.1:1"), "{agent}");
+    let summary = report["summary"].as_str().unwrap();
+    assert!(summary.contains("etcd cannot be read (clock, etcd, keys, machine-id)"), "{summary}");
+    assert!(report["skipped"].as_array().unwrap().iter().all(|skip| skip["fix"] != ""), "{report:#}");
     let id = &check(&report, "machine-id")["findings"][0]["symptom"];
     assert_eq!(*id, format!("{} is missing", machine_id.display()));
 }

@@ -38,11 +38,13 @@ enum Kind {
 
 /// All files that an agent stores, as paths in the data directory, where `*` matches any name. Archived Raft
 /// directories contain the same files as `raft`.
-const FILES: [(&str, Kind); 19] = [
+const FILES: [(&str, Kind); 21] = [
     ("agent.lock", Kind::Plain),
     ("protection", Kind::Plain),
     ("acl.json", Kind::Json),
     ("acl-policy.json", Kind::Json),
+    ("machine-tokens.json", Kind::Json),
+    ("tokens/*", Kind::Plain),
     ("incarnation", Kind::Plain),
     ("address.json", Kind::Json),
     ("gossip-birth.json", Kind::Json),
@@ -207,6 +209,22 @@ fn persisted_cluster_acl_policy_is_enforced_without_servers() {
 }
 
 #[test]
+fn persisted_security_mode_and_machine_tokens_apply_without_servers() {
+    let mut machine =
+        machine("fixture", &["-node-id", "3e023c99-3996-4022-b106-6158fae11484"], "secured").started();
+    let stored = fs::read(Path::new(FIXTURES).join("secured/machine-tokens.json")).unwrap();
+    let stored: serde_json::Value = serde_json::from_slice(&stored).unwrap();
+    for (name, wanted) in [("root", 200), ("template", 200), ("proxy", 403)] {
+        let secret = stored["secrets"]["tokens"][name]["secret"].as_str().unwrap();
+        let path = format!("/v1/agent/self?token={secret}");
+        assert_eq!(machine.read(&path).0, wanted, "{name}");
+        assert_eq!(fs::read_to_string(machine.data().join("tokens").join(name)).unwrap(), secret);
+    }
+    machine.stop();
+    assert_all_known(&machine);
+}
+
+#[test]
 fn release_0_1_client_serves_its_replica_without_servers() {
     let mut machine = machine("client", &[], "client");
     machine.start();
@@ -354,6 +372,7 @@ fn data_file_in_a_newer_format_is_rejected_with_its_path() {
         ("server", &["-server", "-bootstrap"], "checks/state/all.json"),
         ("client", &[], "peers.json"),
         ("client", &[], "acl-policy.json"),
+        ("secured", &[], "machine-tokens.json"),
         ("keyed", &[], "keyring.json"),
         ("client", &[], "address.json"),
         ("client", &["-hcl", ACLS], "acl.json"),

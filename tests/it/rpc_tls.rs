@@ -17,10 +17,10 @@ use crate::support::{bare_command, built, corediscover, eventually, said};
 const OLD_HELLO: &[u8] = include_bytes!("../fixtures/protocol-1/rpc/hello.of-nobody");
 
 /// A directory with a CA and the certificates that it has signed.
-struct Authority(tempfile::TempDir);
+pub(crate) struct Authority(tempfile::TempDir);
 
 impl Authority {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let authority = Self(tempfile::tempdir().unwrap());
         let saved = authority.make(&["ca", "create"]);
         assert_eq!(
@@ -30,7 +30,7 @@ impl Authority {
         authority
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
@@ -39,19 +39,19 @@ impl Authority {
         self.saved_by(corediscover().arg("tls").args(words))
     }
 
-    fn saved_by(&self, command: &mut Command) -> Vec<PathBuf> {
+    pub(crate) fn saved_by(&self, command: &mut Command) -> Vec<PathBuf> {
         let (code, printed, errors) = said(&command.current_dir(self.0.path()).output().unwrap());
         assert_eq!(code, 0, "{errors}");
         printed.lines().map(|line| self.path(line.strip_prefix("==> Saved ").unwrap())).collect()
     }
 
     /// Issues a certificate for this kind of agent. Returns the paths of the certificate and the private key.
-    fn sign(&self, kind: &str) -> Vec<PathBuf> {
+    pub(crate) fn sign(&self, kind: &str) -> Vec<PathBuf> {
         self.make(&["cert", "create", kind])
     }
 
     /// Writes a configuration file that requires mutual TLS between agents, and returns its path.
-    fn configuration(&self, files: &[PathBuf]) -> String {
+    pub(crate) fn configuration(&self, files: &[PathBuf]) -> String {
         let text = json!({
             "tls": {
                 "defaults": {

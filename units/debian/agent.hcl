@@ -17,6 +17,10 @@
 #
 #   corediscover units --systemd --binary path=/usr/bin/corediscover --etcd http://10.0.0.9:2379 --out /etc/systemd/system
 #
+# To secure the cluster once it runs, use `corediscover fleet secure`. To secure it from the start, run `corediscover keygen`
+# once, and copy that key to /etc/corediscover/cluster-key (mode 0600) on every machine. Then write units as above, with
+# --etcd or --join, and with `--secure --encrypt-file /etc/corediscover/cluster-key`.
+#
 # The state is in /var/lib/corediscover. After a change: `systemctl reload corediscover-agent`, which names in the log what
 # needs a restart. With another `domain` or DNS port, write units as above with --join, --domain and --dns-port: the
 # resolver must know them too.

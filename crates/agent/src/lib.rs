@@ -14,8 +14,10 @@ mod join_address;
 mod keys;
 pub mod leader;
 pub mod local;
+pub mod login;
 mod management;
 pub mod membership;
+pub mod protection;
 pub mod replica;
 mod role;
 pub mod rpc;
@@ -90,6 +92,7 @@ pub struct Agent {
     roles: Arc<Roles>,
     leaving: Leaving,
     keys: ClusterKeys,
+    acl: acl::Acl,
     state: watch::Receiver<AgentState>,
     sockets: Sockets,
     /// Keeps other agents from using the data directory.
@@ -115,6 +118,11 @@ impl Agent {
     /// The agent's encryption keys, to which a keyring from a bootstrap store can be offered.
     pub fn keys(&self) -> ClusterKeys {
         self.keys.clone()
+    }
+
+    /// The agent's ACL state, which includes its security mode.
+    pub fn acl(&self) -> acl::Acl {
+        self.acl.clone()
     }
 
     /// Runs until `stop` completes, an API request asks the agent to leave, or a task fails; then stops everything.

@@ -46,6 +46,11 @@ pub trait ClaimStore: Send + Sync {
     /// Removes the claim immediately. Does nothing if there is no claim.
     async fn release(&self) -> Result<()>;
 
+    /// Whether the store rejects readers that have no credentials.
+    async fn requires_credentials(&self) -> Result<bool> {
+        Ok(false)
+    }
+
     /// [`ClaimStore::write_claim`] with separate arguments.
     async fn put_claim(
         &self,

@@ -64,6 +64,8 @@ pub struct Etcd {
     pub(super) v2: EtcdV2,
     pub(super) v3: EtcdV3,
     chosen: Mutex<Option<ApiChoice>>,
+    /// A connection without credentials; `None` if this one has none.
+    anonymous: Option<Box<Self>>,
 }
 
 impl Etcd {
@@ -93,6 +95,12 @@ impl Etcd {
         ttl: Duration,
         api: Api,
     ) -> Result<Self> {
+        let anonymous = if user.is_some() || tls.as_ref().is_some_and(|tls| tls.identity.is_some()) {
+            let tls = tls.clone().map(|tls| Tls { identity: None, ..tls });
+            Some(Box::new(Self::new_as(None, endpoints, prefix, tls, ttl, api)?))
+        } else {
+            None
+        };
         // Shared, so that neither API uses an endpoint that the other has found to be dead.
         let shared = Arc::new(Endpoints::new(endpoints));
         let http = Arc::new(Http::new(Arc::clone(&shared), tls.as_ref(), user.clone())?);
@@ -104,6 +112,7 @@ impl Etcd {
             endpoints: shared,
             http,
             chosen: Mutex::new(None),
+            anonymous,
         })
     }
 
@@ -260,6 +269,21 @@ impl ClaimStore for Etcd {
         let store = self.chosen().await?;
         self.refuse_two_births(certificate).await?;
         store.write_certificate(certificate, replaces).await
+    }
+
+    /// Having credentials proves nothing, because etcd accepts them while authentication is disabled. A rejected
+    /// TLS handshake can look like a network error, so reads without credentials must fail before and after a
+    /// successful read with them.
+    async fn requires_credentials(&self) -> Result<bool> {
+        let Some(anonymous) = &self.anonymous else { return Ok(false) };
+        let own = self.chosen().await?;
+        let chosen = *self.chosen.lock();
+        let anonymous = anonymous.store(chosen.context("no API of etcd has been chosen")?.space);
+        if anonymous.snapshot().await.is_ok() {
+            return Ok(false);
+        }
+        own.snapshot().await?;
+        Ok(anonymous.snapshot().await.is_err())
     }
 
     async fn release(&self) -> Result<()> {

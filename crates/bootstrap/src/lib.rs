@@ -11,6 +11,7 @@ pub mod etcd;
 pub mod etcd_v2;
 pub mod etcd_v3;
 pub mod examine;
+mod key_guard;
 pub mod keys;
 mod plain_keys;
 pub mod runner;
@@ -43,6 +44,7 @@ pub use self::etcd::{Api, Etcd, Tls};
 pub use self::etcd_v2::EtcdV2;
 pub use self::etcd_v3::EtcdV3;
 pub use self::examine::{Answered, EndpointStatus, Examined, ask_each, remembered};
+use self::key_guard::KeyGuard;
 pub use self::plain_keys::PlainKeys;
 pub use self::runner::{AgentHandle, AgentRunner, AgentStatus};
 use self::status::Status;
@@ -103,14 +105,22 @@ pub async fn run(
     let birth = Birth::new(machine, settings.patience, local, runner.has_raft_state()?);
     let (commands, commands_waiting) = mpsc::channel(STORE_COMMANDS_MAX);
     let (events_sender, events) = mpsc::channel(STORE_EVENTS_MAX);
+    let guard = Arc::new(KeyGuard::new(Arc::clone(&runner)));
     spawner.start(
         "claims",
-        StoreWorker::new(Arc::clone(&store), settings.machine_id, settings.address, spawner.stop_token())
-            .run(commands_waiting, events_sender),
+        StoreWorker::new(
+            Arc::clone(&store),
+            Arc::clone(&guard),
+            settings.machine_id,
+            settings.address,
+            spawner.stop_token(),
+        )
+        .run(commands_waiting, events_sender),
     );
     let status = Status::new(store.describe());
     let mut life = Driver {
         birth,
+        guard,
         disk,
         runner,
         commands,
@@ -135,6 +145,7 @@ pub async fn run(
 
 struct Driver {
     birth: Birth,
+    guard: Arc<KeyGuard>,
     disk: disk::Disk,
     runner: Arc<dyn AgentRunner>,
     commands: mpsc::Sender<StoreCommand>,
@@ -156,6 +167,7 @@ impl Driver {
         let mut next = Some(Event::Started);
         loop {
             if let Some(event) = next.take().or_else(|| self.later.pop_front()) {
+                self.birth.withhold_keys(self.guard.withholds_keys());
                 for action in self.birth.step(self.began.elapsed(), rand::random(), event) {
                     if let Some(follow_up) = self.act(action, spawner, &probe_sender).await? {
                         next = Some(follow_up);

@@ -18,6 +18,16 @@ pub trait AgentRunner: Send + Sync {
     /// cluster that has no log is assumed to have lost its disk, and gets a new incarnation.
     fn has_raft_state(&self) -> anyhow::Result<bool>;
 
+    /// Whether the agent's security mode is `on`, through its own flag or through its cluster.
+    fn is_secure(&self) -> bool {
+        false
+    }
+
+    /// Whether the agent can start only if the store provides the cluster key.
+    fn needs_key(&self) -> bool {
+        false
+    }
+
     /// Starts the agent and returns once it is listening. Only one agent runs at a time.
     async fn start(&self, plan: Plan) -> anyhow::Result<AgentHandle>;
 

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::claims::{Changes, ClaimStore};
+use super::key_guard::KeyGuard;
 
 /// Interval of reads without a change, in case a watch has failed silently.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(15);
@@ -33,6 +34,7 @@ pub(super) enum StoreCommand {
 /// The task that performs all of this machine's store operations.
 pub(super) struct StoreWorker {
     store: Arc<dyn ClaimStore>,
+    guard: Arc<KeyGuard>,
     machine_id: MachineId,
     address: String,
     stop: CancellationToken,
@@ -48,12 +50,14 @@ struct ReceiverClosed;
 impl StoreWorker {
     pub(super) fn new(
         store: Arc<dyn ClaimStore>,
+        guard: Arc<KeyGuard>,
         machine_id: MachineId,
         address: String,
         stop: CancellationToken,
     ) -> Self {
         Self {
             store,
+            guard,
             machine_id,
             address,
             stop,
@@ -123,6 +127,7 @@ impl StoreWorker {
     }
 
     async fn connect(&mut self, events: &mpsc::Sender<Event>) -> Result<anyhow::Result<()>, ReceiverClosed> {
+        self.guard.reset();
         match self.store.watch().await {
             Ok(changes) => self.changes = Some(changes),
             Err(error) => return Ok(Err(error)),
@@ -150,6 +155,9 @@ impl StoreWorker {
             Ok(view) => view,
             Err(error) => return Ok(Err(error)),
         };
+        if let Err(error) = self.guard.check(&*self.store, &view).await {
+            return Ok(Err(error));
+        }
         if wanted || self.sent.as_ref() != Some(&view) {
             self.sent = Some(view.clone());
             events.send(Event::StoreChanged(view)).await.map_err(|_| ReceiverClosed)?;

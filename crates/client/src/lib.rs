@@ -5,6 +5,9 @@
 
 mod address;
 mod endpoints;
+mod error;
+mod local_agent;
+mod machine;
 mod stream;
 mod token;
 mod types;
@@ -28,6 +31,9 @@ use serde::de::DeserializeOwned;
 
 pub use self::address::{Address, AddressError, HTTP_PORT_DEFAULT};
 pub use self::endpoints::KeyChange;
+pub use self::error::ClientError;
+use self::machine::MachineAuth;
+pub use self::machine::MachineTokenSource;
 pub use self::stream::Parts;
 use self::token::Token;
 pub use self::token::read_token_file;
@@ -47,76 +53,8 @@ const SNAPSHOT_TIME_MAX: Duration = Duration::from_mins(10);
 
 /// Header for the token, as in Consul's clients.
 const TOKEN_HEADER: &str = "X-Consul-Token";
-
-/// Why a request failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ClientError {
-    /// Not connected, connection lost, or timeout. The agent may or may not have handled the request.
-    #[error("cannot reach the agent at {address}")]
-    Unreachable {
-        /// The agent's address.
-        address: Address,
-        /// The network error.
-        source: reqwest::Error,
-    },
-    /// The agent responded with a status other than 2xx. The message matches Consul's Go client, because
-    /// scripts search for it.
-    #[error("Unexpected response code: {code} ({body})")]
-    Status {
-        /// The HTTP status.
-        code: u16,
-        /// The agent's error message.
-        body: String,
-    },
-    /// The response does not have the format that the API specifies.
-    #[error("cannot parse the agent's response to {path}")]
-    Answer {
-        /// The requested path.
-        path: String,
-        /// The JSON error.
-        source: serde_json::Error,
-    },
-    /// The name is `.` or `..`, which a URL treats as a relative path segment.
-    #[error("the name `{0}` cannot be used in a URL")]
-    Name(String),
-    /// The machine's certificates cannot be read.
-    #[error("cannot set up TLS")]
-    Tls(#[source] anyhow::Error),
-    /// The agent's host name cannot be resolved.
-    #[error("cannot resolve {0}")]
-    Lookup(String, #[source] std::io::Error),
-    /// The HTTP client cannot be created.
-    #[error("cannot build the HTTP client")]
-    Build(#[source] reqwest::Error),
-    /// The token has characters that are not allowed in an HTTP header.
-    #[error("the token contains characters that are not allowed in an HTTP header")]
-    Token,
-}
-
-impl ClientError {
-    /// The HTTP status, if the agent responded.
-    pub fn code(&self) -> Option<u16> {
-        match self {
-            Self::Status { code, .. } => Some(*code),
-            _ => None,
-        }
-    }
-
-    /// Whether ACLs denied the request, because the token does not exist or lacks a permission.
-    pub fn is_forbidden(&self) -> bool {
-        self.code() == Some(403)
-    }
-
-    /// Whether the agent did not respond.
-    pub fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Unreachable { .. })
-    }
-
-    /// Whether the agent is reachable, but one side rejected the other's certificate.
-    pub fn is_about_tls(&self) -> bool {
-        matches!(self, Self::Unreachable { source, .. } if tls::is_cause(source))
-    }
-}
+/// The response header with the default ACL policy.
+const DEFAULT_POLICY_HEADER: &str = "x-consul-default-acl-policy";
 
 /// A response from the agent, with any status.
 #[derive(Debug, Clone)]
@@ -145,7 +83,7 @@ impl Reply {
 
     /// Whether the agent's default ACL policy is deny.
     pub fn denies_by_default(&self) -> bool {
-        self.headers.get("x-consul-default-acl-policy").is_some_and(|policy| policy == "deny")
+        self.headers.get(DEFAULT_POLICY_HEADER).is_some_and(|policy| policy == "deny")
     }
 
     /// Parses the body as JSON. `path` is the request path, for the error message.
@@ -181,6 +119,10 @@ pub struct Client {
     /// Basic auth credentials for a proxy in front of the agent.
     login: Option<HeaderValue>,
     token: Token,
+    machine: Option<Arc<MachineAuth>>,
+    tls: Arc<rustls::ClientConfig>,
+    /// The name in the agent's certificate, if it replaces the host in `base`.
+    server_name: Option<Arc<str>>,
     may_be_filtered: Arc<AtomicBool>,
 }
 
@@ -211,31 +153,47 @@ impl Client {
         name: Option<&str>,
     ) -> Result<Self, ClientError> {
         let token = Token::new(&token)?;
-        let mut builder = names::http_client()
-            .tls_backend_preconfigured(tls)
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIME_MAX);
-        if let Address::Unix(path) = &address {
-            builder = builder.unix_socket(path.clone());
-        }
+        let mut builder = Self::builder(&address, tls.clone());
+        let mut server_name = None;
         let mut base = address.base_url();
         if let (Address::Https { host, port }, Some(name)) = (&address, name) {
             let found = names::resolve_blocking(host, *port);
             let found = found.map_err(|error| ClientError::Lookup(host.clone(), error))?;
             builder = builder.resolve_to_addrs(name, &found);
             base = format!("https://{name}:{port}");
+            server_name = Some(Arc::from(name));
         }
         let http = builder.build().map_err(ClientError::Build)?;
         let base = base.into();
-        Ok(Self { http, address, base, login: None, token, may_be_filtered: Arc::default() })
+        Ok(Self {
+            http,
+            address,
+            base,
+            login: None,
+            token,
+            machine: None,
+            tls: Arc::new(tls),
+            server_name,
+            may_be_filtered: Arc::default(),
+        })
+    }
+
+    fn builder(address: &Address, tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
+        let builder = names::http_client()
+            .tls_backend_preconfigured(tls)
+            // The audit lists programs by this header.
+            .user_agent(concat!("corediscover/", env!("CARGO_PKG_VERSION")))
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(CONNECT_TIME_MAX);
+        if let Address::Unix(path) = address { builder.unix_socket(path.clone()) } else { builder }
     }
 
     /// Sets the file that the token came from, if there is one. After a 403 response, the client reads the file
     /// again, and repeats the request if the token has changed.
     #[must_use]
     pub fn with_token_file(mut self, path: Option<&Path>) -> Self {
-        self.token.file = path.map(Path::to_owned);
+        self.token.file = path.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
         self
     }
 
@@ -310,6 +268,19 @@ impl Client {
         self.ask(Method::PUT, path, query, body.into(), REQUEST_TIME_MAX).await
     }
 
+    /// Sends `POST path` with `body`.
+    ///
+    /// # Errors
+    /// Same as [`Client::get`].
+    pub async fn post(
+        &self,
+        path: &str,
+        query: Query<'_>,
+        body: impl Into<Bytes>,
+    ) -> Result<Reply, ClientError> {
+        self.ask(Method::POST, path, query, body.into(), REQUEST_TIME_MAX).await
+    }
+
     /// Sends `DELETE path`.
     ///
     /// # Errors
@@ -338,16 +309,14 @@ impl Client {
         body: Bytes,
         time_max: Duration,
     ) -> Result<Reply, ClientError> {
-        let unreachable = |source| ClientError::Unreachable { address: self.address.clone(), source };
         // Reject dot segments, because URL normalization would turn `deregister/..` into a different request.
         if let Some(dots) = path.split('/').find(|part| matches!(*part, "." | "..")) {
             return Err(ClientError::Name(dots.to_owned()));
         }
         let lacks_length = body.is_empty() && method == Method::PUT;
-        let is_fleet_lock = method == Method::POST && path != endpoints::KEYRING_PATH;
-        let request = || {
-            let mut request =
-                self.http.request(method.clone(), format!("{}{path}", self.base)).timeout(time_max);
+        let is_fleet_lock = matches!(path, "/v1/pre-reboot" | "/v1/steady-state");
+        let request = |http: &reqwest::Client| {
+            let mut request = http.request(method.clone(), format!("{}{path}", self.base)).timeout(time_max);
             if !body.is_empty() {
                 request = request.body(body.clone());
             }
@@ -360,7 +329,7 @@ impl Client {
             }
             request
         };
-        let response = self.send(request, query).await.map_err(unreachable)?;
+        let response = self.send(request, path, query).await?;
         let status = response.status().as_u16();
         let headers = response
             .headers()
@@ -369,7 +338,7 @@ impl Client {
                 (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
             })
             .collect();
-        let body = response.bytes().await.map_err(unreachable)?;
+        let body = response.bytes().await.map_err(|source| self.unreachable(source))?;
         let reply = Reply { status, headers, body };
         if reply.is_filtered() || reply.denies_by_default() && self.token.current().is_none() {
             self.may_be_filtered.store(true, Ordering::Relaxed);
@@ -381,30 +350,47 @@ impl Client {
     /// agent did not apply it.
     async fn send(
         &self,
-        request: impl Fn() -> RequestBuilder,
+        request: impl Fn(&reqwest::Client) -> RequestBuilder,
+        path: &str,
         query: Query<'_>,
-    ) -> reqwest::Result<Response> {
-        let send = |token: Option<&HeaderValue>, query: Query<'_>| {
-            let mut request = request().query(query);
-            if let Some(token) = token {
-                request = request.header(TOKEN_HEADER, token);
-            }
-            if let Some(login) = &self.login {
-                request = request.header(AUTHORIZATION, login);
-            }
-            request.send()
-        };
+    ) -> Result<Response, ClientError> {
+        if let Some(machine) = &self.machine {
+            return Box::pin(self.send_as_machine(machine, request, path, query)).await;
+        }
         let token = self.token.current();
-        let response = send(token.as_ref(), query).await?;
+        let response = self.send_once(request(&self.http).query(query), token.as_ref()).await?;
         if response.status() == StatusCode::FORBIDDEN
             && let Some(token) = self.token.replace(token.as_ref())
         {
             // The new token may see other results at the same index, so the query must not block.
-            let query: Vec<_> = query.iter().copied().filter(|(name, _)| *name != "index").collect();
-            return send(Some(&token), &query).await;
+            let request = request(&self.http).query(&without_index(query));
+            return self.send_once(request, Some(&token)).await;
         }
         Ok(response)
     }
+
+    async fn send_once(
+        &self,
+        mut request: RequestBuilder,
+        token: Option<&HeaderValue>,
+    ) -> Result<Response, ClientError> {
+        if let Some(token) = token {
+            request = request.header(TOKEN_HEADER, token);
+        }
+        if let Some(login) = &self.login {
+            request = request.header(AUTHORIZATION, login);
+        }
+        request.send().await.map_err(|source| self.unreachable(source))
+    }
+
+    fn unreachable(&self, source: reqwest::Error) -> ClientError {
+        ClientError::Unreachable { address: self.address.clone(), source }
+    }
+}
+
+/// The parameters of a query without the one that makes it block.
+fn without_index(query: Query<'_>) -> Vec<(&str, &str)> {
+    query.iter().copied().filter(|(name, _)| *name != "index").collect()
 }
 
 #[cfg(test)]

@@ -28,14 +28,13 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`], or [`ClientError::Status`] for a status other than 200.
     pub async fn stream(&self, path: &str, query: Query<'_>) -> Result<Parts, ClientError> {
-        let unreachable = |source| ClientError::Unreachable { address: self.address.clone(), source };
-        let request = || self.http.get(format!("{}{path}", self.base));
-        let response = self.send(request, query).await.map_err(unreachable)?;
+        let request = |http: &reqwest::Client| http.get(format!("{}{path}", self.base));
+        let response = self.send(request, path, query).await?;
         let code = response.status().as_u16();
         if code == 200 {
             return Ok(Parts { response, address: self.address.clone() });
         }
-        let body = response.text().await.map_err(unreachable)?.trim_end().to_owned();
+        let body = response.text().await.map_err(|source| self.unreachable(source))?.trim_end().to_owned();
         Err(ClientError::Status { code, body })
     }
 }

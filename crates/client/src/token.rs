@@ -75,16 +75,20 @@ impl Token {
         let path = self.file.as_deref().filter(|path| path.is_file())?;
         let secret = read_token_file(path).ok()?;
         let token = header(&secret).ok()?.filter(|token| Some(token) != rejected)?;
+        self.set(Some(token.clone()));
+        Some(token)
+    }
+
+    pub(super) fn set(&self, value: Option<HeaderValue>) {
         let mut state = self.state();
         // A concurrent request may have switched already.
-        if state.value.as_ref() != Some(&token) {
-            *state = State { value: Some(token.clone()), replacements: state.replacements + 1 };
+        if state.value != value {
+            *state = State { value, replacements: state.replacements + 1 };
         }
-        Some(token)
     }
 }
 
-fn header(secret: &Secret) -> Result<Option<HeaderValue>, ClientError> {
+pub(super) fn header(secret: &Secret) -> Result<Option<HeaderValue>, ClientError> {
     if secret.is_empty() {
         return Ok(None);
     }

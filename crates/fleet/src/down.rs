@@ -54,7 +54,7 @@ impl Machine {
 }
 
 /// Extracts the error and the hint from the output of `uninstall`, skipping any notes before them.
-fn refusal(said: &str) -> (&str, &str) {
+pub(super) fn refusal(said: &str) -> (&str, &str) {
     let starts = |line: &str| line.starts_with("error: ") || line.starts_with("Error ");
     let notes: usize = said.split_inclusive('\n').take_while(|line| !starts(line)).map(str::len).sum();
     let said = said.get(notes..).filter(|error| !error.is_empty()).unwrap_or(said).trim();

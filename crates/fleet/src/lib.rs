@@ -4,6 +4,7 @@
 //! Keeps no state of its own; everything is read from the machines. Only this crate uses the SSH library. The code
 //! is blocking, with one thread per machine.
 
+mod access;
 pub mod cluster_key;
 mod config;
 pub mod doctor;
@@ -18,6 +19,7 @@ mod offers;
 mod parallel;
 mod passphrase;
 mod remote;
+mod secure;
 mod session;
 pub mod settings;
 mod snapshot;

@@ -24,8 +24,8 @@ const ANSWER_BYTES_MAX: u64 = 64 << 20;
 const WITH_TOKEN: &str = r#"IFS= read -r CONSUL_HTTP_TOKEN && export CONSUL_HTTP_TOKEN && exec "$@""#;
 
 impl Connection {
-    /// Sends `GET path` to an HTTP server on the machine, through sshd, and parses the response as JSON.
-    fn get_json(&self, place: SocketAddr, path: &str) -> anyhow::Result<Value> {
+    /// Sends `GET path` to an HTTP server on the machine, through sshd, and returns the response with its headers.
+    pub(super) fn get(&self, place: SocketAddr, path: &str, token: &str) -> anyhow::Result<String> {
         let mut channel = self
             .session
             .channel_direct_tcpip(&place.ip().to_string(), place.port(), None)
@@ -34,7 +34,6 @@ impl Connection {
             })
             .hint("check that the agent runs, and that sshd allows `AllowTcpForwarding`")?;
         // With HTTP/1.0, the server does not chunk the response and closes the connection after it.
-        let token = self.token.expose();
         let token = if token.is_empty() { String::new() } else { format!("X-Consul-Token: {token}\r\n") };
         let request = format!("GET {path} HTTP/1.0\r\nHost: {place}\r\n{token}\r\n");
         let mut answer = Vec::new();
@@ -42,7 +41,12 @@ impl Connection {
             .write_all(request.as_bytes())
             .and_then(|()| Read::take(&mut channel, ANSWER_BYTES_MAX).read_to_end(&mut answer));
         asked.with_context(|| format!("the agent at {place} does not respond"))?;
-        let text = String::from_utf8_lossy(&answer);
+        Ok(String::from_utf8_lossy(&answer).into_owned())
+    }
+
+    /// Like [`Connection::get`], with the operator's token. Parses the response as JSON.
+    fn get_json(&self, place: SocketAddr, path: &str) -> anyhow::Result<Value> {
+        let text = self.get(place, path, self.token.expose())?;
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&*text, ""));
         let status = head.lines().next().unwrap_or_default();
         if status.split(' ').nth(1) != Some("200") {
@@ -76,7 +80,7 @@ impl Connection {
 
 impl Machine {
     /// Where the machine's agent listens, according to its settings file and its unit.
-    fn agent_address(&self) -> SocketAddr {
+    pub(super) fn agent_address(&self) -> SocketAddr {
         let unit = self.survey.all_units().find(|unit| unit.name == AGENT);
         let unit = unit.map_or("", |unit| unit.text.as_str());
         // A hand-edited value that cannot be parsed is treated as absent.
@@ -98,8 +102,7 @@ impl Machine {
     /// # Errors
     /// If the connection is lost.
     pub fn cluster_status(&self) -> anyhow::Result<Value> {
-        let words = [self.program(), "status", "--json"];
-        let answer = self.connection.ask(&with_variable(self.agent_variable().as_deref(), &words))?;
+        let answer = self.subcommand(&["status", "--json"], &[])?;
         // Without a leader the command fails, but still prints the agent's view.
         Ok(serde_json::from_slice(&answer.stdout).unwrap_or_default())
     }

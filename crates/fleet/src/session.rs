@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ pub struct Connection {
     pub user: String,
     /// Timeout of a read-only command.
     pub(super) patience: Duration,
+    /// Whether the user is root or has sudo without a password, once that has been checked.
+    pub(super) may_be_root: OnceLock<bool>,
     /// See [`Settings::token`].
     pub(super) token: Secret,
 }
@@ -141,6 +144,6 @@ impl Connection {
         let patience = settings.timeout.saturating_mul(LOOK_TIMES);
         let address = transport.address.or_else(|| route.host.parse().ok());
         let (user, token) = (route.user.clone(), settings.token.clone());
-        Ok(Self { session, transport, address, user, patience, token })
+        Ok(Self { session, transport, address, user, patience, may_be_root: OnceLock::new(), token })
     }
 }

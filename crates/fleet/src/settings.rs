@@ -11,7 +11,7 @@ use crate::model::settings::{SCRIPT, State};
 use crate::model::survey::SYSTEM;
 
 /// Mode of the settings file and the drop-ins. They have no secrets, and the units' users must be able to read them.
-const MODE: &str = "0644";
+pub(super) const MODE: &str = "0644";
 /// Moves the settings file $1 to $2, restarts the units in the remaining arguments, and then restarts those
 /// in $3 without waiting. This is a single command so that a broken connection cannot leave new settings that
 /// the agent does not use, in which case the next run would find nothing to change.
@@ -55,7 +55,7 @@ impl Machine {
     /// If a file cannot be written.
     pub fn put_settings(&self, settings: &InForce) -> anyhow::Result<bool> {
         // Write the file first. Without it, a unit that starts in the meantime would use its flags.
-        let mut changed = self.put_file_if_other(FILE, settings.text().as_bytes(), MODE)?;
+        let mut changed = self.put_file_if_other(FILE, self.settings_text(settings).as_bytes(), MODE)?;
         changed |= self.put_drop_ins()?;
         if changed {
             self.systemctl(&["daemon-reload"], &[])?;
@@ -63,11 +63,20 @@ impl Machine {
         Ok(changed)
     }
 
+    /// Formats the settings file. It keeps the `secure: false` of `fleet secure --undo`, which overrides the unit's flag.
+    fn settings_text(&self, settings: &InForce) -> String {
+        let is_undone = !settings.secure && self.survey.settings.secure == Some(false);
+        settings.text() + if is_undone { "secure: false\n" } else { "" }
+    }
+
+    pub(super) fn put_drop_in(&self, unit: &str) -> anyhow::Result<bool> {
+        self.put_file_if_other(&format!("{SYSTEM}/{unit}.d/{DROP_IN}"), drop_in().as_bytes(), MODE)
+    }
+
     fn put_drop_ins(&self) -> anyhow::Result<bool> {
         let mut changed = false;
         for unit in READERS {
-            let path = format!("{SYSTEM}/{unit}.d/{DROP_IN}");
-            changed |= self.put_file_if_other(&path, drop_in().as_bytes(), MODE)?;
+            changed |= self.put_drop_in(unit)?;
         }
         Ok(changed)
     }
@@ -83,7 +92,7 @@ impl Machine {
         [first, later]: &[Vec<&str>; 2],
         limit: Duration,
     ) -> anyhow::Result<()> {
-        self.put_file(NEW_FILE, settings.text().as_bytes(), MODE)?;
+        self.put_file(NEW_FILE, self.settings_text(settings).as_bytes(), MODE)?;
         // A unit that starts before the file exists uses its flags.
         self.put_drop_ins()?;
         let later = later.join(" ");

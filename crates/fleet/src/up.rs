@@ -12,6 +12,7 @@ use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::reboot::REBOOT;
 use corediscover_provision::model::template::TEMPLATE;
+use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::units::{AGENT, REGISTRATOR, UnitFile};
 
 use super::Machine;
@@ -37,7 +38,7 @@ if [ -e "$2" ] || [ -L "$2" ] || ! [ -w "${2%/*}" ]; then exit 0; fi
 ln -s -- "$1" "$2""#;
 
 /// Our long-running units other than the agent's. The resolver's unit restarts with the agent's automatically.
-const OTHERS: [&str; 4] = [REGISTRATOR, PROXY, TEMPLATE, REBOOT];
+const OTHERS: [&str; 5] = [TOKENS, REGISTRATOR, PROXY, TEMPLATE, REBOOT];
 /// Restarts the agent $1 and, once it is ready, the other units that are running. It does not wait for those,
 /// because a template may block forever on a KV entry. Restarting a unit that is not installed would be an
 /// error. systemctl's `--value` is avoided because it only exists since systemd 230.
@@ -201,7 +202,7 @@ impl Machine {
     }
 
     /// Writes missing and changed units; returns their number.
-    fn put_units(&self, units: &[UnitFile]) -> anyhow::Result<usize> {
+    pub(super) fn put_units(&self, units: &[UnitFile]) -> anyhow::Result<usize> {
         let mut written = 0;
         for unit in units {
             let path = format!("{SYSTEM}/{}", unit.name);
@@ -211,7 +212,7 @@ impl Machine {
     }
 
     /// Enables the written units at boot, and applies `verb` to them now.
-    fn enable(&self, units: &[UnitFile], verb: &str) -> anyhow::Result<()> {
+    pub(super) fn enable(&self, units: &[UnitFile], verb: &str) -> anyhow::Result<()> {
         let names: Vec<&str> = units.iter().map(|unit| unit.name).collect();
         self.systemctl(&["daemon-reload"], &[])?;
         self.systemctl(&["enable", "--quiet"], &names)?;
@@ -278,8 +279,7 @@ impl Machine {
     /// # Errors
     /// If the connection is lost.
     pub fn ask_agent(&self, words: &[&str]) -> anyhow::Result<Option<String>> {
-        let words = [&[self.program()], words].concat();
-        let answer = self.connection.ask(&with_variable(self.agent_variable().as_deref(), &words))?;
+        let answer = self.subcommand(words, &[])?;
         Ok((answer.code == 0).then(|| answer.text()))
     }
 }

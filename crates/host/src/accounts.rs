@@ -1,5 +1,6 @@
 //! Looks up this machine's users and groups. A static binary cannot use NSS, so only the local files are read.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -23,6 +24,22 @@ pub fn user(name: &str) -> anyhow::Result<u32> {
 /// If there is no such group.
 pub fn group(name: &str) -> anyhow::Result<u32> {
     number(name, Path::new(GROUPS), "group")
+}
+
+/// The GID of a group of the operating system. Fedora CoreOS and Flatcar list some of those outside /etc.
+pub fn system_group(name: &str) -> Option<u32> {
+    let files = [GROUPS, "/usr/lib/group", "/usr/share/baselayout/group"];
+    files.into_iter().find_map(|file| number(name, Path::new(file), "group").ok())
+}
+
+/// The name of each user; empty if the list of users cannot be read. The first name of a UID takes precedence.
+pub fn names_by_uid() -> BTreeMap<u32, String> {
+    let bytes = std::fs::read(USERS).unwrap_or_default();
+    let parse = |line: &str| {
+        let (name, rest) = line.split_once(':')?;
+        Some((rest.split(':').nth(1)?.parse::<u32>().ok()?, name.to_owned()))
+    };
+    String::from_utf8_lossy(&bytes).lines().rev().filter_map(parse).collect()
 }
 
 fn number(name: &str, file: &Path, kind: &str) -> anyhow::Result<u32> {

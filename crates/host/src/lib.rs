@@ -2,6 +2,7 @@
 
 pub mod accounts;
 pub mod address;
+pub mod agent_user;
 pub mod clock;
 pub mod data_dir;
 pub mod descriptors;
@@ -14,8 +15,10 @@ pub mod guard;
 pub mod handler;
 pub mod hint;
 pub mod interfaces;
+pub mod listener;
 pub mod log;
 pub mod machine_id;
+pub mod machine_tokens;
 pub mod modes;
 pub mod names;
 pub mod net;
@@ -32,6 +35,7 @@ mod shell;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulation;
 pub mod site;
+pub mod socket_owner;
 pub mod sockets;
 pub mod tasks;
 pub mod timers;

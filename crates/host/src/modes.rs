@@ -10,6 +10,21 @@ use corediscover_model::host_facts::{Entry, Purpose};
 /// Maximum number of files checked in a data directory. A Raft log has a few dozen.
 const FILES_MAX: usize = 10_000;
 
+/// Whether every user may read this file and enter all directories above it.
+///
+/// # Errors
+/// If the mode of the file or a directory cannot be read.
+pub fn is_world_readable(path: &Path) -> anyhow::Result<bool> {
+    for part in std::fs::canonicalize(path)?.ancestors() {
+        let found = std::fs::metadata(part)?;
+        let needed = if found.is_dir() { 0o001 } else { 0o004 };
+        if found.permissions().mode() & needed == 0 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// The files checked so far.
 #[derive(Debug, Default)]
 pub struct Modes {

@@ -10,7 +10,7 @@ use corediscover_model::host_facts::{Holder, Listener, Protocol};
 use super::unit_files;
 
 /// States of a listening TCP socket and of an unconnected UDP socket.
-const TCP_LISTENS: &str = "0A";
+pub(super) const TCP_LISTENS: &str = "0A";
 const UDP_UNCONNECTED: &str = "07";
 
 /// All listening sockets. Only root can see which process holds another user's socket.
@@ -42,7 +42,7 @@ pub fn listeners() -> anyhow::Result<Vec<Listener>> {
 }
 
 /// Parses a row of a table: `0: 0100007F:2134 00000000:0000 0A … uid timeout inode …`.
-fn row(line: &str, protocol: Protocol, wanted: &str) -> Option<(Listener, u64)> {
+pub(super) fn row(line: &str, protocol: Protocol, wanted: &str) -> Option<(Listener, u64)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (address, port) = fields.get(1)?.split_once(':')?;
     if *fields.get(3)? != wanted {

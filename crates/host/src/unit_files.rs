@@ -56,6 +56,31 @@ pub fn find(name: &str) -> Option<UnitFile> {
     find_in(&FOLDERS.map(Path::new), name)
 }
 
+/// Checks that [`find`] omits no file of this unit.
+///
+/// # Errors
+/// If the unit's file or a drop-in exists but cannot be read.
+pub fn check_readable(name: &str) -> anyhow::Result<()> {
+    let check = |path: &Path, error: Option<std::io::Error>| match error {
+        Some(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(anyhow::Error::new(error).context(format!("cannot read {}", path.display())))
+        }
+        _ => Ok(()),
+    };
+    for dir in FOLDERS.map(Path::new) {
+        let drop_ins = dir.join(format!("{name}.d"));
+        let mut paths = Vec::new();
+        match std::fs::read_dir(&drop_ins) {
+            Ok(entries) => paths.extend(entries.flatten().map(|entry| entry.path())),
+            Err(error) => check(&drop_ins, Some(error))?,
+        }
+        paths.retain(|path| path.extension().is_some_and(|found| found == "conf"));
+        paths.push(dir.join(name));
+        paths.iter().try_for_each(|path| check(path, std::fs::read_to_string(path).err()))?;
+    }
+    Ok(())
+}
+
 fn find_in(dirs: &[&Path], name: &str) -> Option<UnitFile> {
     // An instance uses its template's file unless it has its own, and gets the drop-ins of both.
     let names: Vec<String> = std::iter::once(name.to_owned()).chain(template_of(name)).collect();

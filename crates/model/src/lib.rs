@@ -15,6 +15,7 @@ pub mod lines;
 pub mod meta_limits;
 pub mod names;
 pub mod pace;
+pub mod protection;
 pub mod protocol;
 pub mod shell;
 pub mod shuffle;

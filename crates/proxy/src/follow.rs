@@ -108,6 +108,9 @@ pub(super) async fn follow(
         open.push(Query::new(subject).ask(client, options));
     }
     while let Some((mut query, answer)) = open.next().await {
+        if let (Subject::Limits, Ok(reply)) = (&query.subject, &answer) {
+            known.note_hidden_limits(client.lack(reply, reply.status == NOT_FOUND));
+        }
         match answer.map_err(anyhow::Error::new).and_then(|reply| known.learn(&query, reply)) {
             Ok(index) => {
                 // The index goes backwards after a snapshot restore. Reset it, or later changes would be
@@ -157,6 +160,8 @@ struct WatchState {
     hidden: Option<&'static str>,
     /// Whether the warning about instances hidden by ACLs has been logged.
     has_hidden_instances: bool,
+    /// The last logged reason why ACLs may hide limits.
+    hidden_limits: Option<&'static str>,
 }
 
 impl WatchState {
@@ -197,6 +202,17 @@ impl WatchState {
             }
         }
         Ok(index)
+    }
+
+    /// Logs once that limits may be missing. The agent filters a list of KV entries instead of rejecting the query.
+    fn note_hidden_limits(&mut self, reason: Option<&'static str>) {
+        if let Some(reason) = reason.filter(|_| reason != self.hidden_limits) {
+            tracing::warn!(
+                "limits in the KV entries under {LIMIT_KEYS} may not be applied, because {reason}; the proxy needs \
+                 `key:read` on that prefix"
+            );
+        }
+        self.hidden_limits = reason;
     }
 
     /// Logs a failed query, once per reason rather than once per service.

@@ -120,6 +120,7 @@ impl Reconciler {
             // The agent syncs a service and its checks with the token of their registration.
             tracing::info!("the ACL token was replaced; registering all services again");
             self.sent.clear();
+            self.refusals.clear();
         }
         if self.rules.forced_address.is_none() && (afresh || self.rules.machine_address.is_none()) {
             let found = machine_address(&*self.registry, &self.rules.hostname).await?;

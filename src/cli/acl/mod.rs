@@ -1,7 +1,12 @@
 //! `corediscover acl`: manages tokens, policies and roles, compatible with `consul acl`.
 
+mod audit;
+mod auth_method;
+mod binding_rule;
+mod explain;
 mod grants;
 mod kind;
+mod local_token;
 mod policy;
 mod role;
 mod rows;
@@ -58,8 +63,16 @@ enum AclCommand {
     Policy(policy::Args),
     /// Create, read, update and delete roles (permissions shared by several tokens).
     Role(role::Args),
+    /// Create, read, update and delete auth methods (issuers of JWTs for `login`).
+    AuthMethod(auth_method::Args),
+    /// Create, read, update and delete binding rules (the permissions of a login).
+    BindingRule(binding_rule::Args),
+    /// Show why a token has or lacks a permission. Exits with status 1 if it lacks the permission.
+    Explain(explain::Args),
     /// Show the built-in policy templates, which take a service or node name.
     TemplatedPolicy(templated::Args),
+    /// Print the management token that root uses on this machine.
+    LocalToken,
     /// Set a token that the agent uses for its own requests.
     SetAgentToken {
         #[command(flatten)]
@@ -73,6 +86,8 @@ enum AclCommand {
         #[arg(default_value = "", hide_default_value = true)]
         secret: String,
     },
+    /// List the requests to this agent that security mode `on` would refuse or filter.
+    Audit(audit::Args),
     /// Convert legacy rules (Consul 0.6 to 1.3) to the current syntax.
     TranslateRules {
         /// Rules to convert: text, `@file`, or `-` for standard input.
@@ -205,13 +220,18 @@ fn failed(output: &mut Output, text: &str) -> u8 {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         AclCommand::Bootstrap { common, secret } => bootstrap(&common, secret.as_deref(), output),
+        AclCommand::LocalToken => local_token::run(output),
         AclCommand::Token(args) => token::run(args, output),
         AclCommand::Policy(args) => policy::run(args, output),
         AclCommand::Role(args) => role::run(args, output),
+        AclCommand::AuthMethod(args) => auth_method::run(args, output),
+        AclCommand::BindingRule(args) => binding_rule::run(args, output),
+        AclCommand::Explain(args) => explain::run(&args, output),
         AclCommand::TemplatedPolicy(args) => templated::run(args, output),
         AclCommand::SetAgentToken { connection, kind, secret } => {
             set_agent_token(&connection, &kind, &secret, output)
         }
+        AclCommand::Audit(args) => audit::run(&args, output),
         AclCommand::TranslateRules { rules } => translate(&rules, output),
     }
 }

@@ -86,6 +86,8 @@ pub(super) struct Token {
     #[serde(flatten)]
     pub(super) grants: Grants,
     pub(super) local: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) auth_method: String,
     #[serde(rename = "ExpirationTTL", skip_serializing_if = "String::is_empty")]
     pub(super) expiration_ttl: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -166,6 +168,8 @@ impl Grants {
 impl Pretty for Token {
     fn pretty(&self, meta: bool) -> String {
         let end = self.expiration_time.as_deref().map(|end| format!("Expiration Time:  {}\n", time(end)));
+        let method = (!self.auth_method.is_empty()).then(|| format!("{} (Namespace: )", self.auth_method));
+        let method = labelled("", 18, &[("Auth Method:", method)]);
         let history = if meta {
             let (hash, created, modified) = (digits(&self.hash), self.create_index, self.modify_index);
             format!("Hash:             {hash}\nCreate Index:     {created}\nModify Index:     {modified}\n")
@@ -174,7 +178,7 @@ impl Pretty for Token {
         };
         format!(
             "AccessorID:       {}\nSecretID:         {}\nDescription:      {}\nLocal:            {}\n\
-             Create Time:      {}\n{}{history}{}",
+             {method}Create Time:      {}\n{}{history}{}",
             self.accessor_id,
             self.secret_id,
             visible(&self.description),
@@ -301,6 +305,14 @@ impl Pretty for Vec<PolicySummary<'_>> {
         };
         self.iter().map(one).collect()
     }
+}
+
+/// Formats a line for each field that has a value, with the labels padded to `width`.
+pub(super) fn labelled(indent: &str, width: usize, fields: &[(&str, Option<String>)]) -> String {
+    fields
+        .iter()
+        .filter_map(|(label, value)| Some(format!("{indent}{label:width$}{}\n", visible(value.as_ref()?))))
+        .collect()
 }
 
 fn history(before: &str, hash: &str, create_index: u64, modify_index: u64) -> String {

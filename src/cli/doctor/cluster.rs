@@ -5,32 +5,42 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
+use super::gaps::gap;
 use crate::agent::membership::PORT;
 use crate::cli::status;
-use crate::client::{Client, ClientError, Member};
-use crate::hint::causes;
-use crate::model::doctor::cluster::{AgentUnavailable, AgentView};
+use crate::client::{Client, Member};
+use crate::model::acl::{Announcement, Enforcement, SecurityMode, SecurityStatus};
+use crate::model::api::debug_config::CLUSTER_SECURITY_MODE;
+use crate::model::doctor::acl_policy::CLUSTER_ACL_POLICY;
+use crate::model::doctor::certificates::Role;
+use crate::model::doctor::cluster::{AgentUnavailable, AgentView, Disagreement};
 use crate::model::doctor::cluster_key::Gossip;
+use crate::model::doctor::coverage::{Gap, Reason};
 use crate::model::doctor::gossip_port::{self, LocalMachine};
-use crate::model::doctor::identity;
+use crate::model::doctor::{identity, security};
 use crate::model::membership::TAG_KEYS;
 use crate::model::names::ClusterId;
+use crate::model::protection::Protection;
 use crate::model::resolved::firewall::Firewall;
-use crate::model::sync::servers::{TAG_CLUSTER, TAG_NODE_ID};
+use crate::model::sync::servers::{TAG_CLUSTER, TAG_NODE_ID, TAG_NOMINATION, TAG_SPARE};
 
 /// Total timeout for all requests to the agent. A hung agent may never accept the connection or never respond.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
 
 /// Status code of an alive member in the agent's responses.
 const ALIVE: u8 = 1;
+/// Status code of a failed member.
+const FAILED: u8 = 4;
 
 /// The state that a running agent reports about itself and its cluster.
 #[derive(Debug, Clone)]
 pub(super) struct Agent {
     /// The agent's view of the cluster.
-    pub(super) told: AgentView,
+    pub(super) view: AgentView,
+    /// The parts of that view that are missing.
+    pub(super) gaps: Vec<Gap>,
     /// The cluster's members, reduced to the fields that the identity check needs.
-    pub(super) members: Vec<identity::Member>,
+    members: Vec<identity::Member>,
     /// ID of the agent's cluster.
     pub(super) cluster: Option<ClusterId>,
     /// The address that the agent advertises.
@@ -41,9 +51,28 @@ pub(super) struct Agent {
     pub(super) port: u16,
     /// State of gossip encryption.
     pub(super) gossip: Gossip,
+    pub(super) role: Role,
+    pub(super) security: SecurityStatus,
+    /// The cluster's security mode, which can be weaker than the agent's.
+    pub(super) cluster_mode: SecurityMode,
+    /// The cluster's ACL policy.
+    pub(super) policy: Enforcement,
+    /// The live members that the token may see.
+    pub(super) alive: Vec<security::Member>,
+    /// The names of the members that are down.
+    pub(super) failed: Vec<String>,
+    pub(super) protection: Result<Protection, Gap>,
 }
 
 impl Agent {
+    /// Returns the members, unless ACLs hide some of them.
+    pub(super) fn all_members(&self) -> Result<Vec<identity::Member>, Gap> {
+        if self.view.disagreements.contains(&Disagreement::Hidden) {
+            return Err(Reason::Token.gap("ACLs hide some members"));
+        }
+        Ok(self.members.clone())
+    }
+
     /// Returns the facts needed to suggest firewall rules for this machine.
     pub(super) fn here(&self, firewall: Firewall) -> LocalMachine {
         let others = self.members.iter().filter(|member| member.name != self.node);
@@ -56,31 +85,46 @@ impl Agent {
     }
 }
 
-/// Queries the agent. The error distinguishes a rejected request from an agent that does not respond.
-pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, AgentUnavailable> {
-    let client = client.map_err(|error| AgentUnavailable::Refused(causes(&error)))?;
+/// Queries the agent.
+pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, Gap> {
+    let client = client.map_err(gap)?;
     match tokio::time::timeout(ANSWER_WAIT, read(&client)).await {
-        Ok(Ok(agent)) => Ok(agent),
-        Ok(Err(error)) if is_refusal(&error) => Err(AgentUnavailable::Refused(causes(&error))),
-        Ok(Err(error)) => Err(AgentUnavailable::Silent(causes(&error))),
-        Err(_) => Err(AgentUnavailable::Silent(format!("no response within {ANSWER_WAIT:?}"))),
+        Ok(agent) => agent.map_err(gap).map_err(|gap| match gap.reason {
+            Reason::Token | Reason::Tls | Reason::NoLeader => gap,
+            // Any other response comes from a broken agent or from another program.
+            _ => Reason::AgentDown.gap(gap.detail),
+        }),
+        Err(_) => Err(Reason::AgentDown.gap(format!("no response within {ANSWER_WAIT:?}"))),
     }
 }
 
-/// Whether the error only means that the agent requires a token or a certificate, and is otherwise healthy.
-fn is_refusal(error: &anyhow::Error) -> bool {
-    let Some(error) = error.downcast_ref::<ClientError>() else { return false };
-    // The agent also returns 403 when no server is reachable to resolve the token, which is a cluster problem.
-    let lacks_servers =
-        matches!(error, ClientError::Status { body, .. } if body.contains("no server answers"));
-    error.is_about_tls() || error.is_forbidden() && !lacks_servers
+/// Distinguishes an agent that is unhealthy from one that this command cannot use.
+pub(super) fn unavailable(gap: &Gap) -> AgentUnavailable {
+    let why = gap.detail.clone();
+    match gap.reason {
+        Reason::AgentDown => AgentUnavailable::Silent(why),
+        Reason::NoLeader => AgentUnavailable::Isolated(why),
+        _ => AgentUnavailable::Refused(why),
+    }
 }
 
 async fn read(client: &Client) -> anyhow::Result<Agent> {
-    let own = client.agent_self().await?;
-    let status = status::read(client).await?;
+    let own = status::read_self(client).await?;
+    let status = status::read_with(client, &own).await?;
     let heard_millis_ago = client.leader_heard_millis_ago().await?;
     let (members, _) = client.agent_members().await?;
+    let alive = members.iter().filter(|member| member.status == ALIVE).map(|member| security::Member {
+        name: member.name.clone(),
+        is_server: member.is_server(),
+        tags: member.tags.clone(),
+    });
+    // A nominated client needs a server certificate before it can become a server.
+    let is_server = own["Config"]["Server"] == true || own["Member"]["Tags"][TAG_NOMINATION].is_string();
+    let role = match (is_server, own["Member"]["Tags"][TAG_SPARE].is_string()) {
+        (true, _) => Role::Server,
+        (false, true) => Role::Spare,
+        (false, false) => Role::Client,
+    };
     let address = own["Member"]["Addr"].as_str().context("the agent does not report its address")?;
     let address = address.parse().with_context(|| format!("`{address}` is not an IP address"))?;
     let node = own["Member"]["Name"].as_str().context("the agent does not report its name")?.to_owned();
@@ -94,7 +138,17 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
     let cluster = own["Member"]["Tags"][TAG_CLUSTER].as_str().map(str::to_owned);
     Ok(Agent {
         cluster: cluster.as_deref().and_then(|cluster| cluster.parse().ok()),
-        told: AgentView {
+        role,
+        security: status.enforced,
+        policy: Announcement::in_effect(own["DebugConfig"][CLUSTER_ACL_POLICY].as_str(), true)
+            .unwrap_or_default(),
+        cluster_mode: serde_json::from_value(own["DebugConfig"][CLUSTER_SECURITY_MODE].clone())
+            .unwrap_or(status.enforced.mode),
+        alive: alive.collect(),
+        failed: members.iter().filter(|one| one.status == FAILED).map(|one| one.name.clone()).collect(),
+        protection: status::protection_of(&own),
+        gaps: status.gaps,
+        view: AgentView {
             voters: status.voters.len(),
             disagreements: status.disagreements,
             cluster,
@@ -116,23 +170,5 @@ fn member(mut member: Member) -> identity::Member {
         cluster: member.tags.remove(TAG_CLUSTER),
         name: member.name,
         address: member.addr,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{ClientError, is_refusal};
-
-    #[test]
-    fn only_token_errors_count_as_refusals() {
-        for (code, body, refuses) in [
-            (403, "Permission denied: anonymous token lacks permission 'agent:read'", true),
-            (403, "ACL not found", true),
-            (403, "Permission denied: no server answers, and this agent does not know the token", false),
-            (500, "No cluster leader", false),
-        ] {
-            let error = ClientError::Status { code, body: body.to_owned() };
-            assert_eq!(is_refusal(&error.into()), refuses, "{body}");
-        }
     }
 }

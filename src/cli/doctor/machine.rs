@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::gaps::gap;
 use super::settings::Settings;
-use super::store::Store;
 use crate::bootstrap::remembered;
 use crate::hint::causes;
 use crate::host::modes::Modes;
 use crate::host::{clock as host_clock, docker_socket, interfaces, program, sockets, unit_files};
-use crate::model::doctor::clock;
 use crate::model::doctor::command_line;
+use crate::model::doctor::coverage::{Fact, Gap, Reason};
 use crate::model::doctor::docker::{self, Engine, Facts as Docker};
 use crate::model::doctor::files::Purpose;
 use crate::model::doctor::identity::File;
@@ -26,7 +26,7 @@ use crate::model::resolved;
 use crate::registrator;
 
 /// Timeout for reading files: a disk or a network file system may hang.
-const LOOK_WAIT: Duration = Duration::from_secs(20);
+pub(super) const LOOK_WAIT: Duration = Duration::from_secs(20);
 /// Timeout for one call of systemctl or journalctl.
 const SYSTEMD_WAIT: Duration = Duration::from_secs(10);
 /// Timeout for Docker's version request.
@@ -51,16 +51,22 @@ const USER_DATA: [&str; 2] = ["/var/lib/cloud/instance", "/var/lib/coreos-cloudi
 
 /// Whether containers might be able to read the user-data, because Docker runs on a machine that was set up
 /// from user-data. Does not query the metadata service.
-pub(super) fn may_expose_user_data(docker: &Result<Docker, String>) -> bool {
+pub(super) fn may_expose_user_data(docker: &Result<Docker, Gap>) -> bool {
     let runs = matches!(docker, Ok(Docker { engine: Engine::Answers { .. }, .. }));
     runs && USER_DATA.iter().any(|path| Path::new(path).exists())
 }
 
 /// Queries systemd for the state of our units and the last error of each unhealthy one.
-pub(super) async fn units(settings: &Settings) -> Result<Facts, String> {
+pub(super) async fn units(settings: &Settings) -> Result<Facts, Gap> {
     let properties = format!("--property={PROPERTIES}");
-    let arguments: Vec<&str> = ["show", properties.as_str()].into_iter().chain(units::INSTALLED).collect();
-    let text = program::run("systemctl", &arguments, SYSTEMD_WAIT).await.map_err(|error| causes(&error))?;
+    let arguments: Vec<&str> = [&["show", properties.as_str()], units::KNOWN].concat();
+    let text = program::run("systemctl", &arguments, SYSTEMD_WAIT).await.map_err(|error| {
+        if unit_files::systemd_runs() || !settings.units.is_empty() {
+            gap(error)
+        } else {
+            Reason::NotApplicable.gap("this machine does not run systemd")
+        }
+    })?;
     let mut units = read(&text);
     for unit in units.iter_mut().filter(|unit| unit.is_installed() && unit.is_troubled()) {
         let name = unit.name().to_owned();
@@ -69,7 +75,8 @@ pub(super) async fn units(settings: &Settings) -> Result<Facts, String> {
         let journal = program::run("journalctl", &arguments, SYSTEMD_WAIT).await.unwrap_or_default();
         unit.said = journal.lines().rfind(|line| line.contains("error: ")).map(str::to_owned);
     }
-    let uptime = std::fs::read_to_string("/proc/uptime").map_err(|error| format!("/proc/uptime: {error}"))?;
+    let uptime = std::fs::read_to_string("/proc/uptime")
+        .map_err(|error| Reason::Failure.gap(format!("/proc/uptime: {error}")))?;
     let uptime_seconds = uptime.split('.').next().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX);
     let version = program::run("systemctl", &["--version"], SYSTEMD_WAIT).await.unwrap_or_default();
     let known = settings.known(docker_is_installed() || Path::new(registrator::SOCKET_DEFAULT).exists());
@@ -78,7 +85,7 @@ pub(super) async fn units(settings: &Settings) -> Result<Facts, String> {
         units,
         files: settings.units.iter().map(|(name, _)| *name).collect(),
         uptime_seconds,
-        wanted: known.wanted().map_err(|error| causes(&error.into()))?,
+        wanted: known.wanted().map_err(gap)?,
         known,
         agent_answers: false,
     })
@@ -93,13 +100,17 @@ fn docker_is_installed() -> bool {
 /// Returns the last error and hint logged by the unit's most recent process, or `None` if there is no error
 /// or no journal.
 pub(super) async fn last_error_since_start(unit: &str) -> Option<String> {
+    last_error(&journal_since_start(unit).await.ok()?)
+}
+
+/// Returns the last lines logged by the unit's most recent process.
+pub(super) async fn journal_since_start(unit: &str) -> anyhow::Result<String> {
     // systemd has an `InvocationID` only since 232, and `--value` since 230.
     let show = ["show", "--property=ExecMainPID", unit];
-    let shown = program::run("systemctl", &show, SYSTEMD_WAIT).await.ok()?;
-    let process = format!("_PID={}", shown.trim().strip_prefix("ExecMainPID=")?);
+    let shown = program::run("systemctl", &show, SYSTEMD_WAIT).await?;
+    let process = format!("_PID={}", shown.trim().trim_start_matches("ExecMainPID="));
     let arguments = ["--no-pager", "-q", "-o", "cat", "-n", JOURNAL_LINES, "-b", "-u", unit, &process];
-    let journal = program::run("journalctl", &arguments, SYSTEMD_WAIT).await.ok()?;
-    last_error(&journal)
+    program::run("journalctl", &arguments, SYSTEMD_WAIT).await
 }
 
 /// Extracts the last error from journal output, joining its causes and hint into one line.
@@ -118,20 +129,24 @@ fn last_error(journal: &str) -> Option<String> {
 }
 
 /// All listening sockets.
-pub(super) async fn listeners() -> Result<Vec<Listener>, String> {
+pub(super) async fn listeners() -> Result<Vec<Listener>, Gap> {
     let looked = program::within("list the listening sockets", LOOK_WAIT, sockets::listeners).await;
-    looked.map_err(|error| causes(&error))
+    looked.map_err(gap)
 }
 
 /// This machine's identity as stored on disk.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) machine_id: File,
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) stored: Fact<StoredIdentity>,
+}
+
+/// The identity in the agent's data directory.
+#[derive(Debug)]
+pub(super) struct StoredIdentity {
     pub(super) incarnation: Option<Incarnation>,
     pub(super) cluster: Option<ClusterId>,
-    pub(super) addresses: Vec<IpAddr>,
-    /// The error, if part of the identity could not be read.
-    pub(super) unread: Option<String>,
 }
 
 /// Reads the machine ID, the incarnation and the cluster ID from disk, and lists the machine's addresses.
@@ -143,21 +158,17 @@ pub(super) async fn disk(settings: &Settings) -> Disk {
             Some(id) => File::Text(id.to_string()),
             None => machine_id(&path),
         };
-        let (remembered, unread) = match remembered(&data_dir) {
-            Ok(remembered) => (remembered, None),
-            Err(error) => (Default::default(), Some(causes(&error))),
-        };
-        let (incarnation, local) = remembered;
+        let stored = remembered(&data_dir).map_err(gap).map(|(incarnation, local)| {
+            let cluster = local.record.filter(|record| record.formed).map(|record| record.cluster_id);
+            StoredIdentity { incarnation, cluster }
+        });
         let addresses = interfaces::addresses()?.into_iter().map(|(_, address)| address).collect();
-        let cluster = local.record.filter(|record| record.formed).map(|record| record.cluster_id);
-        Ok(Disk { machine_id, incarnation, cluster, addresses, unread })
+        Ok(Disk { machine_id, addresses, stored: stored.into() })
     });
     looked.await.unwrap_or_else(|error| Disk {
         machine_id: File::Unreadable(causes(&error)),
-        incarnation: None,
-        cluster: None,
         addresses: Vec::new(),
-        unread: Some(causes(&error)),
+        stored: Err(gap(error)).into(),
     })
 }
 
@@ -170,7 +181,7 @@ fn machine_id(path: &Path) -> File {
 }
 
 /// Queries Docker's version, but only if Docker is running: with socket activation, the request would start it.
-pub(super) async fn docker(settings: &Settings) -> Result<Docker, String> {
+pub(super) async fn docker(settings: &Settings) -> Result<Docker, Gap> {
     let host = settings.docker_host.clone();
     let needed = settings.has_unit(REGISTRATOR);
     let path = host.strip_prefix("unix://").map(str::to_owned);
@@ -193,7 +204,7 @@ pub(super) async fn docker(settings: &Settings) -> Result<Docker, String> {
         };
         Ok((socket, installed, has_group, engine))
     });
-    let (socket, installed, has_group, engine) = looked.await.map_err(|error| causes(&error))?;
+    let (socket, installed, has_group, engine) = looked.await.map_err(gap)?;
     let engine = match engine {
         Some(engine) => engine,
         None => match tokio::time::timeout(DOCKER_WAIT, registrator::version(&host)).await {
@@ -206,7 +217,7 @@ pub(super) async fn docker(settings: &Settings) -> Result<Docker, String> {
 }
 
 /// Probes the listening sockets that may belong to Docker, to find out whether its API is exposed without TLS.
-pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, String>) -> Result<OpenDocker, String> {
+pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, Gap>) -> Result<OpenDocker, Gap> {
     let candidates = candidates(listeners.as_ref().map_err(Clone::clone)?);
     let looked = program::within("probe Docker's API", LOOK_WAIT, move || {
         let ask = |at| docker_socket::answers_without_tls(at).map_err(|error| causes(&error));
@@ -226,23 +237,19 @@ pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, String>) -> Re
             sockets: unit_files::all("socket").into_iter().map(setting).collect(),
         })
     });
-    looked.await.map_err(|error| causes(&error))
+    looked.await.map_err(gap)
 }
 
-/// Checks whether the clock is synchronised, and collects its offsets from the clocks of the other etcd
-/// members.
-pub(super) async fn clock(store: &Store) -> clock::Facts {
-    let container = host_clock::is_container();
-    let synchronised = if container {
-        Err("this is a container".to_owned())
-    } else {
-        host_clock::is_synchronised().await.map_err(|error| causes(&error))
-    };
-    clock::Facts { synchronised, container, others: store.clocks() }
+/// Whether the kernel's clock is synchronised.
+pub(super) async fn is_synchronised() -> Result<bool, Gap> {
+    if host_clock::is_container() {
+        return Err(Reason::NotApplicable.gap("a container shares the host's clock; run this on the host"));
+    }
+    host_clock::is_synchronised().await.map_err(gap)
 }
 
 /// Reads the owners and modes of the unit files, the binaries that they run, and the agent's data.
-pub(super) async fn files(settings: &Settings) -> Result<Modes, String> {
+pub(super) async fn files(settings: &Settings) -> Result<Modes, Gap> {
     let (units, data_dir) = (settings.units.clone(), settings.data_dir.clone());
     let secrets = settings.etcd_secrets();
     let looked = program::within("inspect the files", LOOK_WAIT, move || {
@@ -271,7 +278,7 @@ pub(super) async fn files(settings: &Settings) -> Result<Modes, String> {
         modes.tree(&data_dir, Purpose::State);
         Ok(modes)
     });
-    looked.await.map_err(|error| causes(&error))
+    looked.await.map_err(gap)
 }
 
 #[cfg(test)]

@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use super::gaps::gap;
 use super::machine;
 use super::settings::Settings;
-use crate::hint::causes;
 use crate::host::{program, unit_files};
 use crate::model::catalog::CONSUL_SERVICE;
+use crate::model::doctor::coverage::{Gap, Reason};
 use crate::model::doctor::docker::{Engine, Facts as Docker};
 use crate::model::doctor::resolver::{Answer, ContainerLookup, Facts};
 use crate::model::provision::units::RESOLVED;
@@ -37,49 +38,60 @@ pub(super) struct Resolver {
 }
 
 /// Looks up a test name through systemd-resolved and directly at the agent.
-pub(super) async fn ask(settings: &Settings) -> Result<Resolver, String> {
-    let Some(agent) = settings.dns_target() else { return Err("the agent's DNS is disabled".to_owned()) };
+pub(super) async fn ask(settings: &Settings) -> Result<Resolver, Gap> {
+    let Some(agent) = settings.dns_target() else {
+        return Err(Reason::NotApplicable.gap("the agent's DNS is disabled"));
+    };
     let target = Target { agent, domain: settings.domain.clone() };
     let asked = program::within("query the resolver", ANSWER_WAIT, move || status(&target)).await;
-    asked
-        .map(|status| Resolver { is_plain: status.mode == Some(Mode::Plain), status })
-        .map_err(|error| causes(&error))
+    asked.map(|status| Resolver { is_plain: status.mode == Some(Mode::Plain), status }).map_err(gap)
 }
 
 /// Resolves `consul.service.DOMAIN` through the C library, as applications do.
-pub(super) async fn library(settings: &Settings) -> Result<Answer, String> {
+pub(super) async fn library(settings: &Settings) -> Result<Answer, Gap> {
     let name = format!("consul.service.{}", settings.domain);
     match program::run("getent", &["ahosts", &name], ANSWER_WAIT).await {
         Ok(_) => Ok(Answer::Found),
         Err(error) if error.to_string().contains(NO_SUCH_NAME) => Ok(Answer::Unknown),
-        Err(error) => Err(causes(&error)),
+        Err(error) => Err(gap(error)),
     }
 }
 
 /// Resolves the test name inside a running container.
 pub(super) async fn inside(
     settings: &Settings,
-    docker: &Result<Docker, String>,
-    resolver: &Result<Resolver, String>,
-) -> Result<ContainerLookup, String> {
-    if !matches!(docker, Ok(Docker { engine: Engine::Answers { .. }, .. })) {
-        return Err("Docker does not respond".to_owned());
+    docker: &Result<Docker, Gap>,
+    resolver: &Result<Resolver, Gap>,
+) -> Result<ContainerLookup, Gap> {
+    let docker = docker.as_ref().map_err(Gap::clone)?;
+    if docker.is_absent() {
+        return Err(Reason::NotApplicable.gap("Docker is not installed"));
     }
-    let Ok(resolver) = resolver else { return Err("the resolver could not be queried".to_owned()) };
+    let resolver = resolver.as_ref().map_err(Gap::clone)?;
     if resolver.status.containers.is_empty() {
-        return Err("the resolver is not set up to serve containers (`resolved apply --docker`)".to_owned());
+        return Err(Reason::NotApplicable
+            .gap("the resolver is not set up to serve containers (`resolved apply --docker`)"));
+    }
+    match docker.engine {
+        Engine::Answers { .. } => {}
+        Engine::Denied => return Err(Reason::Root.gap("this user may not use Docker")),
+        Engine::Stopped | Engine::Silent(_) => return Err(Reason::DockerDown.gap("Docker does not respond")),
     }
     let found = tokio::time::timeout(DOCKER_WAIT, a_container(&settings.docker_host)).await;
     let (container, pid) = match found {
         Ok(Ok(Some(found))) => found,
-        Ok(Ok(None)) => return Err("no running container has its own network".to_owned()),
-        Ok(Err(error)) => return Err(causes(&error)),
-        Err(_) => return Err(format!("Docker did not list its containers within {DOCKER_WAIT:?}")),
+        Ok(Ok(None)) => return Err(Reason::NotApplicable.gap("no running container has its own network")),
+        Ok(Err(error)) => return Err(gap(error)),
+        Err(_) => {
+            return Err(
+                Reason::DockerDown.gap(format!("Docker did not list its containers within {DOCKER_WAIT:?}"))
+            );
+        }
     };
     let name = resolver.status.name.clone();
     let asked =
         program::within("query DNS in a container", ANSWER_WAIT, move || ask_inside(pid, &name)).await;
-    let asked = asked.map_err(|error| causes(&error))?;
+    let asked = asked.map_err(gap)?;
     Ok(ContainerLookup {
         container,
         server: asked.server,
@@ -96,7 +108,7 @@ pub(super) async fn find_firewall() -> Firewall {
 
 /// Returns the last error that our resolver unit logged, if it should have set up DNS for containers but has
 /// not.
-pub(super) async fn said(settings: &Settings, resolver: &Result<Resolver, String>) -> Option<String> {
+pub(super) async fn said(settings: &Settings, resolver: &Result<Resolver, Gap>) -> Option<String> {
     let is_served = |found: &Resolver| !found.status.containers.is_empty() && found.status.docker;
     if !settings.serves_containers() || resolver.as_ref().is_ok_and(is_served) {
         return None;
@@ -109,9 +121,9 @@ impl Resolver {
     pub(super) fn facts(
         &self,
         settings: &Settings,
-        docker: &Result<Docker, String>,
-        library: Result<Answer, String>,
-        inside: Result<ContainerLookup, String>,
+        docker: &Result<Docker, Gap>,
+        library: &Result<Answer, Gap>,
+        inside: &Result<ContainerLookup, Gap>,
         said: Option<String>,
         firewall: Firewall,
     ) -> Facts {
@@ -121,9 +133,9 @@ impl Resolver {
             applied: self.status.mode.is_some(),
             agent: answer_of(&self.status.agent),
             resolver: answer_of(&self.status.machine),
-            library,
+            library: library.clone().map_err(|gap| gap.detail),
             for_containers: self.status.container.as_ref().map(answer_of),
-            inside,
+            inside: inside.clone().map_err(|gap| gap.detail),
             unit: settings.has_unit(RESOLVED),
             installed: unit_files::find(RESOLVER).is_some(),
             docker: docker.as_ref().is_ok_and(|docker| docker.installed),

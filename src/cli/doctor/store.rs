@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::gaps::gap;
 use super::settings::Settings;
 use crate::bootstrap::version::Space;
 use crate::bootstrap::{EndpointStatus, Examined, ask_each};
@@ -11,6 +12,7 @@ use crate::hint::causes;
 use crate::host::{interfaces, unit_files};
 use crate::model::count::counted;
 use crate::model::doctor::clock::RemoteClock;
+use crate::model::doctor::coverage::{Fact, Gap, Inputs, Reason};
 use crate::model::doctor::etcd::{Endpoint, Facts, Spaces};
 use crate::model::election::View;
 use crate::model::fleet::shell::quote;
@@ -29,30 +31,35 @@ pub(super) struct Store {
     /// The prefix of the bootstrap keys, without a slash at the end.
     pub(super) prefix: String,
     answered: Vec<EndpointStatus>,
-    examined: Result<Examined, String>,
-    clocks: Vec<RemoteClock>,
+    examined: Result<Examined, Gap>,
+    clocks: Vec<Result<RemoteClock, Gap>>,
 }
 
 /// Queries each etcd endpoint, reads the bootstrap keys, and compares clocks.
 pub(super) async fn ask(settings: &Settings) -> Store {
-    let Some(args) = settings.etcd.clone() else { return Store::none("etcd is not configured") };
+    let Some(args) = settings.etcd.clone() else {
+        return Store::none(Reason::NotApplicable.gap("etcd is not configured"));
+    };
     let (urls, tls) = match etcd(&args) {
         Ok((_, urls, tls)) => (urls, tls),
-        Err(error) => return Store::none(&causes(&error)),
+        Err(error) => return Store::none(gap(error)),
     };
     let answered = ask_each(&urls, tls.as_ref()).await;
-    let examined = Box::pin(examine(&args, &answered)).await;
-    let mut clocks: Vec<RemoteClock> =
-        answered.iter().filter(|one| !is_here(&one.url)).filter_map(clock).collect();
-    if clocks.is_empty()
-        && let Ok(examined) = &examined
-    {
-        // Only the local etcd was queried, so compare clocks with the other members of its cluster.
-        let members: Vec<String> = examined.members.iter().filter(|url| !is_here(url)).cloned().collect();
-        let asking = ask_each(&members, tls.as_ref());
-        // On timeout, the clocks are not compared.
-        let others = tokio::time::timeout(CLOCK_WAIT, asking).await.unwrap_or_default();
-        clocks = others.iter().filter_map(clock).collect();
+    let examined = Box::pin(examine(&args, &answered)).await.map_err(|why| Reason::EtcdDown.gap(why));
+    let mut clocks: Vec<_> = answered.iter().filter(|one| !is_here(&one.url)).map(clock).collect();
+    match &examined {
+        _ if clocks.iter().any(Result::is_ok) => {}
+        // Only the local etcd has responded, so compare clocks with the other members of its cluster.
+        Ok(examined) => {
+            let members: Vec<String> = examined.members.iter().filter(|url| !is_here(url)).cloned().collect();
+            match tokio::time::timeout(CLOCK_WAIT, ask_each(&members, tls.as_ref())).await {
+                Ok(others) => clocks.extend(others.iter().map(clock)),
+                Err(_) => {
+                    clocks.push(Err(Reason::Timeout.gap("the other etcd members did not report their time")));
+                }
+            }
+        }
+        Err(gap) => clocks.push(Err(gap.clone())),
     }
     Store {
         prefix: args.prefix.trim_end_matches('/').to_owned(),
@@ -80,8 +87,10 @@ async fn examine(args: &EtcdArgs, answered: &[EndpointStatus]) -> Result<Examine
     }
 }
 
-fn clock(answered: &EndpointStatus) -> Option<RemoteClock> {
-    Some(RemoteClock { name: answered.url.clone(), ahead_seconds: answered.ahead_seconds? })
+fn clock(answered: &EndpointStatus) -> Result<RemoteClock, Gap> {
+    let name = answered.url.clone();
+    let missing = || Reason::EtcdDown.gap(format!("etcd at {name} did not report its time"));
+    Ok(RemoteClock { ahead_seconds: answered.ahead_seconds.ok_or_else(missing)?, name })
 }
 
 /// Whether a URL points to this machine.
@@ -97,19 +106,19 @@ fn is_here(url: &str) -> bool {
 }
 
 impl Store {
-    fn none(why: &str) -> Self {
+    fn none(gap: Gap) -> Self {
         Self {
             args: None,
             prefix: String::new(),
             answered: Vec::new(),
-            examined: Err(why.to_owned()),
-            clocks: Vec::new(),
+            clocks: if gap.reason == Reason::NotApplicable { Vec::new() } else { vec![Err(gap.clone())] },
+            examined: Err(gap),
         }
     }
 
     /// Returns the bootstrap state stored in etcd, or the reason why it cannot be read.
-    pub(super) fn view(&self) -> Result<View, String> {
-        self.examined.as_ref().map(|examined| examined.view.clone()).map_err(Clone::clone)
+    pub(super) fn view(&self) -> Fact<View> {
+        self.examined.as_ref().map(|examined| examined.view.clone()).map_err(Clone::clone).into()
     }
 
     /// Returns etcd's URL if etcd stores the cluster key and requires no authentication.
@@ -121,22 +130,24 @@ impl Store {
     }
 
     /// Returns the offsets of the other etcd members' clocks from the local clock.
-    pub(super) fn clocks(&self) -> Vec<RemoteClock> {
-        self.clocks.clone()
+    pub(super) fn clocks(&self, inputs: &mut Inputs) -> Vec<RemoteClock> {
+        inputs.otherwise(if self.clocks.is_empty() { Reason::NotApplicable } else { Reason::EtcdDown });
+        self.clocks.iter().filter_map(|clock| inputs.get(&Fact::from(clock.clone())).cloned()).collect()
     }
 
     /// Assembles the input of the etcd check.
-    pub(super) fn facts(&self) -> Facts {
+    pub(super) fn facts(&self, inputs: &mut Inputs) -> Option<Facts> {
+        let spaces = inputs.read(&Fact::from(self.examined.clone())).map(|examined| self.spaces(examined));
         let endpoint = |answered: &EndpointStatus| Endpoint {
             here: is_here(&answered.url),
             url: answered.url.clone(),
             version: answered.version.clone(),
         };
-        Facts {
+        self.args.is_some().then(|| Facts {
             endpoints: self.answered.iter().map(endpoint).collect(),
-            spaces: self.examined.as_ref().map(|examined| self.spaces(examined)).map_err(Clone::clone),
+            spaces,
             unit: UNITS.into_iter().find(|unit| unit_files::find(unit).is_some()).map(str::to_owned),
-        }
+        })
     }
 
     fn spaces(&self, examined: &Examined) -> Spaces {

@@ -45,6 +45,9 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let name = args.name.as_deref().unwrap_or_default();
     let (explanation, unseen) = block_on(async {
         let mut explanation = ask(&client, name, &args.connection).await?;
+        // Older agents do not allow for ACLs, and no agent considers rules that hide single nodes.
+        let may_hide = client.may_be_filtered();
+        explanation.allow_for_acls(may_hide && explanation.kind == Kind::Nothing, |_| may_hide);
         let added = containers::add(&mut explanation, &client, args.docker_host.as_deref()).await;
         Ok((explanation, added.err()))
     })?;
@@ -88,13 +91,10 @@ async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Resu
     })
 }
 
-/// Returns the instances that are missing from DNS, and how many more the agent omitted, for `status`. The
-/// list is empty if the agent is too old to report them.
+/// Returns the instances that are missing from DNS, and how many more the agent omitted, for `status`.
 pub(super) async fn hidden(client: &Client) -> Result<(Vec<Chain>, usize), ClientError> {
-    match client.get_json::<Explanation>(PATH, &[("stale", "")]).await {
-        Err(ClientError::Status { .. }) => Ok((Vec::new(), 0)),
-        found => found.map(|found| (found.chains, found.omitted)),
-    }
+    let found: Explanation = client.get_json(PATH, &[("stale", "")]).await?;
+    Ok((found.chains, found.omitted))
 }
 
 /// Summarises in one line why an instance is missing from DNS.

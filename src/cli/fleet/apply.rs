@@ -62,6 +62,10 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
         |_, machine| {
             let state = machine.settings()?;
             let new = state.changed(&given).map_err(|refusal| fault(refusal, "nothing was changed"))?;
+            // Each restart is followed by a check that the agent has rejoined.
+            if new.is_some() {
+                machine.check_access()?;
+            }
             let survey = &machine.survey;
             let name = if state.named_by_id { &survey.machine_id } else { &survey.hostname };
             Ok(Agent { name: name.clone(), api: api(&state.now), state, new })
@@ -105,6 +109,7 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
         if let Some(name) = only_at_setup(&one).first() {
             let advice = match *name {
                 "servers" => "run `corediscover operator servers set N` on one of the machines instead",
+                "secure" => "run `corediscover fleet secure` instead, with --undo to turn secure mode off",
                 "datacenter" => "a different datacenter needs a separate cluster on other machines",
                 _ => "it only applies at provisioning time: change it in the user-data of new machines",
             };
@@ -114,7 +119,8 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
         flags = one.over(flags);
     }
     let file = args.spec_file.as_deref().map(read_spec_file).transpose()?.unwrap_or_default();
-    let unused = only_at_setup(&file);
+    // `secure` is not skipped: a machine whose setting differs is rejected.
+    let unused = only_at_setup(&Draft { secure: None, ..file.clone() });
     if !unused.is_empty() {
         output.note(&format!(
             "note: these settings only apply at provisioning time and were skipped: {}",
@@ -122,7 +128,8 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
         ));
     }
     let given = flags.over(file);
-    if given.domain.is_none() && given.dns_port.is_none() && given.client.is_empty() {
+    if given.domain.is_none() && given.dns_port.is_none() && given.client.is_empty() && given.secure.is_none()
+    {
         let advice =
             "pass a spec file that sets `domain`, `dns_port` or `client` with -f, or use --set dns-port=53";
         return Err(fault("there is nothing to apply", advice).context(USAGE));
@@ -220,7 +227,7 @@ fn outside(fleet: &Fleet, agents: &[Agent], awaited: &[usize], wait: Duration) -
     let status = |number: &usize| -> serde_json::Value {
         let Agent { state, api, .. } = &agents[*number];
         let words = [state.program.as_str(), "status", "--json", "--http-addr", api];
-        let answer = fleet.machines[*number].connection.ask(&words).ok();
+        let answer = fleet.machines[*number].run_api_client(&words, &[]).ok();
         answer.and_then(|answer| serde_json::from_slice(&answer.stdout).ok()).unwrap_or_default()
     };
     loop {

@@ -10,6 +10,7 @@ use crate::fleet::Machine;
 use crate::hint::{WithHint as _, fault};
 use crate::model::architecture::Architecture;
 use crate::model::provision::in_force::VARIABLE;
+use crate::model::provision::tokens::TOKENS;
 
 /// A setting name that is searched for in a binary to detect whether it supports cluster keys.
 const KEY_SETTING: &str = "encrypt_file";
@@ -23,13 +24,15 @@ pub(super) struct Binary {
     /// Whether it supports the settings file. Release 0.1 does not, and needs all settings in the units.
     pub(super) reads_file: bool,
     pub(super) supports_keys: bool,
+    pub(super) supports_secure: bool,
 }
 
 impl Binary {
     fn new(content: Vec<u8>, named: Option<PathBuf>) -> Self {
         let mentions = |name: &str| content.windows(name.len()).any(|bytes| bytes == name.as_bytes());
         let (reads_file, supports_keys) = (mentions(VARIABLE), mentions(KEY_SETTING));
-        Self { content, named, reads_file, supports_keys }
+        let supports_secure = mentions(TOKENS);
+        Self { content, named, reads_file, supports_keys, supports_secure }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::cli::Output;
 use crate::fleet::up::{JOURNAL_LINES, LOOK_INTERVAL};
 use crate::fleet::{Machine, on_all};
 use crate::hint::fault;
+use crate::model::acl::SecurityMode;
 use crate::model::fleet::formation::{Expected, Facts, outsiders};
 use crate::model::provision::units::AGENT;
 
@@ -30,14 +31,21 @@ pub(super) fn until_formed(
     let outside = loop {
         // If the SSH connection is lost while waiting, the agent counts as not having joined.
         let status = |number: &usize| fleet.machines[*number].cluster_status().unwrap_or_default();
-        let outside = outsiders(&on_all(&awaited, status, |_, _| {}), &expected);
-        if outside.is_empty() || Instant::now() >= end {
+        let statuses = on_all(&awaited, status, |_, _| {});
+        let outside = outsiders(&statuses, &expected);
+        let is_locked_out = statuses.iter().all(Value::is_null)
+            && awaited.iter().all(|number| lacks_token(&fleet.machines[*number]));
+        if outside.is_empty() || is_locked_out || Instant::now() >= end {
             break outside;
         }
         std::thread::sleep(LOOK_INTERVAL);
     };
     for at in &outside {
         let machine = &fleet.machines[awaited[*at]];
+        if let Err(error) = machine.check_access() {
+            report_failure(&machine.target.name, &error, output);
+            continue;
+        }
         let journal = machine.journal(AGENT, JOURNAL_LINES).unwrap_or_else(|error| format!("{error:#}"));
         let error = fault(
             format!(
@@ -50,6 +58,30 @@ pub(super) fn until_formed(
         report_failure(&machine.target.name, &error, output);
     }
     outside.is_empty()
+}
+
+/// Whether waiting is pointless, because the agent needs a token that neither the operator nor secure mode provides.
+fn lacks_token(machine: &Machine) -> bool {
+    let has_root_token = || machine.security().is_ok_and(|security| security.mode != SecurityMode::Off);
+    !machine.has_token() && machine.check_access().is_err() && !has_root_token()
+}
+
+/// Waits until the units of all machines have their tokens. A machine without them is marked as failed.
+pub(super) fn until_units_have_tokens(fleet: &mut Fleet, wait: Duration, output: &mut Output) {
+    let end = Instant::now() + wait;
+    let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
+    let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
+    fleet.on(&awaited, |_, machine| retry_until(end, || machine.check_unit_tokens()), |()| None, output);
+}
+
+/// Repeats `check` until it succeeds, or returns its last error at `end`.
+pub(super) fn retry_until(end: Instant, check: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    loop {
+        match check() {
+            Err(_) if Instant::now() < end => std::thread::sleep(LOOK_INTERVAL),
+            result => return result,
+        }
+    }
 }
 
 /// Waits until our units are running on all machines. A machine with a unit that is down is marked as failed.
@@ -94,7 +126,8 @@ pub(super) fn tell_members(fleet: &Fleet, status_command: &str, output: &mut Out
             for line in risks(&machine.cluster_status()?) {
                 output.note(&line);
             }
-            let program = machine.program_name()?;
+            let is_secured = machine.security().is_ok_and(|security| security.mode == SecurityMode::On);
+            let program = format!("{}{}", if is_secured { "sudo " } else { "" }, machine.program_name()?);
             output.note(&format!(
                 "next: on any of these machines, `{program} status` shows the cluster and \
                  `{program} catalog services` its services; from here, `{status_command}` shows both.\n\

@@ -2,13 +2,17 @@
 
 mod apply;
 mod binaries;
+mod doctor;
 mod down;
 mod formed;
 mod last_copy;
 mod list;
 mod machines;
+mod protection;
 mod read;
+mod secure;
 mod ssh;
+mod ui_token;
 mod units;
 mod up;
 mod whole;
@@ -38,6 +42,10 @@ enum Command {
     Down(down::Args),
     /// Change settings on running machines, one at a time: `--set dns-port=53`.
     Apply(apply::Args),
+    /// Secure a running cluster, after an audit that finds the programs that need tokens.
+    Secure(secure::Args),
+    /// Print a short-lived token for the web UI.
+    UiToken(ui_token::Args),
     /// List the machines.
     ListMachines(list::Args),
     /// List the units that systemd has loaded, with their states.
@@ -57,7 +65,7 @@ enum Command {
     /// Show the cluster and its services, or the systemd status of units.
     Status(read::StatusArgs),
     /// Check all machines for common problems; exits with status 1 on errors.
-    Doctor(whole::DoctorArgs),
+    Doctor(doctor::Args),
     /// Print a unit's file.
     Cat(read::CatArgs),
     /// Print a unit's log.
@@ -77,6 +85,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Up(args) => up::run(machines, args, output),
         Command::Down(args) => down::run(&machines, &args, output),
         Command::Apply(args) => apply::run(&machines, &args, output),
+        Command::Secure(args) => secure::run(&machines, &args, output),
+        Command::UiToken(args) => ui_token::run(&machines, &args, output),
         Command::ListMachines(args) => list::machines(&machines, args, output),
         Command::ListUnits(args) => list::units(&machines, args, output),
         Command::ListUnitFiles(args) => list::unit_files(&machines, args, output),
@@ -86,7 +96,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Restart(args) => units::restart(&machines, args, output),
         Command::Destroy(args) => units::destroy(&machines, args, output),
         Command::Status(args) => read::status(&machines, args, output),
-        Command::Doctor(args) => whole::doctor(&machines, &args, output),
+        Command::Doctor(args) => doctor::run(&machines, &args, output),
         Command::Cat(args) => read::cat(&machines, args, output),
         Command::Journal(args) => read::journal(&machines, args, output),
         Command::Ssh(args) => ssh::run(&machines, args, output),

@@ -7,20 +7,21 @@ use std::time::Duration;
 
 use super::Fleet;
 use super::binaries::{Binaries, Binary};
-use super::formed::{tell_members, until_formed, until_units_run};
+use super::formed::{tell_members, until_formed, until_units_have_tokens, until_units_run};
 use super::machines::{MachineArgs, SelectedMachines, time};
+use super::protection::{Protection, cluster_key};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
 use crate::fleet::cluster_key::KEY_FILE;
 use crate::fleet::up::{InstallReport, Units};
 use crate::hint::{advise, fault};
-use crate::host::new_key::new_key;
 use crate::host::program::own_path;
+use crate::model::acl::SecurityMode;
 use crate::model::fleet::formation::{
     Expected, Facts, HEAD, NEXT_KEY_FILE, Part, Plan, Refusal, RequestedSettings, Role, Settings, is_newer,
     keeps_program, plan, smaller_first, token_warning,
 };
-use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
+use crate::model::key_ring::KeyRing;
 use crate::model::names::Datacenter;
 use crate::model::provision::Spec;
 use crate::model::provision::binary::BINARY_PATH;
@@ -29,6 +30,7 @@ use crate::model::provision::etcd::Etcd;
 use crate::model::provision::in_force::{FILE, InForce};
 use crate::model::provision::spec::{AddressSource, DnsPort, Domain, Servers};
 use crate::model::provision::system::Systemd;
+use crate::model::provision::tokens;
 use crate::model::provision::units::{
     AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at,
 };
@@ -69,6 +71,10 @@ pub(super) struct Args {
     /// Do not encrypt a new cluster: anyone who can reach its ports can change everything.
     #[arg(long)]
     no_encrypt: bool,
+    /// Secure a new cluster: without an ACL token, programs can only look up services and nodes. Machines that are
+    /// added later are secured without this flag.
+    #[arg(long, conflicts_with = "no_encrypt")]
+    secure: bool,
     /// How long to wait for the cluster to form.
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     wait: String,
@@ -114,7 +120,11 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     binaries.check_used(&fleet.machines, output)?;
     let uploads: Vec<Option<&Binary>> = fleet.machines.iter().map(|machine| binaries.of(machine)).collect();
     let reads_file = |number: usize| uploads[number].is_some_and(|binary| binary.reads_file);
-    let loses = |number: &usize| !reads_file(*number) && facts[*number].needs_file();
+    let supports_secure = |number: usize| uploads[number].is_some_and(|binary| binary.supports_secure);
+    let loses = |&number: &usize| {
+        (!reads_file(number) && facts[number].needs_file())
+            || (!supports_secure(number) && fleet.machines[number].survey.settings.secure == Some(false))
+    };
     if let Some(machine) = receivers().find(loses).map(|number| &facts[number]) {
         return Err(fault(
             format!(
@@ -129,11 +139,14 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     }
     let supports_keys = receivers().all(|number| uploads[number].is_some_and(|binary| binary.supports_keys));
     let key = if supports_keys { cluster_key(&plan, rings, args.encrypt || !args.no_encrypt)? } else { None };
+    let command = machines.command_for(&args.hosts, &["secure"]);
+    let protection = Protection::choose(&plan, &facts, args.secure, key, command)?;
+    protection.check(receivers().all(supports_secure), args.no_encrypt)?;
     let units = facts
         .iter()
         .enumerate()
         .map(|(number, facts)| {
-            units(&plan, number, facts, reads_file(number), (args.proxy, key.as_ref()), output)
+            units(&plan, number, facts, reads_file(number), (args.proxy, &protection), output)
         })
         .collect::<anyhow::Result<Vec<_>>>()?;
     let done = fleet.on(
@@ -157,7 +170,13 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
         return Ok(EXIT_FAILED);
     }
     until_units_run(&mut fleet, output);
+    if protection.mode != SecurityMode::Off {
+        until_units_have_tokens(&mut fleet, wait, output);
+    }
     tell_members(&fleet, &machines.command_for(&args.hosts, &["status"]), output)?;
+    if let Some(line) = protection.summary(&facts) {
+        output.note(&line);
+    }
     Ok(fleet.code())
 }
 
@@ -225,7 +244,22 @@ fn look(
     all: &[usize],
     output: &mut Output,
 ) -> anyhow::Result<(Vec<Facts>, Vec<Option<KeyRing>>)> {
-    let facts = fleet.on(all, |_, machine| machine.read_facts(), |_| None, output);
+    let read = |_, machine: &Machine| -> anyhow::Result<Facts> {
+        let facts = machine.read_facts()?;
+        // Without access to the agents, we could change the machines but never see the result.
+        if facts.denies && !machine.has_token() {
+            machine.check_access()?;
+        }
+        Ok(facts)
+    };
+    let facts = fleet.on(all, read, |_| None, output);
+    // An agent may reject a valid token while the servers are down, and this command starts them.
+    if facts.iter().all(|(_, facts)| facts.runs || facts.unit.is_none()) {
+        let members =
+            facts.iter().filter(|(number, facts)| facts.runs && fleet.machines[*number].has_token());
+        let members: Vec<usize> = members.map(|(number, _)| *number).collect();
+        fleet.on(&members, |_, machine| machine.check_access(), |()| None, output);
+    }
     // Every machine's units list all servers, so a machine that is skipped now would be missing from all of
     // them.
     if !fleet.failed.is_empty() {
@@ -350,27 +384,6 @@ fn upgrade_first(
     ));
 }
 
-/// Returns the key for new machines: the members' key, or a fresh one for a new cluster if `wants_key` is
-/// set. Returns `None` if the cluster is unencrypted.
-fn cluster_key(
-    plan: &Plan,
-    rings: Vec<Option<KeyRing>>,
-    wants_key: bool,
-) -> anyhow::Result<Option<ClusterKey>> {
-    let is_new = plan.parts.iter().all(|part| part.becomes.is_some());
-    // Ignore the key of a machine that comes from another cluster.
-    let counts = |number: usize| is_new || plan.parts[number].becomes.is_none();
-    let rings =
-        rings.into_iter().enumerate().filter(|(number, _)| counts(*number)).filter_map(|(_, ring)| ring);
-    let latest = rings.reduce(|one, other| if other.is_later_than(&one) { other } else { one });
-    Ok(match latest {
-        Some(ring) if ring.plain() == PlainText::Allowed => None,
-        Some(ring) => Some(ring.primary().clone()),
-        None if is_new && wants_key => Some(new_key()?),
-        None => None,
-    })
-}
-
 /// Returns the units to install on a machine. An existing member keeps its units, and gains those for newly
 /// installed software such as Docker and for newly requested features.
 fn units(
@@ -378,7 +391,7 @@ fn units(
     number: usize,
     facts: &Facts,
     reads_file: bool,
-    (proxy, key): (bool, Option<&ClusterKey>),
+    (proxy, protection): (bool, &Protection),
     output: &mut Output,
 ) -> anyhow::Result<Units> {
     let part = &plan.parts[number];
@@ -389,6 +402,10 @@ fn units(
         systemd: Systemd::found(facts.systemd),
         ..Spec::default()
     };
+    let (key, secure) = (protection.key.as_ref(), protection.mode == SecurityMode::On);
+    let tokens_unit = (protection.mode != SecurityMode::Off)
+        .then(|| tokens::unit_file(&spec, Manager::Systemd))
+        .transpose()?;
     let has_use = |unit: &UnitFile| {
         let can_start = unit.name != REGISTRATOR || facts.group_fix.is_none();
         can_start && has_use(unit.name, facts.docker, facts.resolved)
@@ -397,12 +414,13 @@ fn units(
         let shared = facts.in_force();
         let settings = shared.clone().unwrap_or_default();
         // Values from the settings file can be left out of the units, unless they change what the units do.
-        let is_in_file = facts.settings != Draft::default() && settings.needs_resolver_for_containers();
-        let InForce { domain, dns_port, client } = if is_in_file { InForce::default() } else { settings };
+        let file = Draft { secure: None, ..facts.settings.clone() };
+        let is_in_file = file != Draft::default() && settings.needs_resolver_for_containers();
+        let InForce { domain, dns_port, client, .. } = if is_in_file { InForce::default() } else { settings };
         let files = unit_files(&Spec { domain, dns_port, client, ..spec }, Manager::Systemd)?;
         let is_lacking =
             |unit: &UnitFile| unit.name != AGENT && has_use(unit) && !facts.units.contains(&unit.name);
-        let lacking: Vec<UnitFile> = files.into_iter().filter(is_lacking).collect();
+        let lacking: Vec<UnitFile> = files.into_iter().chain(tokens_unit).filter(is_lacking).collect();
         return Ok(Units::Lacking(match shared {
             Err(strange) if !lacking.is_empty() => {
                 let names: Vec<&str> = lacking.iter().map(|unit| unit.name).collect();
@@ -418,7 +436,7 @@ fn units(
         }));
     };
     let Settings { datacenter, domain, dns_port, .. } = plan.settings.clone();
-    let settings = InForce { domain, dns_port, client: Vec::new() };
+    let settings = InForce { domain, dns_port, secure, ..InForce::default() };
     let InForce { domain, dns_port, .. } = if reads_file { InForce::default() } else { settings.clone() };
     let spec = Spec {
         servers: plan.servers,
@@ -428,9 +446,12 @@ fn units(
         address: AddressSource::Auto,
         encrypt_file: key.map(|_| KEY_FILE.parse()).transpose()?,
         dns_port,
+        secure,
         ..spec
     };
     let place = Place { head: HEAD, advertise: part.address, is_server: role == Role::Server };
-    let units = unit_files_at(&spec, place)?.into_iter().filter(has_use).collect();
+    let mut units: Vec<UnitFile> = unit_files_at(&spec, place)?.into_iter().filter(has_use).collect();
+    // A secure spec includes this unit. During an audit, the machine needs the unit but not `-secure`.
+    units.extend(tokens_unit.filter(|_| !secure));
     Ok(Units::All { units, settings: reads_file.then_some(settings), key: key.cloned() })
 }

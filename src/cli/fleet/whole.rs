@@ -1,31 +1,22 @@
-//! `fleet status` without a unit, and `fleet doctor`: overviews of all machines.
+//! `fleet status` without a unit: an overview of all machines.
 
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
 use super::Fleet;
-use super::machines::MachineArgs;
 use crate::cli::table::lay_out;
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
+use crate::model::acl::Level;
 use crate::model::count::counted;
-use crate::model::fleet::examination::{has_error, text, together};
 use crate::model::fleet::overview::Instance;
-
-/// Arguments of `doctor`.
-#[derive(clap::Args)]
-pub(super) struct DoctorArgs {
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-}
 
 /// Runs `status` without a unit. A machine whose agent does not respond counts as failed.
 pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut Output) -> anyhow::Result<u8> {
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let ask = |_, machine: &Machine| -> anyhow::Result<(Value, Vec<Instance>)> {
-        Ok((machine.cluster_status()?, machine.runs()?.instances(&machine.survey.hostname)))
+        Ok((machine.permitted_status()?, machine.runs()?.instances(&machine.survey.hostname)))
     };
     let (statuses, instances): (Vec<Value>, Vec<Vec<Instance>>) =
         fleet.on(&all, ask, |_| None, output).into_iter().map(|(_, answer)| answer).unzip();
@@ -34,10 +25,18 @@ pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut Output) -> a
     // Prefer the status from an agent that has a leader.
     let knows = |status: &&Value| status["leader"].as_str().is_some_and(|leader| !leader.is_empty());
     let cluster = statuses.iter().find(knows).or(statuses.first()).cloned().unwrap_or_default();
+    // Services are read without root's token, and only mode `on` shows them to everyone.
+    let hides_services = |machine: &Machine| {
+        !machine.has_token()
+            && machine.security().is_ok_and(|security| security.default_policy == Level::Deny)
+    };
+    if cluster["security"] == "audit" && fleet.machines.first().is_some_and(hides_services) {
+        output.note("note: your ACLs may hide services until the audit ends; pass a token with --token-file to see all");
+    }
     if as_json {
         let document = json!({ "cluster": cluster, "services": instances });
         output.data(&format!("{document:#}\n"))?;
-    } else {
+    } else if !statuses.is_empty() {
         output.data(&overview(&cluster, &instances)?)?;
         let known: Vec<String> = fleet.machines.iter().map(|machine| machine.survey.node_name()).collect();
         let others: Vec<&str> = members(&cluster)
@@ -74,6 +73,10 @@ fn overview(cluster: &Value, instances: &[Instance]) -> Result<String, std::fmt:
     for line in lines("servers").into_iter().chain(lines("advice")) {
         writeln!(text, "{line}")?;
     }
+    // Older releases report no mode.
+    if let Some(mode) = cluster["security"].as_str() {
+        writeln!(text, "Security mode: {mode}")?;
+    }
     let mut rows = vec![["Machine", "Address", "Role", "Status"].map(str::to_owned)];
     rows.extend(
         members(cluster)
@@ -95,26 +98,6 @@ fn overview(cluster: &Value, instances: &[Instance]) -> Result<String, std::fmt:
     Ok(text)
 }
 
-/// Runs `doctor`. Exits with status 1 if there is an error or a machine could not be checked.
-pub(super) fn doctor(machines: &MachineArgs, args: &DoctorArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let mut fleet = Fleet::reach(machines, output)?;
-    let all: Vec<usize> = (0..fleet.machines.len()).collect();
-    let examined = fleet.on(&all, |_, machine| machine.examine(), |_| None, output);
-    let name = |number: usize| fleet.machines[number].target.name.clone();
-    let clocks: Vec<_> = examined.iter().map(|(number, (_, clock))| (name(*number), *clock)).collect();
-    let reports: Vec<_> = examined.into_iter().map(|(number, (report, _))| (name(number), report)).collect();
-    let findings = together(&reports, &clocks);
-    if args.json {
-        output.data(&(serde_json::to_string_pretty(&findings)? + "\n"))?;
-    } else if findings.is_empty() && !reports.is_empty() {
-        let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();
-        output.data(&format!("no problems found on {}\n", names.join(", ")))?;
-    } else {
-        output.data(&text(&findings))?;
-    }
-    Ok(if has_error(&findings) { EXIT_FAILED } else { fleet.code() })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -126,7 +109,7 @@ mod tests {
         let cluster = json!({
             "leader": "10.0.0.1:8300", "voters": ["10.0.0.1:8300"], "fault_tolerance": 0, "servers": ["One server."],
             "members": [{"name": "core-1", "address": "10.0.0.1", "role": "leader", "status": "alive"}],
-            "warnings": ["late"],
+            "warnings": ["late"], "security": "audit",
         });
         let instance = Instance {
             service: "web".to_owned(),
@@ -139,7 +122,7 @@ mod tests {
         let plain = Instance { port: 0, container: String::new(), since: String::new(), ..instance.clone() };
         assert_eq!(
             overview(&cluster, &[instance, plain]).unwrap(),
-            "Leader 10.0.0.1:8300, 1 voter, 0 may fail\nOne server.\n\n\
+            "Leader 10.0.0.1:8300, 1 voter, 0 may fail\nOne server.\nSecurity mode: audit\n\n\
              Machine  Address   Role    Status\ncore-1   10.0.0.1  leader  alive\n\n\
              Service  Machine  Port  Container  Since (UTC)       State\n\
              web      core-1   8080  web.1      2026-12-21 08:00  passing\n\

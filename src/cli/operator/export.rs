@@ -1,4 +1,5 @@
-//! `operator export`: writes all KV entries and services to one file, for import into another cluster.
+//! `operator export`: writes all KV entries, services and auth methods to one file, for import into
+//! another cluster.
 
 use std::path::PathBuf;
 
@@ -6,6 +7,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::auth_methods::{self, ExportedMethod};
 use crate::cli::connection::{ConnectionArgs, TOKEN_ADVICE, explain};
 use crate::cli::{EXIT_FINE, Output, block_on};
 use crate::client::{Client, ClientError, Query, escape};
@@ -33,6 +35,8 @@ pub(super) struct ExportFile {
     /// KV entries in the format of `kv export`.
     pub(super) keys: Vec<Value>,
     pub(super) nodes: Vec<Node>,
+    /// `None` if the token could not read them, or an earlier release wrote the file.
+    pub(super) auth_methods: Option<Vec<ExportedMethod>>,
 }
 
 /// An exported node, as requests for `/v1/catalog/register`: one for the node and one for each of its services.
@@ -77,6 +81,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = args.file.canonicalize().context("the file has disappeared")?;
     let (keys, services) = (counted(exported.keys.len(), "key"), counted(services, "service"));
     output.data(&format!("Exported {keys} and {services} to {}\n", path.display()))?;
+    match exported.auth_methods.as_deref() {
+        None => output.note("auth methods were not exported, because the ACL token lacks `acl:read`"),
+        Some([]) => {}
+        Some(methods) => output.data(&format!("Exported {}\n", counted(methods.len(), "auth method")))?,
+    }
     if !is_whole {
         output.note(&format!(
             "the export may be incomplete: it contains only what the ACL token can read\n{HINT_PREFIX}{TOKEN_ADVICE}"
@@ -98,7 +107,7 @@ async fn read(client: &Client, query: Query<'_>) -> Result<ExportFile, ClientErr
         let checks: Vec<Value> = client.get_json(&format!("/v1/health/node/{}", escape(name)), query).await?;
         nodes.push(exported_node(name, node, &services["Services"], &checks));
     }
-    Ok(ExportFile { keys: keys.collect(), nodes })
+    Ok(ExportFile { keys: keys.collect(), nodes, auth_methods: auth_methods::export(client, query).await? })
 }
 
 fn exported_node(name: &str, node: &Value, services: &Value, checks: &[Value]) -> Node {

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
+use super::auth_methods;
 use super::export::{ExportFile, FORMAT};
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_FINE, Output, block_on};
@@ -18,6 +19,9 @@ use crate::model::count::counted;
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
+    /// Also import auth methods and binding rules, which lets their issuers obtain tokens in this cluster.
+    #[arg(long)]
+    auth_methods: bool,
     /// The file that `operator export` wrote.
     file: PathBuf,
 }
@@ -59,6 +63,21 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
         let (written, nodes) = (counted(written, "key"), counted(registered, "node"));
         output.data(&format!("{written} written, {kept} kept; registered {nodes} without an agent\n"))?;
+        for method in exported.auth_methods.iter().flatten() {
+            let name = format!("auth method {:?}", method.method.name);
+            if !args.auth_methods {
+                output.note(&format!(
+                    "{name}: skipped, because it grants access; pass -auth-methods to import it"
+                ));
+            } else if explain(
+                auth_methods::import(&client, method, &options).await,
+                &format!("cannot import {name}"),
+            )? {
+                output.data(&format!("Imported {name}\n"))?;
+            } else {
+                output.note(&format!("{name} already exists and was not changed"));
+            }
+        }
         Ok(EXIT_FINE)
     })
 }

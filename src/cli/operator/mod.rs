@@ -1,12 +1,14 @@
 //! `corediscover operator`: manages the servers, with Consul's `raft` and `autopilot` commands and some of
 //! our own.
 
+mod auth_methods;
 mod autopilot;
 mod export;
 mod import;
 mod raft;
 mod recover;
 mod reset;
+mod security;
 mod servers;
 
 use super::Output;
@@ -28,6 +30,8 @@ enum OperatorCommand {
     Autopilot(autopilot::Args),
     /// Show and set the number of servers, and replace a server.
     Servers(servers::Args),
+    /// Show or set the cluster's security mode.
+    Security(security::Args),
     /// Form a new cluster from one server after permanently losing quorum.
     Recover(recover::Args),
     /// Export all KV entries and services to a file.
@@ -43,6 +47,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         OperatorCommand::Raft(args) => raft::run(args, output),
         OperatorCommand::Autopilot(args) => autopilot::run(args, output),
         OperatorCommand::Servers(args) => servers::run(args, output),
+        OperatorCommand::Security(args) => security::run(args, output),
         OperatorCommand::Recover(args) => recover::run(args, output),
         OperatorCommand::Export(args) => export::run(args, output),
         OperatorCommand::Import(args) => import::run(args, output),

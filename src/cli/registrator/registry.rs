@@ -13,6 +13,7 @@ use crate::cli::tls_options::TlsArgs;
 use crate::cli::token;
 use crate::client::{Address, Client};
 use crate::hint::fault;
+use crate::model::acl::MachineToken;
 use crate::model::registration::Layout;
 use crate::registrator::{Consul, ConsulKeys, KeyRegistry, KeyStore, Registry, RegistryUri};
 
@@ -95,7 +96,7 @@ fn client(address: &str, is_encrypted: bool) -> anyhow::Result<Client> {
     let address = if is_encrypted { address.with_tls() } else { address };
     let file = token::file_of_environment();
     let client = TlsArgs::of_environment().client(address, token::of_file(file.as_deref())?)?;
-    Ok(client.with_token_file(file.as_deref()))
+    token::or_unit(client.with_token_file(file.as_deref()), MachineToken::Registrator)
 }
 
 /// The registrator's key store, backed by etcd.

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::{only, open};
 use crate::cli::output::listed;
 use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::model::catalog::tables::acl::AclAuthMethods;
 use crate::model::catalog::{Catalog, KvQuery, KvRows, ServerQuery};
 use crate::model::snapshot_file::{self, Meta, SnapshotFile};
 
@@ -113,9 +114,18 @@ fn stats(catalog: &Catalog, total: usize) -> Vec<Stat> {
     let keys = keys(catalog, "");
     let keys =
         Stat { name: "KVS".to_owned(), sum: keys.iter().map(|(_, size)| size).sum(), count: keys.len() };
-    let rest = total.saturating_sub(registered.sum + keys.sum);
+    let table = catalog.table::<AclAuthMethods>();
+    let stat = |name: &str, sizes: Vec<usize>| Stat {
+        name: name.to_owned(),
+        sum: sizes.iter().sum(),
+        count: sizes.len(),
+    };
+    let methods = stat("ACLAuthMethod", table.all().map(size).collect());
+    let rules = stat("ACLBindingRule", table.rules().map(size).collect());
+    let rest = total.saturating_sub(registered.sum + keys.sum + methods.sum + rules.sum);
     let rest = Stat { name: "Other".to_owned(), sum: rest, count: 1 };
-    let mut all: Vec<Stat> = [registered, keys, rest].into_iter().filter(|stat| stat.count > 0).collect();
+    let mut all: Vec<Stat> =
+        [registered, keys, methods, rules, rest].into_iter().filter(|stat| stat.count > 0).collect();
     all.sort_by_key(|stat| std::cmp::Reverse(stat.sum));
     all
 }

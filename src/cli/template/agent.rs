@@ -6,6 +6,7 @@ use crate::cli::tls_options::TlsArgs;
 use crate::cli::token;
 use crate::client::{Address, Client};
 use crate::hint::{WithHint as _, fault};
+use crate::model::acl::MachineToken;
 use crate::model::configuration::item::{Converted, Item};
 
 /// Connection settings. Empty strings mean "not set".
@@ -60,7 +61,8 @@ impl AgentDraft {
         tls.client_key = tls.client_key.or_else(|| tls.client_cert.clone());
         let client = tls.client_at(address, token, self.verifies.unwrap_or(true));
         let client = client.hint("check -consul-addr and the -consul-ssl-* flags")?;
-        let client = client.with_token_file(self.token_file.as_deref());
+        let client =
+            token::or_unit(client.with_token_file(self.token_file.as_deref()), MachineToken::Template)?;
         Ok(match &self.login {
             Some((name, password)) => client.with_login(name, password),
             None => client,

@@ -16,6 +16,7 @@ use crate::client::{Address, Client, ClientError};
 use crate::hint::WithHint as _;
 use crate::host::files::create_private_folder;
 use crate::model::acl::Secret;
+use crate::model::installation::DATA_DIR_VARIABLE;
 use crate::registrator::SOCKET_DEFAULT;
 
 /// Time for a machine to stop before it is killed.
@@ -130,6 +131,7 @@ impl Cluster {
                 &first.to_string(),
             ]);
             command.arg(format!("consul://{first}:{PORT_HTTP}"));
+            command.env(DATA_DIR_VARIABLE, data.path().join("machine-1"));
             command.env("DOCKER_HOST", format!("unix://{SOCKET_DEFAULT}"));
             processes.push(Process::spawn(
                 "registrator".to_owned(),
@@ -151,6 +153,7 @@ impl Cluster {
             command.args(["proxy", "--end-with-parent", "--http-addr", &format!("{address}:{PORT_HTTP}")]);
             command.args(["--bind", &address.to_string(), "--http-port", &PORT_PROXY.to_string()]);
             command.args(["--stats", &format!("{address}:{PORT_STATISTICS}")]);
+            command.env(DATA_DIR_VARIABLE, data.path().join(format!("machine-{number}")));
             let name = format!("proxy-{number}");
             let log = data.path().join(format!("{name}.log"));
             self.processes.push(Process::spawn(name, command, log)?);

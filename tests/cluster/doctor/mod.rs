@@ -232,6 +232,8 @@ fn check_text_output(machine: &Machine) {
         "{text}"
     );
     assert!(text.ends_with("\nnothing is wrong"), "{text}");
+    let text = machine.run(&["runuser", "-u", "nobody", "--", INSTALLED, "doctor"]);
+    assert!(text.lines().last().unwrap().contains(" checks skipped: root is needed ("), "{text}");
     sh(machine, "chmod o+w /opt/bin");
     let output = machine.try_run(&[INSTALLED, "doctor"]);
     let text = String::from_utf8(output.stdout).unwrap();

@@ -100,7 +100,7 @@ pub(super) fn until_formed(hosts: &[&dyn Host]) {
     }
 }
 
-fn start_container(host: &dyn Host) {
+pub(super) fn start_container(host: &dyn Host) {
     // The resolver unit restarts dockerd if no container is running, so wait for it first.
     host.shell_until("systemctl is-active corediscover-resolved.service", &|_| true);
     let busybox = fs::read("/bin/busybox").expect("the Debian package busybox-static is installed");
@@ -160,7 +160,7 @@ fn template_follows_changes(hosts: &[&dyn Host]) {
     reader.shell("systemctl stop render");
 }
 
-fn uninstall(host: &dyn Host) {
+pub(super) fn uninstall(host: &dyn Host) {
     // Without a running container, `uninstall` can restart dockerd and remove the address for containers.
     let engine = engine(host);
     host.shell(&format!("{engine} rm --force web"));

@@ -7,5 +7,7 @@ mod host;
 mod job;
 mod podman;
 mod release_page;
+mod secure_formats;
+mod secure_user_data;
 mod swarm;
 mod virtual_machine;

@@ -4,6 +4,7 @@
 mod killed;
 mod machines;
 mod members;
+mod secure;
 mod suite;
 mod tls;
 mod two_spaces;

@@ -11,7 +11,7 @@ use crate::support::machine::{Machine, TIMEOUT};
 
 /// Starts an etcd with three users: `root`, `cd` (password `a:b`) with access to the bootstrap keys, and
 /// `other` with no access.
-fn with_users() -> Etcd {
+pub(super) fn with_users() -> Etcd {
     let etcd = Etcd::start();
     for command in [
         "user add root:secret",

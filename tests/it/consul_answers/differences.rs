@@ -132,6 +132,7 @@ pub(super) const INTENTIONAL: &[Difference] = &[
     ("acl-roles", 27, "body: expected \"\"", NEWER_CONSUL),
     ("acl-session", ANY_STEP, "body: expected \"Permission denied", NEWER_CONSUL),
     ("acl-token-errors", ANY_STEP, "body: expected \"Bad request: ", NEWER_CONSUL),
+    ("acl-token-errors", 13, "status: expected 500, got 200", NEWER_CONSUL),
     ("acl-token-errors", 40, "X-Consul-", UNKNOWN_TOKEN),
     ("acl-tokens", ANY_STEP, "body: expected \"Bad request: ", NEWER_CONSUL),
     ("acl-tokens", 1, "body[0].Description: expected \"Master Token\"", NEWER_CONSUL),

@@ -7,14 +7,14 @@ use corediscover::model::doctor::resolver::{self, Answer, ContainerLookup};
 use corediscover::model::resolved::firewall::Firewall;
 use corediscover::model::sync::Blocked;
 
-use super::{assert_fixes_run, names, on_m1, told};
+use super::{assert_fixes_run, names, on_m1, view_with};
 
 #[test]
 fn firewall_fixes_match_the_direction_and_ip_version() {
     let cut_off = |blocked, firewall, others: &str| {
         let found = CutOff { node: "m1".to_owned(), blocked, text: "m1 is cut off".to_owned() };
-        let told = told(vec![Disagreement::CutOff(found)]);
-        cluster::judge(&on_m1(Ok(told), firewall, others))
+        let view = view_with(vec![Disagreement::CutOff(found)]);
+        cluster::judge(&on_m1(Ok(view), firewall, others))
     };
     let nft = |family: &str, table: &str, name: &str| {
         format!(

@@ -224,16 +224,16 @@ fn fixes_pass_special_characters_to_programs_unchanged() {
 }
 
 /// Builds an agent's report of a cluster with these problems.
-fn told(disagreements: Vec<Disagreement>) -> AgentView {
+fn view_with(disagreements: Vec<Disagreement>) -> AgentView {
     let peers = Vec::new();
     AgentView { disagreements, voters: 1, cluster: None, peers, heard_millis_ago: Some(0) }
 }
 
 /// Facts for the machine `m1`, given its agent's report. `others` is the network of the other machines.
-fn on_m1(told: Result<AgentView, AgentUnavailable>, firewall: Firewall, others: &str) -> cluster::Facts {
+fn on_m1(view: Result<AgentView, AgentUnavailable>, firewall: Firewall, others: &str) -> cluster::Facts {
     cluster::Facts {
         agent: "http://127.0.0.1:8500".to_owned(),
-        told,
+        told: view,
         should_answer: true,
         place: Place { program: "corediscover".to_owned(), ..Place::default() },
         here: LocalMachine { node: "m1".to_owned(), port: 8301, firewall, others: vec![others.to_owned()] },
@@ -241,13 +241,13 @@ fn on_m1(told: Result<AgentView, AgentUnavailable>, firewall: Firewall, others: 
 }
 
 /// Runs the cluster check for the machine `m1`, given its agent's report.
-fn judged(told: Result<AgentView, AgentUnavailable>, firewall: Firewall) -> Check {
-    cluster::judge(&on_m1(told, firewall, "10.0.0.0/24"))
+fn judged(view: Result<AgentView, AgentUnavailable>, firewall: Firewall) -> Check {
+    cluster::judge(&on_m1(view, firewall, "10.0.0.0/24"))
 }
 
 /// Runs the cluster check for a cluster with this problem.
 fn with(problem: Disagreement, firewall: Firewall) -> Check {
-    judged(Ok(told(vec![problem])), firewall)
+    judged(Ok(view_with(vec![problem])), firewall)
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn cluster_fixes_run_despite_their_trailing_comments() {
         own_members: 1,
         encrypt: None,
     };
-    let late = AgentView { heard_millis_ago: Some(3_600_000), ..told(Vec::new()) };
+    let late = AgentView { heard_millis_ago: Some(3_600_000), ..view_with(Vec::new()) };
     assert_fixes_run([
         (plain(voter), systemctl("<start>")),
         (plain(Disagreement::NoLeader), systemctl("<restart>")),

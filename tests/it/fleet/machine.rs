@@ -41,7 +41,7 @@ if [ -e "$1/more" ]; then . "$1/more"; fi
 exec /usr/sbin/sshd -D -e -f "$1/sshd_config"
 "#;
 
-/// Mock of systemctl that records calls and unit states. Only agents are really started.
+/// Mock of systemctl that records calls and unit states. Only agents and the tokens unit are really started.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 echo "$*" >>/var/lib/systemctl.log
 mkdir -p /var/lib/state
@@ -94,7 +94,7 @@ case $verb in
         echo "Job for $unit failed" >&2
         exit 1
       fi
-      if grep -q '^ExecStart=/opt/bin/corediscover agent' "$file"; then
+      if grep -Eq '^ExecStart=/opt/bin/corediscover (agent|pass-tokens)' "$file"; then
         if [ "$verb" = start ] && [ -e "/var/lib/state/$unit.pid" ]; then continue; fi
         agent_ends "$unit"
         # As for a unit with DynamicUser and StateDirectory.
@@ -103,7 +103,8 @@ case $verb in
         # As for a unit with RuntimeDirectory, into which root copies files before the unit starts.
         mkdir -p -m 0700 /run/corediscover-etcd
         sed -n 's/^ExecStartPre=+//p' "$file" | sh
-        line=$(sed -n '/^ExecStart=/,/[^\\]$/p' "$file" | sed 's/^ExecStart=//; s/\\$//' | tr '\n' ' ')
+        if [ "$unit" = corediscover-tokens.service ]; then mkdir -p -m 0755 /run/corediscover-tokens; fi
+        line=$(sed -n '/^ExecStart=/,$p' "$file" | sed '/[^\\]$/q' | sed 's/^ExecStart=//; s/\\$//' | tr '\n' ' ')
         variables=$(cat "$file.d"/*.conf 2>/dev/null | sed -n 's/^Environment=//p')
         setsid env $variables sh -c "exec $line" </dev/null >>/var/lib/agent.log 2>&1 &
         echo $! >"/var/lib/state/$unit.pid"

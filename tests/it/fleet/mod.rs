@@ -11,6 +11,7 @@ mod manual;
 mod openssh;
 mod reach;
 mod rights;
+mod secure;
 mod terminal;
 mod together;
 mod units;

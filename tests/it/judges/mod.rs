@@ -1,12 +1,15 @@
-//! Compatibility tests with programs written for Consul: py-consul's test suite, a Patroni failover, and
+//! Compatibility tests with programs written for Consul: py-consul's test suite, a Patroni failover, Nomad, Vault, and
 //! HAProxy, Prometheus and Traefik while services are registered and deregistered.
 
 mod calls;
 mod haproxy;
+mod isolated;
+mod nomad;
 mod patroni;
 mod prometheus;
 mod py_consul;
 mod traefik;
+mod vault;
 
 use std::path::Path;
 

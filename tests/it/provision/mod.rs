@@ -5,6 +5,7 @@ mod architectures;
 mod commands;
 mod linting;
 mod parsers;
+mod secure;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -99,6 +100,8 @@ fn specs() -> Vec<Spec> {
         "ab".repeat(64)
     );
     specs.push(Spec { binary: both.parse().unwrap(), ..Spec::default() });
+    let key = Some(crate::token_passing::KEY.parse().unwrap());
+    specs.push(Spec { secure: true, key, fleet: false, ..Spec::default() });
     specs.push(Spec {
         servers: "5".parse().unwrap(),
         datacenter: "ams".parse().unwrap(),

@@ -271,7 +271,10 @@ fn translate(config: &Value) -> Value {
         for file in storage["files"].as_array().unwrap() {
             keys(file, &["path", "overwrite", "mode", "contents"]);
             keys(&file["contents"], &["source", "verification"]);
-            keys(&file["contents"]["verification"], &["hash"]);
+            // Every download needs a digest. A data URL is part of the config.
+            if !file["contents"]["source"].as_str().unwrap().starts_with("data:") {
+                keys(&file["contents"]["verification"], &["hash"]);
+            }
         }
         result["storage"] = storage.clone();
     }

@@ -1,5 +1,6 @@
 //! Tests the web UI in a real browser.
 
+mod acl;
 mod chromium;
 mod cluster;
 mod foreign_pages;
@@ -122,6 +123,7 @@ impl Page {
     #[track_caller]
     fn enter_token(&mut self, button: &str, secret: &str) {
         self.until("!document.querySelector('dialog')");
+        self.until(&format!("document.querySelector('{button}')"));
         self.value(&format!("document.querySelector('{button}').click()")).unwrap();
         self.value(&format!("document.querySelector('dialog input').value = {}", json!(secret))).unwrap();
         self.value("document.querySelector('dialog .primary').click()").unwrap();
@@ -279,11 +281,11 @@ fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
         assert!(machine.put("/v1/agent/service/register", &json!({ "Name": name, "Port": 80 }).to_string()));
     }
     page.until("document.querySelectorAll('tbody a').length === 3 && !document.querySelector('h2')");
-    let focused: Vec<String> = (0..13).map(|_| page.press("Tab")).collect();
+    let focused: Vec<String> = (0..14).map(|_| page.press("Tab")).collect();
     let head = ["Skip to content", "corediscover", "Overview", "Services", "Machines", "Routes", "Keys"];
     assert_eq!(focused[..7], head);
-    assert_eq!(focused[7..10], ["Sessions", "Changes", "DNS"]);
-    assert_eq!(focused[10..], ["Find services by name, tag or machine", "All 3", "consul"]);
+    assert_eq!(focused[7..11], ["Sessions", "Changes", "DNS", "ACLs"]);
+    assert_eq!(focused[11..], ["Find services by name, tag or machine", "All 3", "consul"]);
     assert_eq!([page.press("ArrowDown"), page.press("End")], ["db", "web"]);
     page.press("Enter");
     page.until("document.querySelector('h1').textContent === 'web' && document.querySelector('.card')");

@@ -33,6 +33,7 @@ pub(super) const TOKENS: DataSet = DataSet {
         flat("GET acl/policy/name/policy-$last", "policy-$last"),
         flat("GET acl/role/name/role-$last", "role-$last"),
         flat(AUTHORIZE, "true"),
+        flat("GET acl/explain/self?resource=key&name=a&access=read", "Allowed"),
         flat("GET catalog/nodes", "s1"),
     ],
     others: &[
@@ -47,8 +48,41 @@ pub(super) const TOKENS: DataSet = DataSet {
         flat(TOKEN, "$uuid").undo(&[DELETE_TOKEN]),
         flat("GET acl/token/$uuid", "$uuid").before(&[TOKEN]).undo(&[DELETE_TOKEN]),
         flat(r#"PUT acl/token/$uuid {"Description": "new"}"#, "new").before(&[TOKEN]).undo(&[DELETE_TOKEN]),
+        flat("GET acl/explain/$uuid?resource=key&name=a&access=read", "Allowed")
+            .before(&[TOKEN])
+            .undo(&[DELETE_TOKEN]),
         flat(DELETE_TOKEN, "true").before(&[TOKEN]),
         flat("PUT acl/token/$uuid/clone {}", "narrow").before(&[TOKEN]).undo(&[DELETE_TOKEN]),
+    ],
+    ..DEFAULTS
+};
+
+const METHOD: &str = r#"PUT acl/auth-method {"Name": "method-$n", "Type": "jwt", "Config": {"JWTValidationPubKeys":
+    ["-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEARbJm+z/XfG/mxj3/++NtE2XVQas1tQEMjgqJ7GMyHOw=\n-----END PUBLIC KEY-----"]}}"#;
+const RULE: &str =
+    r#"PUT acl/binding-rule {"AuthMethod": "method-$n", "BindType": "service", "BindName": "web"}"#;
+/// The JWT is signed for the key in [`METHOD`], and expires in the year 2286.
+const LOGIN: &str = r#"POST acl/login {"AuthMethod": "method-$n", "BearerToken":
+    "eyJhbGciOiJFZERTQSJ9.eyJpYXQiOjEsImV4cCI6OTk5OTk5OTk5OSwic3ViIjoid2ViIn0.wy-b6EKLFTRsWhCSXPXBMyVE4ypoeeFu0paxyP9fBhzsEmSQvveIl7tnof1wxy2O1nCvSlUkz3JAiEsgojbTAw"}"#;
+const DELETE_METHOD: &str = "DELETE acl/auth-method/method-$n";
+
+pub(super) const AUTH_METHODS: DataSet = DataSet {
+    name: "auth methods, binding rules and logins",
+    size: 100,
+    fill: &[METHOD, RULE, LOGIN],
+    change: &[METHOD, DELETE_METHOD],
+    reads: &[
+        linear("GET acl/auth-methods", "method-$last"),
+        linear("GET acl/binding-rules", "method-$last"),
+        flat("GET acl/auth-method/method-$last", "method-$last"),
+        flat("GET acl/binding-rules?authmethod=method-$last", "method-$last"),
+    ],
+    others: &[
+        flat(METHOD, "method-$n").undo(&[DELETE_METHOD]),
+        flat(RULE, "method-$n").before(&[METHOD]).undo(&[DELETE_METHOD]),
+        flat("DELETE acl/binding-rule/$id", "true").before(&[METHOD, RULE]).undo(&[DELETE_METHOD]),
+        flat(LOGIN, "SecretID").before(&[METHOD, RULE]).undo(&[DELETE_METHOD]),
+        flat(DELETE_METHOD, "true").before(&[METHOD, RULE, LOGIN]),
     ],
     ..DEFAULTS
 };

@@ -23,6 +23,7 @@ pub(super) const ALL: &[DataSet] = &[
     definitions::QUERIES,
     definitions::CONFIG_ENTRIES,
     acl::TOKENS,
+    acl::AUTH_METHODS,
 ];
 
 const DEFAULTS: DataSet = DataSet {

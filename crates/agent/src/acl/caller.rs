@@ -3,9 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use corediscover_model::acl::{ANONYMOUS, Access, Permissions, Resource, Secret};
+use corediscover_model::acl::{ANONYMOUS, Access, Identity, Permissions, Resource, Secret};
 use corediscover_model::catalog::{Catalog, Extent, Visible};
 
+use super::audit::Auditor;
 use super::known::ResolvedToken;
 use super::readable::{Reading, Subject};
 use crate::handle::Replica;
@@ -17,11 +18,13 @@ pub struct Caller {
     secret: Secret,
     /// `None` if ACLs are disabled, which allows everything.
     known: Option<Arc<ResolvedToken>>,
+    /// Present only in security mode `audit`.
+    auditor: Option<Arc<Auditor>>,
 }
 
 impl Default for Caller {
     fn default() -> Self {
-        Self { secret: Secret::default(), known: Some(Arc::new(ResolvedToken::nobody())) }
+        Self { secret: Secret::default(), known: Some(Arc::new(ResolvedToken::nobody())), auditor: None }
     }
 }
 
@@ -35,11 +38,26 @@ impl fmt::Debug for Caller {
 impl Caller {
     /// A caller with all permissions, for use when ACLs are disabled.
     pub fn anybody(secret: Secret) -> Self {
-        Self { secret, known: None }
+        Self { secret, known: None, auditor: None }
     }
 
     pub(super) fn new(secret: Secret, known: Arc<ResolvedToken>) -> Self {
-        Self { secret, known: Some(known) }
+        Self { secret, known: Some(known), auditor: None }
+    }
+
+    pub(super) fn with_auditor(self, auditor: Auditor) -> Self {
+        Self { auditor: Some(Arc::new(auditor)), ..self }
+    }
+
+    pub(crate) fn auditor(&self) -> Option<&Auditor> {
+        self.auditor.as_deref()
+    }
+
+    /// During an audit, records this access if security mode `on` would deny it.
+    pub(crate) fn audit(&self, resource: Resource<'_>, access: Access) {
+        if let Some(auditor) = &self.auditor {
+            auditor.note(resource, access);
+        }
     }
 
     /// Whether ACLs are enforced, so that results may have to be filtered.
@@ -52,6 +70,20 @@ impl Caller {
         self.known.as_ref().map(|known| &known.identity.permissions)
     }
 
+    /// The caller's resolved token; `None` if ACLs are disabled.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.known.as_ref().map(|known| &known.identity)
+    }
+
+    pub(super) fn token(&self) -> Option<&ResolvedToken> {
+        self.known.as_deref()
+    }
+
+    /// The index at which this agent last saw the caller's permissions change; 0 if it never did.
+    pub(crate) fn changed_at(&self) -> u64 {
+        self.token().map_or(0, |token| token.origin.changed_at)
+    }
+
     /// The token in the request; empty if it has none.
     pub fn secret(&self) -> &Secret {
         &self.secret
@@ -62,11 +94,12 @@ impl Caller {
         self.known.as_ref().is_none_or(|known| known.identity.permissions.allows(resource, access))
     }
 
-    /// Like [`Caller::allows`], but returns the reason for a denial.
+    /// Like [`Caller::allows`], but returns the reason for a denial, and is audited.
     ///
     /// # Errors
     /// If access is denied.
     pub fn check(&self, resource: Resource<'_>, access: Access) -> Result<(), Denied> {
+        self.audit(resource, access);
         match &self.known {
             Some(known) if !known.identity.permissions.allows(resource, access) => {
                 Err(Denied::lacks(&known.identity.accessor_id, resource, access))
@@ -100,6 +133,8 @@ impl Caller {
     ) -> Reading {
         match &self.known {
             Some(known) => {
+                // This agent returned that index itself, when the permissions changed.
+                let client_index = if client_index == self.changed_at() { 0 } else { client_index };
                 known.sights.stamps.read(replica, &known.identity.permissions, subject, client_index, index)
             }
             None => Reading::in_full(replica, None, subject, index),
@@ -152,18 +187,8 @@ pub struct Lack {
 
 impl Denied {
     fn lacks(accessor_id: &str, resource: Resource<'_>, access: Access) -> Self {
-        let (kind, name) = words(resource);
-        let access = match access {
-            Access::Deny => "deny",
-            Access::Read => "read",
-            Access::List => "list",
-            Access::Write => "write",
-        };
-        Self::Lacks(Lack {
-            accessor_id: accessor_id.to_owned(),
-            permission: format!("{kind}:{access}"),
-            name: name.to_owned(),
-        })
+        let (permission, name) = permission_and_name(resource, access);
+        Self::Lacks(Lack { accessor_id: accessor_id.to_owned(), permission, name: name.to_owned() })
     }
 }
 
@@ -185,6 +210,18 @@ impl fmt::Display for Lack {
         }
         Ok(())
     }
+}
+
+/// Returns a permission such as `key:write`, and the resource's name.
+pub(super) fn permission_and_name(resource: Resource<'_>, access: Access) -> (String, &str) {
+    let (kind, name) = words(resource);
+    let access = match access {
+        Access::Deny => "deny",
+        Access::Read => "read",
+        Access::List => "list",
+        Access::Write => "write",
+    };
+    (format!("{kind}:{access}"), name)
 }
 
 /// Returns the resource's kind, as spelled in ACL rules, and its name.

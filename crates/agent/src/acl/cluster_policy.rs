@@ -1,4 +1,4 @@
-//! Keeps an agent's ACL enforcement in line with the cluster-wide ACL policy.
+//! Keeps an agent's ACL enforcement in line with the cluster-wide ACL policy and security mode.
 //!
 //! A stricter policy applies as soon as the agent sees it. A weaker policy, and the first policy that a new
 //! member sees, apply only after a read barrier, because a replica that is still catching up may contain an
@@ -8,15 +8,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_host::runtime;
-use corediscover_model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
+use corediscover_model::acl::{Announcement, Enforcement, SecurityMode, TAG_ACL_POLICY, TAG_SECURE};
 use corediscover_model::catalog::Listed as _;
-use corediscover_model::catalog::tables::acl::AclEnforcement;
+use corediscover_model::catalog::tables::acl::{AclEnforcement, AclSecurity};
 use corediscover_model::membership::{MemberList, MemberStatus};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::policy_file::PolicyFile;
+use super::policy_file::{PolicyFile, Remembered};
 use super::{Acl, Denied, Inner};
 use crate::handle::{ReadMode, Topic};
 
@@ -37,15 +37,70 @@ pub(super) struct State {
     /// The cluster's policy; only a lower bound while `is_known` is false.
     pub(super) cluster: Enforcement,
     pub(super) is_known: bool,
+    /// Whether the agent runs with `-secure`.
+    pub(super) is_secure: bool,
+    /// The cluster's security mode; only a lower bound while `is_known` is false.
+    pub(super) cluster_mode: SecurityMode,
+    /// See [`Acl::has_unchecked_registrations`].
+    pub(super) has_unchecked_registrations: bool,
+}
+
+/// The cluster's policy and mode according to this agent's replica and gossip.
+#[derive(Clone, Copy)]
+struct Observed {
+    policy: Enforcement,
+    mode: SecurityMode,
+}
+
+impl Observed {
+    fn tighten(self, state: &mut State) {
+        state.cluster = state.cluster.stricter(self.policy);
+        state.cluster_mode = state.cluster_mode.max(self.mode);
+    }
+
+    fn covers(self, state: State) -> bool {
+        self.policy.covers(state.cluster) && self.mode >= state.cluster_mode
+    }
 }
 
 impl State {
+    pub(super) fn mode(self) -> SecurityMode {
+        if self.is_secure { SecurityMode::On } else { self.cluster_mode }
+    }
+
     pub(super) fn enforced(self) -> Enforcement {
+        self.configured().stricter(self.mode().enforcement())
+    }
+
+    /// The policy that would apply without the security mode.
+    pub(super) fn configured(self) -> Enforcement {
         if self.waits { self.cluster } else { self.cluster.stricter(self.own) }
     }
 }
 
 impl Acl {
+    /// The security mode that this agent enforces.
+    pub fn security_mode(&self) -> SecurityMode {
+        self.0.as_ref().map(|acl| acl.state().mode()).unwrap_or_default()
+    }
+
+    /// The security mode of the cluster; `None` until this agent has learned it.
+    pub(crate) fn cluster_mode(&self) -> Option<SecurityMode> {
+        let state = self.0.as_ref()?.state();
+        state.is_known.then_some(state.cluster_mode)
+    }
+
+    /// Whether this agent may have services or checks that it accepted before it knew the cluster's policy.
+    pub(crate) fn has_unchecked_registrations(&self) -> bool {
+        self.0.as_ref().is_some_and(|acl| acl.state().has_unchecked_registrations)
+    }
+
+    pub(crate) fn mark_registrations_checked(&self) {
+        if let Some(acl) = &self.0 {
+            acl.update(|state| state.has_unchecked_registrations = false);
+        }
+    }
+
     /// The cluster's policy; `None` on a new member that has not reached a server yet.
     pub fn cluster_policy(&self) -> Option<Enforcement> {
         let state = self.0.as_ref().map(|acl| acl.state());
@@ -97,12 +152,18 @@ impl Acl {
 impl Inner {
     /// The policy in the replica, or the one that all servers announce if that is stricter. The announcements cover the time before
     /// the leader has written the policy.
-    fn observed(&self, members: &MemberList) -> Enforcement {
-        let servers = members.servers().filter(|server| server.status != MemberStatus::Left);
+    fn observed(&self, members: &MemberList) -> Observed {
+        let servers = || members.servers().filter(|server| server.status != MemberStatus::Left);
         let announced: Vec<_> =
-            servers.map(|server| Announcement::in_effect(server.tags.get(TAG_ACL_POLICY), false)).collect();
-        let logged = self.replica.load().table::<AclEnforcement>().policy;
-        logged.stricter(logged.agreed(&announced))
+            servers().map(|server| Announcement::in_effect(server.tags.get(TAG_ACL_POLICY), false)).collect();
+        let all_secure =
+            !announced.is_empty() && servers().all(|server| server.tags.get(TAG_SECURE).is_some());
+        let catalog = self.replica.load();
+        let logged = catalog.table::<AclEnforcement>().policy;
+        Observed {
+            policy: logged.stricter(logged.agreed(&announced)),
+            mode: if all_secure { SecurityMode::On } else { catalog.table::<AclSecurity>().mode },
+        }
     }
 
     /// Applies a stricter policy immediately. If the observed policy is weaker, notifies [`Inner::confirm`]
@@ -113,15 +174,16 @@ impl Inner {
         outdated: watch::Sender<()>,
     ) -> Infallible {
         let mut table = self.replica.watch(Topic::Table(AclEnforcement::NAME));
+        let mut mode = self.replica.watch(Topic::Table(AclSecurity::NAME));
         loop {
             let observed = self.observed(&members.borrow_and_update());
-            let State { cluster, is_known, .. } = self.state();
-            self.set_cluster_policy(cluster.stricter(observed), is_known);
-            if !observed.covers(cluster) {
+            self.update(|state| observed.tighten(state));
+            if !observed.covers(self.state()) {
                 outdated.send_replace(());
             }
             tokio::select! {
                 () = table.changed() => {}
+                () = mode.changed() => {}
                 Ok(()) = members.changed() => {}
             }
         }
@@ -135,30 +197,44 @@ impl Inner {
     ) -> Infallible {
         loop {
             let state = self.state();
-            if state.is_known && self.observed(&members.borrow()).covers(state.cluster) {
+            if state.is_known && self.observed(&members.borrow()).covers(state) {
                 // The sender lives as long as this future.
                 drop(outdated.changed().await);
             } else if self.consensus.barrier(ReadMode::Default).await.is_ok() {
-                self.set_cluster_policy(self.observed(&members.borrow()), true);
+                let Observed { policy, mode } = self.observed(&members.borrow());
+                self.update(|state| {
+                    (state.cluster, state.cluster_mode, state.is_known) = (policy, mode, true);
+                });
             } else {
                 // Barriers fail without a leader, but DNS must keep working, so use the replica's policy: it
                 // is the latest available.
                 if self.replica.load().cluster().is_some() && !self.consensus.freshness().known_leader {
-                    self.set_cluster_policy(self.state().cluster, true);
+                    let observed = self.observed(&members.borrow());
+                    self.update(|state| {
+                        observed.tighten(state);
+                        state.is_known = true;
+                    });
                 }
                 sleep(BARRIER_RETRY).await;
             }
         }
     }
 
-    fn set_cluster_policy(&self, cluster: Enforcement, is_known: bool) {
+    fn update(&self, change: impl FnOnce(&mut State)) {
         let before = self.state();
-        let state = State { cluster, is_known, ..before };
-        if state == before {
-            return;
-        }
-        self.state.send_modify(|state| (state.cluster, state.is_known) = (cluster, is_known));
-        if state.enforced() != before.enforced() {
+        self.state.send_if_modified(|state| {
+            let old = *state;
+            change(state);
+            if state.mode() == SecurityMode::Audit && old.mode() != SecurityMode::Audit {
+                self.audit.clear();
+            }
+            *state != old
+        });
+        let state = self.state();
+        let cluster = state.cluster;
+        if state.mode() != before.mode() {
+            tracing::info!("this agent enforces the security mode `{}` from now on", state.mode());
+        } else if state.enforced() != before.enforced() {
             tracing::info!(
                 "the cluster's ACL policy is `{cluster}`; this agent enforces `{}` from now on",
                 state.enforced()
@@ -171,7 +247,11 @@ impl Inner {
         let mut saved = file.at_start;
         loop {
             let state = *states.borrow_and_update();
-            let policy = state.is_known.then_some(state.cluster);
+            let policy = Remembered {
+                policy: state.is_known.then_some(state.cluster),
+                mode: state.cluster_mode,
+                has_unchecked_registrations: state.has_unchecked_registrations,
+            };
             if policy != saved {
                 let file = file.clone();
                 if !runtime::spawn_blocking(move || file.save(policy)).await.unwrap_or(false) {
@@ -183,5 +263,12 @@ impl Inner {
             // The sender lives as long as `self`.
             drop(states.changed().await);
         }
+    }
+}
+
+#[cfg(test)]
+impl Acl {
+    pub(crate) fn force_mode(&self, mode: SecurityMode) {
+        self.0.as_ref().unwrap().update(|state| state.cluster_mode = mode);
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use corediscover_model::acl::SecurityMode;
 use corediscover_model::catalog::{Catalog, Visible};
 
 use super::known::FilteredViews;
@@ -43,6 +44,22 @@ pub(super) struct TokenViews {
     pub(super) own: Arc<FilteredViews>,
     /// Views for prepared queries, keyed by the query's token.
     pub(super) queries: BTreeMap<String, Arc<FilteredViews>>,
+}
+
+impl TokenViews {
+    /// Adds the permissions that the security mode gives to DNS.
+    pub(super) fn in_mode(mut self, mode: SecurityMode) -> Self {
+        if mode == SecurityMode::On {
+            self.own = self.own.with_discovery();
+            // If an operator hides names from DNS, a prepared query must not reveal more than its token may read.
+            if self.own.discovers_everything() {
+                for views in self.queries.values_mut() {
+                    *views = views.with_discovery();
+                }
+            }
+        }
+        self
+    }
 }
 
 /// A catalog snapshot with its filtered views.

@@ -1,12 +1,14 @@
 //! The agent's cache of resolved tokens and their filtered views of the catalog.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use corediscover_model::acl::{Identity, Permissions, SecretHash};
-use corediscover_model::catalog::{Extent, Visible};
+use corediscover_model::catalog::tables::acl::Authorization;
+use corediscover_model::catalog::{Catalog, Extent, Visible};
+use corediscover_model::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -23,29 +25,99 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct ResolvedToken {
     pub(super) identity: Identity,
     pub(super) sights: Arc<FilteredViews>,
-    /// When a server resolved the token, and the agent's [`super::Inner::revision`] at that time. `None` for
-    /// identities restored from disk and for those that need no server.
-    answered: Option<(Instant, u64)>,
+    pub(super) origin: Origin,
     /// When the last refresh was started.
     asked: Mutex<Option<Instant>>,
+    /// Held while the outdated entry is replaced, so that concurrent requests share one query.
+    pub(super) replacing: tokio::sync::Mutex<()>,
+}
+
+/// The source of an identity. The default value is that of an identity that needs no server.
+#[derive(Clone, Default)]
+pub(super) struct Origin {
+    pub(super) authorization: Option<Authorization>,
+    /// When a server resolved the token, and the epoch at that time.
+    answered: Option<(Instant, Epoch)>,
+    /// The index at which this agent last saw the token's permissions change; 0 if it never did.
+    pub(super) changed_at: u64,
+}
+
+/// A period in which token revisions are comparable. Its end outdates every cached token.
+#[derive(Clone)]
+pub(super) struct Epoch {
+    /// A recovered cluster may use indexes again.
+    cluster: Option<ClusterId>,
+    /// The index of the ACL tables while the cluster has no revisions. It is constant on clients.
+    tables: Option<u64>,
+}
+
+impl Epoch {
+    pub(super) fn of(catalog: &Catalog) -> Self {
+        Self { cluster: catalog.cluster().cloned(), tables: Self::tables(catalog) }
+    }
+
+    fn tables(catalog: &Catalog) -> Option<u64> {
+        (!catalog.has_acl_revisions()).then(|| catalog.acl_index())
+    }
+
+    fn includes(&self, catalog: &Catalog) -> bool {
+        self.cluster.as_ref() == catalog.cluster() && self.tables == Self::tables(catalog)
+    }
 }
 
 impl ResolvedToken {
     /// Creates an entry from a server's response. Reuses the filtered catalog of `before` if the permissions
-    /// are the same.
-    pub(super) fn answered(identity: Identity, revision: u64, before: Option<&Self>) -> Self {
-        let same = before.filter(|before| before.identity.permissions == identity.permissions);
-        let sights = same.map_or_else(
-            || Arc::new(FilteredViews::new(&identity.permissions)),
-            |before| before.sights.clone(),
-        );
-        Self { identity, sights, answered: Some((Instant::now(), revision)), asked: Mutex::default() }
+    /// are the same. `applied` is the index of the replica.
+    pub(super) fn answered(
+        identity: Identity,
+        token: Authorization,
+        epoch: Epoch,
+        applied: u64,
+        before: Option<&Self>,
+    ) -> Self {
+        let latest = applied.max(token.index);
+        let mut known = Self::remembered(identity);
+        let changed_at = match before {
+            Some(before) if before.identity.permissions == known.identity.permissions => {
+                known.sights = before.sights.clone();
+                before.origin.changed_at.min(latest)
+            }
+            Some(_) => latest,
+            None => 0,
+        };
+        known.origin =
+            Origin { authorization: Some(token), answered: Some((Instant::now(), epoch)), changed_at };
+        known
     }
 
-    /// Creates an entry for an identity that was restored from disk or needs no server.
+    /// Creates an entry for an identity that needs no server, and that servers therefore do not check.
     pub(super) fn remembered(identity: Identity) -> Self {
         let sights = Arc::new(FilteredViews::new(&identity.permissions));
-        Self { identity, sights, answered: None, asked: Mutex::default() }
+        Self {
+            identity,
+            sights,
+            origin: Origin::default(),
+            asked: Mutex::default(),
+            replacing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Creates an entry that applies only while no server is reachable, such as one that was restored from disk.
+    pub(super) fn unconfirmed(secret: SecretHash, identity: Identity) -> Self {
+        let origin = Origin { authorization: Some(Authorization { secret, index: 0 }), ..Origin::default() };
+        Self { origin, ..Self::remembered(identity) }
+    }
+
+    /// The same token with [`Permissions::with_discovery`].
+    pub(super) fn with_discovery(&self) -> Self {
+        let sights = self.sights.with_discovery();
+        Self {
+            identity: Identity { permissions: sights.may.clone(), ..self.identity.clone() },
+            sights,
+            origin: self.origin.clone(),
+            asked: Mutex::default(),
+            replacing: tokio::sync::Mutex::default(),
+        }
     }
 
     /// An identity with no permissions.
@@ -58,14 +130,27 @@ impl ResolvedToken {
         })
     }
 
-    /// Whether the entry can be used without a refresh.
-    pub(super) fn is_fresh(&self, revision: u64, ttl: Duration) -> bool {
-        !self.is_outdated(revision) && self.answered.is_some_and(|(at, _)| at.elapsed() < ttl)
+    /// Whether a server has resolved the token since this agent started.
+    pub(super) fn is_answered(&self) -> bool {
+        self.origin.answered.is_some()
     }
 
-    /// Whether a token, policy or role is known to have changed since the token was resolved.
-    pub(super) fn is_outdated(&self, revision: u64) -> bool {
-        self.answered.is_some_and(|(_, then)| then != revision)
+    /// Whether a server has resolved the token within the last `ttl`.
+    pub(super) fn is_fresh(&self, ttl: Duration) -> bool {
+        self.origin.answered.as_ref().is_some_and(|(at, _)| at.elapsed() < ttl)
+    }
+
+    /// Whether the token, or a policy or role, may have changed since a server resolved the token.
+    pub(super) fn is_outdated(&self, catalog: &Catalog) -> bool {
+        let (Some(token), Some((_, epoch))) = (&self.origin.authorization, &self.origin.answered) else {
+            return false;
+        };
+        !epoch.includes(catalog) || catalog.token_revision(&token.secret) > token.index
+    }
+
+    /// The time until the token expires. `now` is in nanoseconds since the Unix epoch.
+    pub(super) fn remaining(&self, now: u64) -> Duration {
+        self.identity.expires_at.map_or(Duration::MAX, |end| Duration::from_nanos(end.saturating_sub(now)))
     }
 
     /// Returns whether the caller should refresh the entry, and records the attempt. Returns false if another
@@ -93,6 +178,7 @@ pub(super) struct FilteredViews {
     /// For the few tokens that DNS uses: a view of the whole catalog, updated incrementally on each access.
     seen: Mutex<Option<Visible>>,
     is_used: AtomicBool,
+    with_discovery: OnceLock<Arc<Self>>,
 }
 
 impl FilteredViews {
@@ -102,7 +188,17 @@ impl FilteredViews {
             stamps: Stamps::default(),
             seen: Mutex::default(),
             is_used: AtomicBool::new(false),
+            with_discovery: OnceLock::new(),
         }
+    }
+
+    /// The views for [`Permissions::with_discovery`].
+    pub(super) fn with_discovery(&self) -> Arc<Self> {
+        self.with_discovery.get_or_init(|| Arc::new(Self::new(&self.may.with_discovery()))).clone()
+    }
+
+    pub(super) fn discovers_everything(&self) -> bool {
+        self.may.discovers_everything()
     }
 
     /// Returns the current catalog and its visible part.
@@ -124,6 +220,9 @@ impl FilteredViews {
 
     /// Drops the view if it was not used since the last call, to free the old catalog snapshot.
     fn rest(&self) {
+        if let Some(views) = self.with_discovery.get() {
+            views.rest();
+        }
         if !self.is_used.swap(false, Ordering::Relaxed) {
             *self.seen.lock() = None;
         }
@@ -148,7 +247,7 @@ impl Cache {
     }
 
     pub(super) fn insert(&mut self, secret: SecretHash, known: Arc<ResolvedToken>) {
-        if self.young.len() >= TOKENS_MAX {
+        if self.young.len() >= TOKENS_MAX && !self.young.contains_key(&secret) {
             self.old = std::mem::take(&mut self.young);
         }
         self.young.insert(secret, known);
@@ -157,6 +256,12 @@ impl Cache {
     pub(super) fn remove(&mut self, secret: &SecretHash) {
         self.young.remove(secret);
         self.old.remove(secret);
+    }
+
+    /// The tokens that may have changed since they were resolved.
+    pub(super) fn outdated(&self, catalog: &Catalog) -> Vec<SecretHash> {
+        let entries = self.young.iter().chain(&self.old);
+        entries.filter(|(_, known)| known.is_outdated(catalog)).map(|(secret, _)| *secret).collect()
     }
 
     /// See [`FilteredViews::rest`].

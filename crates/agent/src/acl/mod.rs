@@ -2,16 +2,22 @@
 //!
 //! An agent enforces the cluster's policy, or its own configuration where that is stricter.
 //!
-//! Servers resolve a request's token from their own catalog. Clients query a server and cache the result for
-//! `acl.token_ttl`. While no server is reachable, they use cached results according to `acl.down_policy`.
+//! Servers resolve a request's token from their own catalog. Clients query a server and cache the result until
+//! their replica reports a change to the token. While no server is reachable, they use cached results
+//! according to `acl.down_policy`.
 
+mod audit;
 mod caller;
 mod cluster_policy;
 mod dns;
 mod known;
+mod machine_files;
+mod machine_tokens;
 mod policy_file;
 mod readable;
 mod resolve;
+mod revocation;
+mod security;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -24,16 +30,21 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use corediscover_host::runtime;
 use corediscover_model::acl::{Enforcement, Level, Secret, Settings};
-use corediscover_model::catalog::tables::acl::AclEnforcement;
+use corediscover_model::catalog::tables::acl::{AclEnforcement, AclSecurity};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use self::audit::AuditLog;
+pub(crate) use self::audit::{Auditor, Peer, RequestSource};
 pub use self::caller::{Caller, Denied};
 use self::cluster_policy::State;
 pub use self::dns::{DnsFilter, DnsSight, DnsView, Seen};
 use self::known::{Cache, ResolvedToken};
+pub(crate) use self::machine_tokens::MachineTokenTask;
 pub use self::policy_file::PolicyFile;
+use self::policy_file::Remembered;
 pub(crate) use self::readable::{Readable, Reading, Subject};
+use self::security::LocalTokens;
 use self::store::Store;
 use self::tokens::OwnTokens;
 pub use self::tokens::TokenKind;
@@ -69,6 +80,10 @@ struct Inner {
     consensus: Arc<dyn Consensus>,
     tokens: OwnTokens,
     tokens_changed: Notify,
+    security: LocalTokens,
+    /// Notifies waiting requests when one of the agent's tokens is replaced.
+    token_replaced: watch::Sender<()>,
+    audit: Arc<AuditLog>,
     store: Store,
     known: Mutex<Cache>,
     state: watch::Sender<State>,
@@ -87,8 +102,8 @@ impl Acl {
     /// # Errors
     /// If the file with the agent's tokens cannot be read.
     pub fn new(setup: Setup) -> anyhow::Result<Self> {
-        if setup.settings.enabled {
-            Self::under(setup, Some(Enforcement::default()))
+        if setup.settings.enabled || setup.settings.secure {
+            Self::under(setup, Remembered { policy: Some(Enforcement::default()), ..Remembered::default() })
         } else {
             Ok(Self::default())
         }
@@ -102,18 +117,26 @@ impl Acl {
         Self::under(setup, file.at_start)
     }
 
-    fn under(setup: Setup, remembered: Option<Enforcement>) -> anyhow::Result<Self> {
+    fn under(setup: Setup, remembered: Remembered) -> anyhow::Result<Self> {
         let Setup { settings, keeps_tokens, waits, data_dir, node, datacenter, replica, consensus } = setup;
         let (store, stored) = Store::open(data_dir.as_deref(), keeps_tokens)?;
         let mut known = Cache::default();
         for (secret, identity) in stored.identities {
-            known.insert(secret, Arc::new(ResolvedToken::remembered(identity)));
+            known.insert(secret, Arc::new(ResolvedToken::unconfirmed(secret, identity)));
         }
         let state = State {
             own: Enforcement::of(&settings),
             waits,
-            cluster: replica.load().table::<AclEnforcement>().policy.stricter(remembered.unwrap_or_default()),
-            is_known: remembered.is_some(),
+            cluster: replica
+                .load()
+                .table::<AclEnforcement>()
+                .policy
+                .stricter(remembered.policy.unwrap_or_default()),
+            is_known: remembered.policy.is_some(),
+            is_secure: settings.secure,
+            cluster_mode: replica.load().table::<AclSecurity>().mode.max(remembered.mode),
+            has_unchecked_registrations: remembered.has_unchecked_registrations
+                || (remembered.policy.is_none() && !settings.secure),
         };
         let acl = Inner {
             tokens: OwnTokens::new(&settings.tokens, stored.tokens),
@@ -124,8 +147,11 @@ impl Acl {
             replica,
             consensus,
             tokens_changed: Notify::new(),
+            security: LocalTokens::new(),
+            token_replaced: watch::Sender::new(()),
             store,
             known: Mutex::new(known),
+            audit: Arc::default(),
             state: watch::Sender::new(state),
         };
         acl.set_dns_without_server(state);
@@ -159,8 +185,9 @@ impl Acl {
     pub async fn caller(&self, secret: Secret) -> Result<Caller, Denied> {
         match self.in_force() {
             None => Ok(Caller::anybody(secret)),
+            Some(acl) if acl.only_audits() => Box::pin(acl.tolerant_caller(secret)).await,
             Some(acl) if secret.is_empty() => acl.own(TokenKind::Default).await,
-            Some(acl) => Ok(Caller::new(secret.clone(), acl.resolve(&secret).await?)),
+            Some(acl) => Ok(Caller::new(secret.clone(), acl.identify(&secret).await?)),
         }
     }
 
@@ -183,6 +210,7 @@ impl Acl {
         let Some(acl) = self.0.clone() else { return Ok(()) };
         acl.tokens.set(kind, token.clone());
         acl.tokens_changed.notify_one();
+        acl.token_replaced.send_replace(());
         let kept = runtime::spawn_blocking(move || acl.store.keep_token(kind, token));
         kept.await.context("the write was interrupted")?
     }

@@ -7,25 +7,35 @@ use corediscover_host::data_dir::has_cluster_state;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
 use corediscover_host::versioned::{Format, VersionedError};
-use corediscover_model::acl::Enforcement;
+use corediscover_model::acl::{Enforcement, SecurityMode};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "acl-policy.json";
 const FORMAT: Format = Format::new(1);
 
-#[derive(Serialize, Deserialize)]
-struct Stored {
+/// The content of the file.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Remembered {
     /// `None` until the agent has reached a server.
     #[serde(deserialize_with = "Option::deserialize")]
-    policy: Option<Enforcement>,
+    pub(super) policy: Option<Enforcement>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) mode: SecurityMode,
+    /// See [`super::Acl::has_unchecked_registrations`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) has_unchecked_registrations: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The policy file. An agent without a data directory stores nothing.
 #[derive(Clone)]
 pub struct PolicyFile {
     path: Option<PathBuf>,
-    /// The policy at the agent's start; `None` for a new member.
-    pub(super) at_start: Option<Enforcement>,
+    /// The content at the agent's start.
+    pub(super) at_start: Remembered,
 }
 
 impl PolicyFile {
@@ -35,33 +45,36 @@ impl PolicyFile {
     /// # Errors
     /// If the file cannot be read, or a later release wrote it.
     pub fn open(data_dir: Option<&Path>) -> anyhow::Result<Self> {
-        let Some(data_dir) = data_dir else { return Ok(Self { path: None, at_start: None }) };
+        let Some(data_dir) = data_dir else {
+            return Ok(Self { path: None, at_start: Remembered::default() });
+        };
         let path = data_dir.join(FILE);
         let Some(bytes) = read_if_there(&path)? else {
             // Earlier releases followed their own configuration. An upgraded agent keeps serving that way until it reaches a server.
-            let at_start = has_cluster_state(&HostDisk, data_dir).then(Enforcement::default);
+            let policy = has_cluster_state(&HostDisk, data_dir).then(Enforcement::default);
+            let at_start = Remembered { policy, ..Remembered::default() };
             let file = Self { path: Some(path), at_start };
             file.save(at_start);
             return Ok(file);
         };
-        let at_start = match FORMAT.decode::<Stored>(&bytes) {
-            Ok(stored) => stored.policy,
+        let at_start = match FORMAT.decode::<Remembered>(&bytes) {
+            Ok(stored) => stored,
             Err(newer @ VersionedError::Newer { .. }) => return Err(newer.about(&path, "")),
             Err(VersionedError::Damaged(error)) => {
                 tracing::warn!(
                     "{} is damaged ({error}); this agent serves nothing from the catalog until it reaches a server",
                     path.display()
                 );
-                None
+                Remembered::default()
             }
         };
         Ok(Self { path: Some(path), at_start })
     }
 
     /// Writes the file; returns whether that succeeded. Blocks. A full disk must not stop the agent, so a failure is only logged.
-    pub(super) fn save(&self, policy: Option<Enforcement>) -> bool {
+    pub(super) fn save(&self, content: Remembered) -> bool {
         let Some(path) = &self.path else { return true };
-        let bytes = FORMAT.encode(&Stored { policy }).map_err(anyhow::Error::from);
+        let bytes = FORMAT.encode(&content).map_err(anyhow::Error::from);
         let written = bytes.and_then(|bytes| write_atomic(path, &bytes, MODE_PRIVATE));
         written.inspect_err(|error| tracing::warn!("cannot save the cluster's ACL policy: {error:#}")).is_ok()
     }

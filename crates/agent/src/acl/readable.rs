@@ -34,7 +34,7 @@ impl From<Topic> for Subject {
             Topic::Node(key) => Selection::Node(key.clone()),
             Topic::Service(key) => Selection::Service(key.clone()),
             Topic::Table(name) => Selection::Table(*name),
-            Topic::Key(_) | Topic::KeyPrefix(_) | Topic::Servers => Selection::Nothing,
+            Topic::Key(_) | Topic::KeyPrefix(_) | Topic::Servers | Topic::Tokens(_) => Selection::Nothing,
         };
         Self { topic, selection }
     }

@@ -7,15 +7,15 @@ use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_model::acl::{
     Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, ResolveToken, Rules, Secret, SecretHash,
 };
-use corediscover_model::catalog::ServerQuery;
-use corediscover_model::catalog::tables::acl::{AclPolicies, AclRoles, AclTokens};
+use corediscover_model::catalog::tables::acl::{AclTokens, Authorization};
+use corediscover_model::catalog::{ServerAnswer, ServerQuery, ServerRows};
 use tokio::time::timeout;
 
 use super::Inner;
 use super::caller::{Caller, Denied};
-use super::known::ResolvedToken;
+use super::known::{Epoch, ResolvedToken};
 use super::tokens::TokenKind;
-use crate::handle::{NoLeader, ReadMode, ServerRead};
+use crate::handle::{ReadMode, ServerRead};
 
 /// How long a request waits for a server when a cached result is available as a fallback.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -24,7 +24,7 @@ impl Inner {
     /// Resolves the agent's token of this kind, falling back to its default token.
     pub(super) async fn own(&self, kind: TokenKind) -> Result<Caller, Denied> {
         let secret = self.tokens.first_of(&[kind, TokenKind::Default]);
-        Ok(Caller::new(Secret::default(), self.resolve(&secret).await?))
+        Ok(Caller::new(Secret::default(), self.resolve_implicit(&secret).await?))
     }
 
     /// Resolves a token. An empty token is the anonymous token.
@@ -33,31 +33,52 @@ impl Inner {
             return Ok(Arc::new(ResolvedToken::remembered(self.recovery())));
         }
         let hash = secret.hash();
-        let revision = self.revision();
-        let Some(known) = self.cached(&hash) else {
-            return match self.ask(hash).await {
-                Ok(found) => self.take(hash, found, revision, None),
-                Err(NoLeader) if self.settings.down_policy == DownPolicy::Allow => {
-                    Ok(Arc::new(ResolvedToken::remembered(Identity {
+        match self.resolve_hash(hash).await {
+            Err(Denied::NoServer) if self.down_policy() == DownPolicy::Allow => {
+                Ok(Arc::new(ResolvedToken::unconfirmed(
+                    hash,
+                    Identity {
                         accessor_id: String::new(),
                         description: String::new(),
                         permissions: Permissions::all(),
                         expires_at: None,
-                    })))
-                }
-                Err(NoLeader) => Err(Denied::NoServer),
-            };
-        };
+                    },
+                )))
+            }
+            resolved => resolved,
+        }
+    }
+
+    /// Resolves a token from the cache, unless the entry is outdated or due for a refresh.
+    pub(super) async fn resolve_hash(&self, secret: SecretHash) -> Result<Arc<ResolvedToken>, Denied> {
+        let Some(known) = self.cached(&secret) else { return self.fetch(secret, 0).await };
+        if self.is_outdated(&known) {
+            // The token may have been revoked, so the entry is no fallback.
+            let turn = timeout(RESPONSE_TIMEOUT, known.replacing.lock()).await;
+            match self.cached(&secret) {
+                Some(newer) if !self.is_outdated(&newer) => return newer.valid(now()),
+                Some(_) => {}
+                None => drop(turn),
+            }
+            return self.fetch(secret, 0).await;
+        }
         let lasts = self.settings.down_policy != DownPolicy::Deny;
-        let others_ask = || lasts && !known.is_outdated(revision) && !known.begin_refresh();
-        if known.is_fresh(revision, self.settings.token_ttl) || others_ask() {
+        if known.is_fresh(self.settings.token_ttl) || (lasts && !known.begin_refresh()) {
             return known.valid(now());
         }
-        match timeout(RESPONSE_TIMEOUT, self.ask(hash)).await {
-            Ok(Ok(found)) => self.take(hash, found, revision, Some(&known)),
-            _ if self.is_revoked(&hash) => Err(Denied::NotFound),
-            _ if lasts => known.valid(now()),
-            _ => Err(Denied::NoServer),
+        match timeout(RESPONSE_TIMEOUT, self.fetch(secret, 0)).await.unwrap_or(Err(Denied::NoServer)) {
+            Err(Denied::NoServer) if self.is_revoked(&secret) => Err(Denied::NotFound),
+            Err(Denied::NoServer) if lasts => known.valid(now()),
+            fetched => fetched,
+        }
+    }
+
+    /// Whether an entry must no longer be used.
+    pub(super) fn is_outdated(&self, known: &ResolvedToken) -> bool {
+        if known.is_answered() {
+            known.is_outdated(&self.replica.load())
+        } else {
+            known.origin.authorization.is_some() && self.consensus.freshness().known_leader
         }
     }
 
@@ -70,59 +91,61 @@ impl Inner {
     /// Whether this agent is a server whose local token table lacks this token. Such a revocation applies
     /// even without a leader.
     fn is_revoked(&self, secret: &SecretHash) -> bool {
-        let catalog = self.replica.load();
-        // A table that was never modified has index 1.
-        catalog.table_index::<AclTokens>() > 1 && catalog.table::<AclTokens>().with_secret(secret).is_none()
+        self.has_token_table() && self.replica.load().table::<AclTokens>().with_secret(secret).is_none()
     }
 
-    /// Caches a server's response.
-    fn take(
+    /// Whether this agent is a server of a cluster with tokens.
+    pub(super) fn has_token_table(&self) -> bool {
+        // A table that was never modified has index 1.
+        self.replica.load().table_index::<AclTokens>() > 1
+    }
+
+    /// Resolves a token at a server that has reached `revision` and the replica's revision of the token, and
+    /// caches the result.
+    pub(super) async fn fetch(
         &self,
         secret: SecretHash,
-        found: Option<Identity>,
         revision: u64,
-        before: Option<&ResolvedToken>,
     ) -> Result<Arc<ResolvedToken>, Denied> {
+        let epoch = Epoch::of(&self.replica.load());
+        let revision = revision.max(self.replica.load().token_revision(&secret));
+        let ServerAnswer { index, rows } =
+            Box::pin(self.ask(secret, revision)).await.ok_or(Denied::NoServer)?;
         let mut cache = self.known.lock();
-        let Some(identity) = found else {
+        let Some(identity) = rows.into_identity() else {
             cache.remove(&secret);
             return Err(Denied::NotFound);
         };
-        let known = Arc::new(ResolvedToken::answered(identity, revision, before));
+        let (token, applied) = (Authorization { secret, index }, self.replica.load().index());
+        let known =
+            Arc::new(ResolvedToken::answered(identity, token, epoch, applied, cache.get(&secret).as_deref()));
         cache.insert(secret, known.clone());
         Ok(known)
     }
 
-    /// Queries a server. If this agent is a server, it queries itself.
-    async fn ask(&self, secret: SecretHash) -> Result<Option<Identity>, NoLeader> {
+    /// Queries a server; `None` if none responds. If this agent is a server, it queries itself.
+    async fn ask(&self, secret: SecretHash, revision: u64) -> Option<ServerAnswer> {
         let question = ResolveToken {
             secret,
             default_policy: self.state().enforced().default_policy(),
             datacenter: self.datacenter.clone(),
             now: now(),
         };
-        // A stale read can miss a token that was just created, so retry a miss in the default consistency mode.
-        for mode in [ReadMode::Stale, ReadMode::Default] {
-            let read = ServerRead::new(ServerQuery::WhoIs(question.clone()), mode);
-            match self.consensus.read(read).await {
-                Ok((answer, _)) => {
-                    if let Some(identity) = answer.rows.into_identity() {
-                        return Ok(Some(identity));
-                    }
-                }
-                Err(_) if mode == ReadMode::Stale => return Err(NoLeader),
-                Err(_) => {}
-            }
+        let read = |mode| self.consensus.read(ServerRead::new(ServerQuery::WhoIs(question.clone()), mode));
+        let (stale, _) = read(ReadMode::Stale).await.ok()?;
+        if stale.index < revision {
+            return read(ReadMode::Default).await.ok().map(|(answer, _)| answer);
         }
-        Ok(None)
-    }
-
-    /// A number that increases on a server with every change to a token, policy or role. It is constant on
-    /// clients, which lack those tables.
-    pub(super) fn revision(&self) -> u64 {
-        let catalog = self.replica.load();
-        let tokens = catalog.table_index::<AclTokens>();
-        tokens.max(catalog.table_index::<AclPolicies>()).max(catalog.table_index::<AclRoles>())
+        if matches!(stale.rows, ServerRows::Identity(Some(_))) {
+            return Some(stale);
+        }
+        // A stale read can miss a token that was just created, so ask the leader. A cached token was more likely
+        // deleted, and its refusal should not wait for an election.
+        let wait = if self.cached(&secret).is_some() { RESPONSE_TIMEOUT } else { Duration::MAX };
+        match timeout(wait, read(ReadMode::Default)).await {
+            Ok(Ok((answer, _))) => Some(answer),
+            _ => Some(stale),
+        }
     }
 
     /// The permissions of the agent recovery token, which works without servers. As in Consul: write for this agent,

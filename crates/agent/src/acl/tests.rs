@@ -6,17 +6,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use corediscover_model::acl::{Access, DefaultPolicy, DownPolicy, Resource, Secret, Settings, Tokens};
+use corediscover_model::acl::{
+    Access, DefaultPolicy, DownPolicy, Resource, Secret, SecurityMode, Settings, Tokens,
+};
 use corediscover_model::catalog::tables::acl::{
     AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
 };
 use corediscover_model::catalog::{
     Catalog, Command, NodeRegistration, Registration, Reply, ServerAnswer, TableCommand,
 };
-use tokio::time::advance;
+use tokio::time::{advance, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Acl, Denied, Setup, TokenKind};
+use super::{Acl, Denied, PolicyFile, Setup, TokenKind};
 use crate::handle::{
     Consensus, ConsensusStatus, Freshness, NoLeader, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
@@ -32,6 +34,8 @@ struct Server {
     is_there: AtomicBool,
     /// If set, only stale reads complete, as on a server without a leader.
     waits_for_leader: AtomicBool,
+    /// Reads wait while a test holds this lock.
+    delay: tokio::sync::Mutex<()>,
     questions: AtomicUsize,
 }
 
@@ -41,6 +45,7 @@ impl Server {
             replica: Arc::default(),
             is_there: AtomicBool::new(true),
             waits_for_leader: AtomicBool::new(false),
+            delay: tokio::sync::Mutex::default(),
             questions: AtomicUsize::new(0),
         }
     }
@@ -95,6 +100,7 @@ impl Consensus for Server {
 
     async fn read(&self, read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
         self.questions.fetch_add(1, Ordering::Relaxed);
+        drop(self.delay.lock().await);
         if !self.is_there.load(Ordering::Relaxed) {
             return Err(NoLeader.into());
         }
@@ -164,6 +170,23 @@ async fn client_caches_tokens_and_uses_the_cache_while_servers_are_down() {
     server.revoke();
     advance(TTL).await;
     assert_eq!(may_read(&acl, SECRET, "a").await, Err(Denied::NotFound));
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_without_a_token_sees_nodes_while_the_security_mode_is_lowered() {
+    for lower in [SecurityMode::Audit, SecurityMode::Off] {
+        let server = Server::new();
+        let setup = Setup { settings: Settings::default(), ..client(&server) };
+        let acl = Acl::of_member(setup, &PolicyFile::open(None).unwrap()).unwrap();
+        let set_mode = |mode| acl.0.as_ref().unwrap().state.send_modify(|state| state.cluster_mode = mode);
+        set_mode(SecurityMode::On);
+        let delay = server.delay.lock().await;
+        let mut request = Box::pin(may_read(&acl, "", "a"));
+        assert!(timeout(Duration::from_millis(1), &mut request).await.is_err());
+        set_mode(lower);
+        drop(delay);
+        assert_eq!(request.await, Ok(true), "{lower}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -285,4 +308,86 @@ async fn waiting_agent_allows_everything_until_the_cluster_has_tokens() {
         upkeep.await.unwrap().unwrap();
         assert_eq!(begun.load(Ordering::Relaxed), begins);
     }
+}
+
+/// A server that maintains token revisions, and a client that has cached [`SECRET`].
+async fn following() -> (Arc<Server>, Arc<Replica>, Acl) {
+    let server = Server::new();
+    server.apply(&Command::Protocol { number: 5 });
+    let replica = Arc::new(Replica::new(server.replica.load().of_every_agent()));
+    let acl = Acl::new(setup(&server, replica.clone())).unwrap();
+    assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true));
+    (server, replica, acl)
+}
+
+impl Server {
+    fn stream_to(&self, replica: &Replica) {
+        replica.replace(Arc::new(self.replica.load().of_every_agent()));
+    }
+
+    fn add_token(&self, secret: &str, expires_at: Option<u64>) {
+        let token = Token {
+            accessor_id: format!("of {secret}"),
+            secret_id: secret.into(),
+            expires_at,
+            ..Token::default()
+        };
+        self.apply(&Command::Table(TableCommand::AclTokens(AclTokenCommand::Create(Box::new(token)))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_tokens_do_not_make_a_client_resolve_others_again() {
+    let (server, replica, acl) = following().await;
+    for number in 0..20 {
+        server.add_token(&number.to_string(), None);
+        server.stream_to(&replica);
+        assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true));
+    }
+    assert_eq!(server.questions(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn changed_token_is_taken_neither_from_the_cache_nor_from_a_lagging_server() {
+    let (server, replica, acl) = following().await;
+    let before = server.replica.snapshot();
+    server.revoke();
+    server.stream_to(&replica);
+    server.replica.replace(before);
+    server.waits_for_leader.store(true, Ordering::Relaxed);
+    assert!(tokio::time::timeout(TIMEOUT, may_read(&acl, SECRET, "a")).await.is_err());
+    server.is_there.store(false, Ordering::Relaxed);
+    assert_eq!(may_read(&acl, SECRET, "a").await, Err(Denied::NoServer));
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_token_survives_a_policy_change_followed_by_an_outage() {
+    let (server, replica, acl) = following().await;
+    let stop = CancellationToken::new();
+    let change = async {
+        tokio::time::sleep(TTL).await;
+        let policy = Policy { id: "other".to_owned(), name: "other".to_owned(), ..Policy::default() };
+        server.apply(&Command::Table(TableCommand::AclPolicies(AclPolicyCommand::Create(Box::new(policy)))));
+        server.stream_to(&replica);
+        tokio::time::sleep(TTL).await;
+        stop.cancel();
+    };
+    tokio::join!(acl.clone().keep_up(|| (), stop.clone()), change).0.unwrap();
+    server.is_there.store(false, Ordering::Relaxed);
+    assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true));
+}
+
+#[tokio::test]
+async fn waiting_request_notices_that_its_token_expires() {
+    let (server, _, acl) = following().await;
+    // A slow machine may need a longer lifetime to resolve the token before it expires.
+    for lifetime in (28..36).map(|power| 1_u64 << power) {
+        server.add_token(&lifetime.to_string(), Some(super::resolve::now() + lifetime));
+        if let Ok(caller) = acl.caller(lifetime.to_string().into()).await {
+            tokio::time::timeout(TIMEOUT, acl.changed(&caller)).await.unwrap();
+            assert_eq!(may_read(&acl, &lifetime.to_string(), "a").await, Err(Denied::NotFound));
+            return;
+        }
+    }
+    panic!("no token was resolved");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::runtime;
-use corediscover_model::acl::{ANONYMOUS, Identity, Permissions, Secret, SecretHash};
+use corediscover_model::acl::{ANONYMOUS, Identity, Permissions, Secret, SecretHash, SecurityMode};
 use corediscover_model::catalog::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
 use corediscover_model::catalog::tables::prepared_queries::PreparedQueries;
 use corediscover_model::catalog::{Listed as _, ServerQuery};
@@ -77,6 +77,7 @@ impl Acl {
             tokio::select! {
                 () = stop.cancelled() => {}
                 never = acl.follow(begun) => match never {},
+                never = acl.refresh_outdated() => match never {},
             }
         }
         stop.cancelled().await;
@@ -120,11 +121,20 @@ impl Inner {
                 begun();
                 self.state.send_modify(|state| state.waits = false);
             }
+            let secrets =
+                self.query_tokens().into_iter().map(Secret::from).chain([self.tokens.first_of(&FOR_DNS)]);
+            let secrets: Vec<_> = secrets.map(|secret| secret.hash()).collect();
+            let mut tokens: Vec<_> =
+                secrets.iter().map(|secret| self.replica.watch(Topic::Tokens(secret.group()))).collect();
+            let began = now();
             let is_done = !needs_tokens || self.follow_dns().await;
             self.known.lock().rest();
-            let changed = select_all(tables.iter_mut().map(|table| Box::pin(table.changed())));
+            let expiry = self.next_expiry(&secrets, began);
+            let changed =
+                select_all(tables.iter_mut().chain(&mut tokens).map(|watch| Box::pin(watch.changed())));
             tokio::select! {
                 _ = changed => {}
+                () = sleep(expiry) => {}
                 () = self.tokens_changed.notified() => {}
                 () = sleep(if is_done { self.settings.token_ttl.max(RETRY) } else { RETRY }) => {}
             }
@@ -136,6 +146,8 @@ impl Inner {
         let policy = state.enforced();
         self.dns.set(if !state.is_known {
             Scope::Nothing
+        } else if state.mode() != SecurityMode::Off {
+            Scope::Readable(self.secured_views_without_server(state))
         } else if policy.is_on() {
             let by_default = || Arc::new(FilteredViews::new(&Permissions::of([], policy.default_policy())));
             let cached = self.cached(&self.tokens.first_of(&FOR_DNS).hash());
@@ -146,6 +158,22 @@ impl Inner {
         });
     }
 
+    /// Builds the views from the rules in the cache. A change of the mode must not interrupt DNS, even if no server
+    /// responds at that moment.
+    fn secured_views_without_server(&self, state: State) -> TokenViews {
+        let policy = state.enforced().default_policy();
+        let cached = |secret: &Secret| {
+            Some(self.known.lock().get(&secret.hash())?.identity.permissions.with_default(policy))
+        };
+        let own = cached(&self.tokens.first_of(&FOR_DNS)).unwrap_or_else(|| Permissions::of([], policy));
+        let queries = self.query_tokens().into_iter().map(|token| {
+            let views = FilteredViews::new(cached(&token.as_str().into()).as_ref().unwrap_or(&own));
+            (token, Arc::new(views))
+        });
+        TokenViews { queries: queries.collect(), own: Arc::new(FilteredViews::new(&own)) }
+            .in_mode(state.mode())
+    }
+
     /// Whether the cluster has tokens; `None` if no server responds.
     async fn has_tokens(&self) -> Option<bool> {
         let query = ServerQuery::Acl(AclQuery::Token { accessor_id: ANONYMOUS.to_owned(), now: 0 });
@@ -154,20 +182,31 @@ impl Inner {
         read.ok().map(|(answer, _)| answer.index > 1)
     }
 
-    /// Resolves the tokens that DNS uses. Returns false if that failed because no server was reachable.
+    /// The tokens that are stored in prepared queries.
+    fn query_tokens(&self) -> BTreeSet<String> {
+        let catalog = self.replica.load();
+        let tokens = catalog.table::<PreparedQueries>().all().map(|query| &query.token);
+        tokens.filter(|token| !token.is_empty()).cloned().collect()
+    }
+
+    /// The time until the first of these tokens expires, among those that were still valid at `since`.
+    fn next_expiry(&self, secrets: &[SecretHash], since: u64) -> Duration {
+        let cached = secrets.iter().filter_map(|secret| self.cached(secret));
+        let valid = cached.filter(|known| !known.identity.is_expired(since));
+        valid.map(|known| known.remaining(now())).min().unwrap_or(Duration::MAX)
+    }
+
+    /// Resolves the tokens that DNS uses. Returns false if no server was reachable, or the security mode has changed.
     async fn follow_dns(self: &Arc<Self>) -> bool {
+        let mode = self.state().mode();
         let mut is_done = true;
         let own = self.tokens.first_of(&FOR_DNS);
-        let queries: BTreeSet<String> = {
-            let catalog = self.replica.load();
-            let tokens = catalog.table::<PreparedQueries>().all().map(|query| &query.token);
-            tokens.filter(|token| !token.is_empty()).cloned().collect()
-        };
+        let queries = self.query_tokens();
         let mut identities = Vec::new();
         let mut found = BTreeMap::new();
         for secret in [own.expose()].into_iter().chain(queries.iter().map(String::as_str)) {
             let token = Secret::from(secret);
-            let known = match self.resolve(&token).await {
+            let known = match self.resolve_stored(&token).await {
                 Ok(known) => {
                     identities.push((token.hash(), known.identity.clone()));
                     known
@@ -179,11 +218,13 @@ impl Inner {
             };
             found.insert(secret.to_owned(), known.sights.clone());
         }
+        // The permissions contain the default policy of the mode in which they were resolved.
+        is_done &= self.state().mode() == mode;
         // If no server responded, keep the previous permissions, which may have been restored from disk.
         if let (true, Some(sights)) = (is_done, found.get(own.expose())) {
             let own = sights.clone();
             found.retain(|token, _| queries.contains(token));
-            self.dns.set(Scope::Readable(TokenViews { own, queries: found }));
+            self.dns.set(Scope::Readable(TokenViews { own, queries: found }.in_mode(mode)));
             self.keep(identities).await;
         }
         is_done

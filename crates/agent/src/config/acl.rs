@@ -28,6 +28,8 @@ pub struct AclFragment {
     pub enable_key_list_policy: Option<bool>,
     pub enable_token_persistence: Option<bool>,
     pub tokens: Tokens,
+    pub secure: Option<bool>,
+    pub anonymous_reboot_lock: Option<bool>,
 }
 
 /// The validated ACL configuration of an agent.
@@ -61,6 +63,8 @@ impl AclFragment {
         let tokens = &mut self.tokens;
         match name {
             "acl.enabled" => self.enabled = Some(item.boolean()?),
+            "secure" => self.secure = Some(item.boolean()?),
+            "acl.anonymous_reboot_lock" => self.anonymous_reboot_lock = Some(item.boolean()?),
             "acl_datacenter" => self.datacenter = Some(item.given_text()?.is_some()),
             "acl.default_policy" | "acl_default_policy" => {
                 self.default_policy = choice(item.given_text()?, &DEFAULT_POLICIES)?;
@@ -96,6 +100,8 @@ impl AclFragment {
         let (old, new) = (self.tokens, later.tokens);
         Self {
             enabled: later.enabled.or(self.enabled),
+            secure: later.secure.or(self.secure),
+            anonymous_reboot_lock: later.anonymous_reboot_lock.or(self.anonymous_reboot_lock),
             datacenter: later.datacenter.or(self.datacenter),
             default_policy: later.default_policy.or(self.default_policy),
             down_policy: later.down_policy.or(self.down_policy),
@@ -118,7 +124,9 @@ impl AclFragment {
     pub(super) fn check(self, warnings: &mut Vec<String>) -> Acl {
         let usual = acl::Settings::default();
         let enabled = self.enabled.or(self.datacenter).unwrap_or(false);
-        if !enabled && self.enabled.is_none() && self.default_policy == Some(DefaultPolicy::Deny) {
+        let secure = self.secure.unwrap_or(false);
+        warnings.extend(super::secure::warning(secure, self.default_policy));
+        if !secure && !enabled && self.enabled.is_none() && self.default_policy == Some(DefaultPolicy::Deny) {
             warnings.push(
                 "`acl.default_policy = \"deny\"` has no effect without `acl.enabled = true`; add that key to enable ACLs".to_owned(),
             );
@@ -130,6 +138,8 @@ impl AclFragment {
             token_ttl: self.token_ttl.unwrap_or(usual.token_ttl),
             enable_key_list_policy: self.enable_key_list_policy.unwrap_or(false),
             tokens: self.tokens,
+            secure,
+            anonymous_reboot_lock: self.anonymous_reboot_lock.unwrap_or(false),
         };
         let is_configured = enabled || self.enabled.is_some();
         Acl { settings, persists_tokens: self.enable_token_persistence.unwrap_or(false), is_configured }
@@ -175,6 +185,7 @@ mod tests {
                 agent_recovery: Some(Secret::from("r")),
                 ..Tokens::default()
             },
+            ..acl::Settings::default()
         };
         for (dialect, text) in [
             (

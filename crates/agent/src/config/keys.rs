@@ -191,7 +191,9 @@ pub const KEYS: Keys = &[
     ("ui_config.metrics_proxy", NoEffect),
     ("ui_content_path", NoEffect),
     // Access control.
+    ("secure", Works),
     ("acl.enabled", Works),
+    ("acl.anonymous_reboot_lock", Works),
     ("acl.default_policy", Works),
     ("acl.down_policy", Works),
     ("acl.token_ttl", Works),

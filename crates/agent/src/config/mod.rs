@@ -17,6 +17,7 @@ mod log;
 mod paths;
 mod protection;
 mod reloadable;
+mod secure;
 mod servers;
 mod settings;
 mod source;

@@ -233,6 +233,7 @@ impl Settings {
     /// # Errors
     /// Fails if a setting is invalid. Errors use Consul's wording and add a hint.
     pub fn check(mut fragment: Fragment, hostname: &str) -> anyhow::Result<Self> {
+        super::secure::check(&fragment)?;
         let dev = fragment.dev.unwrap_or(false);
         let mut warnings = std::mem::take(&mut fragment.warnings);
         let data_dir = resolve_data_dir(fragment.data_dir.take(), dev)?;
@@ -255,13 +256,7 @@ impl Settings {
             bail!("node_meta cannot contain more than {NODE_META_PAIRS_MAX} key/value pairs");
         }
         let node_name = fragment.node_name.unwrap_or_else(|| hostname.to_owned());
-        if node_name.trim().is_empty() {
-            return Err(fault("node_name cannot be empty", "set a name with -node"));
-        }
-        if let Some(reason) = node_name.split('.').find_map(hidden_from_dns) {
-            warnings
-                .push(format!("Node name {node_name:?} will not be discoverable via DNS due to {reason}"));
-        }
+        check_node_name(&node_name, &mut warnings)?;
         let domain = zone(fragment.domain.as_deref().unwrap_or("consul"))?;
         let alt_domain =
             fragment.alt_domain.as_deref().filter(|text| !text.is_empty()).map(zone).transpose()?;
@@ -336,6 +331,16 @@ impl Settings {
             ignored_protection,
         })
     }
+}
+
+fn check_node_name(node_name: &str, warnings: &mut Vec<String>) -> anyhow::Result<()> {
+    if node_name.trim().is_empty() {
+        return Err(fault("node_name cannot be empty", "set a name with -node"));
+    }
+    if let Some(reason) = node_name.split('.').find_map(hidden_from_dns) {
+        warnings.push(format!("Node name {node_name:?} will not be discoverable via DNS due to {reason}"));
+    }
+    Ok(())
 }
 
 /// Returns the data directory, or `None` in development mode.

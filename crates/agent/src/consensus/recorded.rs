@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use corediscover_model::acl::{Enforcement, Level};
 use corediscover_model::catalog::tables::acl::{
-    AclEnforcement, AclPolicyCommand, AclRoleCommand, AclTokenCommand, Grants, Link, NodeIdentity, Policy,
-    Role, ServiceIdentity, TemplatedPolicy, Token,
+    AclEnforcement, AclPolicyCommand, AclRoleCommand, AclSecurity, AclTokenCommand, AclTokens, Grants, Link,
+    NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token,
 };
 use corediscover_model::catalog::tables::config_entries::ConfigEntryCommand;
 use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
@@ -18,8 +18,8 @@ use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLockCommand}
 use corediscover_model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
 use corediscover_model::catalog::{
     Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead,
-    KvRows, KvWrite, NodeRegistration, Purpose, Reply, RowVerb, ServersCommand, Settlement, Status,
-    TableCommand, TxnOp,
+    KvRows, KvWrite, NodeRegistration, Purpose, Registration, Reply, RowVerb, ServersCommand, Settlement,
+    Status, TableCommand, TxnOp,
 };
 use corediscover_model::protocol;
 use openraft::EntryPayload;
@@ -293,6 +293,28 @@ fn the_acl_policy_keeps_the_format_of_protocol_3() {
 }
 
 #[test]
+fn security_commands_of_protocol_5_are_replayed() {
+    let mut catalog = Catalog::default();
+    catalog.apply(1, &Command::Protocol { number: 5 });
+    let id = "aaaaaaaa-1111-4111-8111-111111111111".to_owned();
+    let node = NodeRegistration { id, node: "n1".to_owned(), ..NodeRegistration::default() };
+    catalog.apply(2, &Command::Register(Box::new(Registration { node, ..Registration::default() })));
+    for (name, mode, tokens) in [
+        ("security.raise", "on", 0),
+        ("machines.enroll", "on", 1),
+        ("security.lower", "audit", 1),
+        ("machines.remove", "audit", 0),
+    ] {
+        let command: Command = decode(&recorded_by(5, &format!("log/table-acl-{name}"))).unwrap();
+        assert_eq!(command.protocol(), 5);
+        assert_eq!(catalog.apply(catalog.index() + 1, &command).result, Ok(Reply::Bool(true)), "{name}");
+        catalog = Catalog::from_bytes(&catalog.to_bytes(Depth::Full).unwrap()).unwrap();
+        assert_eq!(catalog.table::<AclSecurity>().mode.as_str(), mode);
+        assert_eq!(catalog.table::<AclTokens>().all().count(), tokens, "{name}");
+    }
+}
+
+#[test]
 fn node_lookup_by_id_keeps_the_format_of_protocol_4() {
     let node = NodeRegistration {
         id: "aaaaaaaa-1111-4111-8111-111111111111".to_owned(),
@@ -314,7 +336,7 @@ fn node_lookup_by_id_keeps_the_format_of_protocol_4() {
 #[test]
 fn heartbeat_election_and_lease_times_are_fixed_by_the_protocol() {
     let times = match protocol::CURRENT {
-        1..=4 => [130, 160, 400],
+        1..=5 => [130, 160, 400],
         later => {
             panic!("protocol {later}: check that its timeouts suit protocol {}, then add it here", later - 1)
         }

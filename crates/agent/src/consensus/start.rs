@@ -26,6 +26,7 @@ use super::state_machine::StateMachine;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, raft_config};
 use super::types::{NodeId, Peer, Raft};
 use crate::handle::{ReadMode, Replica};
+use crate::login::Verifier;
 use crate::rpc::{Barrier, Identity, Router};
 
 #[derive(Debug, Clone)]
@@ -100,6 +101,7 @@ impl Server {
                 reads_default,
                 reads_consistent,
                 steward: Mutex::default(),
+                logins: Verifier::default(),
                 votes_from,
                 store,
                 space: log.space(),

@@ -21,6 +21,7 @@ use super::snapshot::SnapshotStore;
 use super::types::LogId;
 use super::types::{NodeId, Peer, Raft};
 use crate::handle::{AutopilotHandle, Replica};
+use crate::login::Verifier;
 use crate::rpc::{Barrier, Hello, Identity, Method, RemoteError};
 
 /// The current Raft leader, as seen by this server.
@@ -63,6 +64,7 @@ pub(super) struct ServerState {
     pub(super) steward: Mutex<Option<Weak<dyn AutopilotHandle>>>,
     /// Before this time the server neither votes nor asks for votes (see `start.rs`).
     pub(super) votes_from: Instant,
+    pub(super) logins: Verifier,
     pub(super) store: SnapshotStore,
     pub(super) space: watch::Receiver<Space>,
     /// The data directory, for the full-disk message.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_model::catalog::{Catalog, Changes, Command, Depth, Holder};
+use corediscover_model::catalog::{Catalog, Changes, Command, Depth};
 use corediscover_model::protocol;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -101,10 +101,13 @@ impl StateMachine {
     fn publish(&self, changes: &Changes, commands: &mut Vec<AppliedCommand>) {
         // Update the feed first. A fresh read waits for the replica and then reads from the feed the index
         // that the client must wait for. In the opposite order, that index could be too low.
-        self.feed.push(commands.drain(..), self.catalog.index());
         if changes.everything {
-            // A restore produces no command for followers, so they get a snapshot instead.
+            // A restore produces no command for followers, so they get a snapshot instead. A push before the
+            // restart would let a follower reach this index without the snapshot.
+            commands.clear();
             self.feed.restart(self.catalog.index());
+        } else {
+            self.feed.push(commands.drain(..), self.catalog.index());
         }
         self.replica.publish(Arc::new(self.catalog.clone()), changes);
     }
@@ -181,9 +184,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                             return Err(io::Error::new(io::ErrorKind::InvalidData, too_new(index, protocol)));
                         }
                         let mut outcome = self.catalog.apply(index, &command);
-                        if command.holder() == Holder::EveryAgent {
+                        if command.is_streamed() {
                             commands.push(AppliedCommand { index, protocol, bytes: proposal.0 });
-                        } else if let Some(effect) = command.for_every_agent(&outcome.result) {
+                        } else if let Some(effect) = command
+                            .for_every_agent(&outcome.result)
+                            .or_else(|| outcome.changes.tokens.command())
+                        {
                             let bytes = encode(&effect).map_err(io::Error::other)?;
                             commands.push(AppliedCommand { index, protocol: effect.protocol(), bytes });
                         }

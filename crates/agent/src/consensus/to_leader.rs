@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::state::{Leader, Server, ServerState};
 use super::write::{HOLD, wait_for_change};
 use crate::handle::{AutopilotHandle, NoLeader, Order, OrderError, OrderReply, ReadMode};
+use crate::login::check_keys;
 use crate::rpc::messages::OrderAnswer;
 use crate::rpc::{Method, RpcError, decode, encode};
 
@@ -78,7 +79,7 @@ impl ServerState {
     /// Executes an operator command if this server is the leader. A majority has to confirm that first: a
     /// leader that was deposed without noticing must not respond to queries about the servers. For session
     /// renewals, which are frequent, the lease is enough: while it lasts, no other leader can invalidate a
-    /// session.
+    /// session. It is also enough for logins, whose auth method is checked again when the token is written.
     pub(super) async fn order_here(&self, order: Order) -> Result<OrderReply, OrderError> {
         if !self.leader.borrow().as_ref().is_some_and(|leader| leader.here) {
             return Err(NoLeader.into());
@@ -86,10 +87,20 @@ impl ServerState {
         let index = match &order {
             #[cfg(test)]
             Order::Renew(_) if mutants::is(Mutant::RenewedWithoutLease) => self.replica.load().index(),
-            Order::Renew(_) => self.read_index_here(ReadMode::Default).await?,
+            Order::Renew(_) | Order::VerifyLogin { .. } => self.read_index_here(ReadMode::Default).await?,
             _ => self.read_index_here(ReadMode::Consistent).await?,
         };
         self.replica.wait_applied(index).await;
-        self.steward()?.carry_out(order).await
+        match order {
+            Order::VerifyLogin { method, bearer, datacenter } => {
+                let verifying = self.logins.verify(self.replica.snapshot(), &method, &bearer, datacenter);
+                Ok(OrderReply::Verified(Box::pin(verifying).await.map(Box::new)))
+            }
+            Order::CheckSigningKeys { config } => {
+                Box::pin(check_keys(&config)).await.map_err(OrderError::Refused)?;
+                Ok(OrderReply::Done)
+            }
+            order => self.steward()?.carry_out(order).await,
+        }
     }
 }

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use corediscover_host::files::{remove_if_there, write_atomic};
 use corediscover_host::handler::{self, Handler, Line};
 use corediscover_host::tasks::Spawner;
-use corediscover_model::acl::{Access, Resource};
+use corediscover_model::acl::{Access, Resource, SecurityMode};
 use corediscover_model::catalog::{Command, Condition, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
-use corediscover_model::remote_exec::{Announcement, Job};
+use corediscover_model::remote_exec::{Announcement, Job, PREFIX};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
@@ -101,6 +101,10 @@ impl LocalJob<'_> {
     /// the agent write arbitrary KV entries.
     async fn check(&self) -> Result<(), Denied> {
         self.agent.acl.await_cluster_policy().await?;
+        // Only the default prefix is trusted. Otherwise the permission to write any KV entry would suffice for a job.
+        if self.agent.acl.security_mode() == SecurityMode::On && self.announced.prefix == PREFIX {
+            return Ok(());
+        }
         let own = self.agent.acl.own(TokenKind::Agent).await?;
         own.check(Resource::KeyPrefix(&self.announced.folder()), Access::Write)
     }

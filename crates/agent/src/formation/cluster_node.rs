@@ -237,6 +237,8 @@ impl ClusterNode {
             bound: None,
             keys: self.keys().clone(),
             acls: settings.acl_announcement(),
+            acl_cache: settings.acl.settings.cache_tag(),
+            secure: settings.acl.settings.secure,
         }
     }
 

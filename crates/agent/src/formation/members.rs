@@ -11,7 +11,7 @@ use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::{Format, VersionedError};
-use corediscover_model::acl::{Announcement, TAG_ACL_POLICY};
+use corediscover_model::acl::{Announcement, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
 use corediscover_model::catalog::Catalog;
 use corediscover_model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN};
 use corediscover_model::names::ClusterId;
@@ -58,6 +58,9 @@ pub(crate) struct TagSource {
     /// The encryption keys, whose state is announced in a tag.
     pub(crate) keys: ClusterKeys,
     pub(crate) acls: Option<Announcement>,
+    pub(crate) acl_cache: Option<String>,
+    /// Whether the agent runs with `-secure`.
+    pub(crate) secure: bool,
 }
 
 /// The cluster according to this agent's catalog.
@@ -125,8 +128,14 @@ impl TagSource {
         if let Some(ring) = self.keys.current().ring {
             tags.insert(TAG_KEYS, ring.state().to_string());
         }
+        if self.secure {
+            tags.insert(TAG_SECURE, "1".to_owned());
+        }
         if let Some(acls) = self.acls {
             tags.insert(TAG_ACL_POLICY, acls.to_string());
+        }
+        if let Some(summary) = &self.acl_cache {
+            tags.insert(TAG_ACL_CACHE, summary.clone());
         }
         if belonging.epoch > 0 {
             tags.insert(TAG_EPOCH, belonging.epoch.to_string());

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use corediscover_model::acl::TokenGroup;
 use corediscover_model::catalog::{Awaited, Catalog, Changes, TableName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -39,6 +40,8 @@ pub enum Topic {
     Servers,
     /// One of the tables in `catalog::tables`.
     Table(TableName),
+    /// The permissions of a group of tokens.
+    Tokens(TokenGroup),
 }
 
 impl From<Awaited<'_>> for Topic {
@@ -215,6 +218,10 @@ impl Replica {
             wake(topic);
         }
         changes.tables.iter().for_each(|table| wake(&Topic::Table(*table)));
+        changes.tokens.groups.iter().for_each(|group| wake(&Topic::Tokens(*group)));
+        if changes.tokens.all {
+            waiting.exact.keys().filter(|topic| matches!(topic, Topic::Tokens(_))).for_each(wake);
+        }
         changes.nodes.iter().for_each(|key| wake(&Topic::Node(key.clone())));
         changes.services.iter().for_each(|key| wake(&Topic::Service(key.clone())));
         for key in &changes.keys {

@@ -1,9 +1,11 @@
-//! Commands that any agent can send to the leader: server reports, membership changes, and session renewals
-//! (only the leader tracks session TTLs).
+//! Commands that any agent can send to the leader: server reports, membership changes, logins, and session
+//! renewals (only the leader tracks session TTLs).
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_model::acl::Secret;
+use corediscover_model::acl::login::{Bindings, LoginError};
 use corediscover_model::catalog::tables::sessions::Session;
 use corediscover_model::sync::servers::{MembershipStatus, Report};
 use serde::{Deserialize, Serialize};
@@ -42,12 +44,23 @@ pub enum Order {
     Want(u32),
     /// Renew the session with this id, in lower case.
     Renew(String),
+    /// Verify a JWT for an auth method, without creating a token. Requires protocol 5.
+    VerifyLogin { method: String, bearer: Secret, datacenter: String },
+    /// Check that the keys in an auth method's configuration can be loaded. Requires protocol 5.
+    CheckSigningKeys { config: String },
 }
 
 impl Order {
     /// Whether the command is idempotent, so that it can be retried if the response is lost.
     pub fn is_repeatable(&self) -> bool {
-        matches!(self, Self::Report | Self::Standing { .. } | Self::Renew(_))
+        matches!(
+            self,
+            Self::Report
+                | Self::Standing { .. }
+                | Self::Renew(_)
+                | Self::VerifyLogin { .. }
+                | Self::CheckSigningKeys { .. }
+        )
     }
 }
 
@@ -77,6 +90,8 @@ pub enum OrderReply {
     Departing(bool),
     /// Reply to [`Order::Renew`]: the session, if it still exists.
     Renewed(Option<Arc<Session>>),
+    /// Reply to [`Order::VerifyLogin`].
+    Verified(Result<Box<Bindings>, LoginError>),
 }
 
 /// Why a request failed.

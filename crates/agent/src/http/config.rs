@@ -1,6 +1,6 @@
 //! `/v1/config`: configuration entries.
 
-use corediscover_model::acl::Access;
+use corediscover_model::acl::{Access, Resource};
 use corediscover_model::api::config_entry::{
     ConfigEntryError, check_kind, config_entry, decode_config_entry,
 };
@@ -43,6 +43,7 @@ pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, Htt
 
 /// Returns one entry for `KIND/NAME`, and a list for `KIND` or an empty path.
 pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    super::security::require_token(api, &request.caller, Resource::Mesh, Access::Read)?;
     let (kind, name) = place(request);
     if !kind.is_empty() {
         check_kind(kind).map_err(HttpError::Internal)?;
@@ -82,7 +83,7 @@ pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, 
 }
 
 /// The kind and the name in the path.
-fn place(request: &Request) -> (&str, Option<&str>) {
+pub(super) fn place(request: &Request) -> (&str, Option<&str>) {
     match request.rest.split_once('/') {
         Some((kind, name)) if !name.is_empty() => (kind, Some(name)),
         Some((kind, _)) => (kind, None),

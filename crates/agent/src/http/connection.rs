@@ -29,6 +29,7 @@ use super::header_timeout::HeaderTimeout;
 use super::idle_timer::IdleTimer;
 use super::response::Body;
 use super::sending::TrackedBody;
+use crate::acl::Peer;
 use crate::connection_limits::Slot;
 
 /// Maximum size of the request line and headers in bytes. A 60 KiB key in the URL fits.
@@ -39,6 +40,7 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 struct Shared {
     api: Arc<Api>,
     slot: Arc<Slot>,
+    peer: Peer,
     /// See [`Api::handle`].
     loopback_port: Option<u16>,
     /// The blocking query that the connection is about to be parked for.
@@ -58,13 +60,20 @@ pub(super) async fn serve(
     api: Arc<Api>,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     slot: Arc<Slot>,
+    peer: Peer,
     loopback_port: Option<u16>,
     stop: CancellationToken,
 ) {
     let stream = HeaderTimeout::new(stream, Arc::clone(&slot), api.settings.limits.head_deadline);
     let mut stream = Prefixed { prefix: Vec::new(), stream };
-    let shared =
-        Arc::new(Shared { api, slot, loopback_port, waiting: Mutex::default(), answer: Mutex::default() });
+    let shared = Arc::new(Shared {
+        api,
+        slot,
+        peer,
+        loopback_port,
+        waiting: Mutex::default(),
+        answer: Mutex::default(),
+    });
     // Boxed, so that a parked connection does not reserve memory for this future.
     while let Some((parked, mut waiting)) = Box::pin(exchange(stream, &shared, &stop)).await {
         stream = parked;
@@ -146,7 +155,7 @@ impl Shared {
         let response = match answer {
             Some(answer) => answer,
             None if may_park && is_blocking_query(&request) => self.answer_or_park(request).await,
-            None => self.api.handle(request, self.slot.client(), self.loopback_port).await,
+            None => self.api.handle(request, self.slot.client(), &self.peer, self.loopback_port).await,
         };
         Ok(response.map(|body| TrackedBody::new(body, Arc::clone(&self.slot))))
     }
@@ -155,7 +164,8 @@ impl Shared {
     async fn answer_or_park(&self, request: Request<Incoming>) -> Response<Body> {
         let stand_in = stand_in(&request);
         let (api, client, port) = (Arc::clone(&self.api), self.slot.client(), self.loopback_port);
-        let mut handler = async move { api.handle(request, client, port).await }.boxed();
+        let peer = self.peer;
+        let mut handler = async move { api.handle(request, client, &peer, port).await }.boxed();
         if let Some(response) = poll_immediate(&mut handler).await {
             return response;
         }

@@ -1,5 +1,6 @@
 //! Request errors, with their status codes and Consul's messages.
 
+use corediscover_model::acl::login::LoginError;
 use corediscover_model::api::filter::{self, FilterError};
 use corediscover_model::api::{ApiError, DecodeError};
 use corediscover_model::limits::LimitError;
@@ -59,6 +60,9 @@ pub(super) enum HttpError {
     /// 403: the request's token lacks permission.
     #[error(transparent)]
     Denied(#[from] Denied),
+    /// A failed login.
+    #[error(transparent)]
+    Login(#[from] LoginError),
     /// 401 for an ACL endpoint while ACLs are disabled.
     #[error("ACL support disabled")]
     AclDisabled,
@@ -151,10 +155,15 @@ impl HttpError {
                 | LocalError::UnknownServiceOfCheck(_),
             )
             | Self::NotFound(_) => StatusCode::NOT_FOUND,
-            Self::Stopping | Self::Denied(Denied::PolicyUnknown) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Browser(_) | Self::BodyNotPermitted(_) | Self::Forbidden(_) | Self::Denied(_) => {
-                StatusCode::FORBIDDEN
+            Self::Login(LoginError::Busy) => StatusCode::TOO_MANY_REQUESTS,
+            Self::Stopping | Self::Login(LoginError::NoKeys) | Self::Denied(Denied::PolicyUnknown) => {
+                StatusCode::SERVICE_UNAVAILABLE
             }
+            Self::Browser(_)
+            | Self::Login(_)
+            | Self::BodyNotPermitted(_)
+            | Self::Forbidden(_)
+            | Self::Denied(_) => StatusCode::FORBIDDEN,
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::BodyTooLarge { .. }

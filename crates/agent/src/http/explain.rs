@@ -82,7 +82,15 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse,
         last_contact: freshness.last_contact,
         api: &own_url(identity),
     };
-    ApiResponse::value(&explain::explain(&facts, &request.rest, record))
+    let mut explanation = explain::explain(&facts, &request.rest, record);
+    // Only the permissions are considered, so the response does not reveal whether a hidden name exists.
+    let hides = |resource: Resource<'_>| !request.caller.allows(resource, Access::Read);
+    let subject = explanation.subject.as_str();
+    let may_hide_name =
+        [Resource::Service(subject), Resource::Node(subject), Resource::Node("")].into_iter().any(hides)
+            || request.rest.contains(".query") && hides(Resource::Query(subject));
+    explanation.allow_for_acls(may_hide_name, |node| hides(Resource::Node(node)));
+    ApiResponse::value(&explanation)
 }
 
 fn record_type(text: &str) -> Result<Option<RecordType>, HttpError> {

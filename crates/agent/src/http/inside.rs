@@ -5,11 +5,13 @@ use bytes::Bytes;
 use corediscover_model::acl::Secret;
 use corediscover_model::watch::Question;
 use http_body_util::{BodyExt as _, Collected};
+use hyper::HeaderMap;
 use tokio_util::sync::CancellationToken;
 
 use super::request::{Query, Request};
 use super::router::routes;
-use super::{Api, Settings, cache, not_found, refusal};
+use super::{Api, Settings, not_found, refusal};
+use crate::acl::Peer;
 use crate::handle::AgentHandle;
 
 /// The API without its listeners.
@@ -34,7 +36,12 @@ pub struct InsideReply {
 impl InProcessApi {
     /// Creates an in-process API for this agent. Blocking queries end when `stop` is cancelled.
     pub fn new(agent: AgentHandle, stop: CancellationToken) -> Self {
-        Self { api: Api { agent, settings: Settings::default(), cache: cache::Listings::default(), stop } }
+        Self { api: Api::new(agent, Settings::default(), stop) }
+    }
+
+    /// The token that a configured watch uses.
+    pub(crate) fn watch_token(&self, configured: Secret) -> Secret {
+        if configured.is_empty() { self.api.agent.acl.watch_token() } else { configured }
     }
 
     /// Handles a `GET` request for the local or the named datacenter. An empty token selects the agent's
@@ -53,6 +60,7 @@ impl InProcessApi {
             Some(route) => {
                 match self.api.admitted_by_cluster(route, question.name, &query, || token.clone()).await {
                     Ok(caller) => {
+                        let caller = self.api.audited(caller, route, &Peer::Agent, &HeaderMap::new());
                         let rest = question.name.to_owned();
                         self.api.answer(route, &Request { rest, query, caller, ..Request::default() }).await
                     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use corediscover_model::acl::{Access, Resource, SecurityMode};
 use corediscover_model::api::ApiError;
 use corediscover_model::api::fields::Table;
 use corediscover_model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText, RingError, RingState, WrongKey};
@@ -136,6 +137,11 @@ pub(super) async fn plain_text(api: &Api, request: &Request) -> Result<ApiRespon
     check_origin(api, request)?;
     let mut ring = current(api)?;
     match request.rest.as_str() {
+        "allow" if api.agent.acl.security_mode() == SecurityMode::On => {
+            return Err(HttpError::invalid(
+                "a secured cluster must require its key. Lower the mode first, with `corediscover operator security audit`",
+            ));
+        }
         "allow" => ring.set_plain(PlainText::Allowed),
         "refuse" if ring.is_settled() => ring.set_plain(PlainText::Refused),
         "refuse" => ring.settle(),
@@ -227,6 +233,15 @@ fn name_of(id: KeyId, ring: &KeyRing) -> String {
 /// Rejects requests from other machines, unless ACLs deny by default, in which case an ACL rule has already
 /// granted access.
 fn check_origin(api: &Api, request: &Request) -> Result<(), HttpError> {
+    // The key makes its holder a member, and every member can create management tokens.
+    if api.agent.acl.security_mode() == SecurityMode::On {
+        return super::security::require_permanent_management(&request.caller);
+    }
+    if let Some(auditor) = request.caller.auditor()
+        && super::security::require_permanent_management(&request.caller).is_err()
+    {
+        auditor.record(Resource::Acl, Access::Write);
+    }
     let is_ruled = request.caller.is_restricted() && api.agent.acl.denies_by_default();
     if is_ruled || is_local_client(request.client, api.agent.identity.advertise) {
         return Ok(());

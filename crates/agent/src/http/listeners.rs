@@ -14,6 +14,8 @@ use corediscover_host::interfaces::not_bound;
 use corediscover_host::{files, tls, unix_socket};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use crate::acl::Peer;
+
 /// An address to listen on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
@@ -58,6 +60,7 @@ pub(super) enum Stream {
     Tcp {
         stream: TcpStream,
         peer: IpAddr,
+        ends: Peer,
         tls: Option<tls::SharedServerConfig>,
         /// The listener's port, if it is bound to a loopback address.
         loopback_port: Option<u16>,
@@ -124,9 +127,11 @@ impl Listeners {
         for listener in &self.0 {
             let accepted = match listener {
                 Listener::Tcp(listener, tls) => listener.poll_accept(context).map_ok(|(stream, peer)| {
-                    let own = listener.local_addr().ok().filter(|own| own.ip().to_canonical().is_loopback());
+                    let bound = listener.local_addr().ok();
+                    let ends = Peer::Tcp { client: peer, listener: bound };
+                    let own = bound.filter(|own| own.ip().to_canonical().is_loopback());
                     let (peer, loopback_port) = (peer.ip().to_canonical(), own.map(|own| own.port()));
-                    Stream::Tcp { stream, peer, tls: tls.clone(), loopback_port }
+                    Stream::Tcp { stream, peer, ends, tls: tls.clone(), loopback_port }
                 }),
                 Listener::Unix(listener, _) => {
                     listener.poll_accept(context).map_ok(|(stream, _)| Stream::Unix(stream))

@@ -11,10 +11,12 @@
 mod access;
 mod acl;
 mod agent;
+mod audit;
 mod browser;
 mod cache;
 mod cache_control;
 mod catalog;
+mod checked_consensus;
 mod config;
 mod connection;
 mod coordinate;
@@ -45,11 +47,13 @@ mod proxy_routes;
 mod query;
 mod read;
 mod reboot;
+mod recheck;
 mod register;
 mod request;
 mod request_log;
 mod response;
 mod router;
+mod security;
 mod sending;
 mod server;
 mod session;
@@ -102,6 +106,8 @@ pub struct Settings {
     pub telemetry: telemetry::Settings,
     /// Receives `PUT /v1/agent/reload` requests. If `None`, they are rejected.
     pub reload: Option<mpsc::Sender<ReloadRequest>>,
+    /// Builds the report for `GET /v1/agent/self?protection`.
+    pub inspector: crate::protection::Inspector,
     /// The DNS server's policy, needed to explain its answers.
     pub dns_policy: Policy,
     /// The alternative DNS domain.
@@ -121,8 +127,20 @@ struct Api {
 }
 
 impl Api {
+    fn new(agent: AgentHandle, settings: Settings, stop: CancellationToken) -> Self {
+        Self {
+            agent: checked_consensus::for_handlers(agent),
+            settings,
+            cache: cache::Listings::default(),
+            stop,
+        }
+    }
+
     /// Handles a request whose route is resolved and whose body has been read.
     async fn answer(&self, route: &Route, request: &Request) -> ApiResponse {
+        if let Some(auditor) = request.caller.auditor() {
+            Box::pin(self.audit(auditor, route, request)).await;
+        }
         let dispatched = if request.has_costly_filter() || self.has_costly_acls(route, request) {
             Box::pin(compute_each_poll(self.dispatch(route, request))).await
         } else {
@@ -142,12 +160,13 @@ impl Api {
     }
 
     async fn dispatch(&self, route: &Route, request: &Request) -> Result<ApiResponse, HttpError> {
-        if !request.may_wait() {
+        let waits = request.may_wait();
+        if !waits && !request.caller.is_restricted() {
             return router::dispatch(route, self, request).await;
         }
         tokio::select! {
-            answer = self.dispatch_blocking(route, request) => answer,
-            () = self.stop.cancelled() => Err(HttpError::Stopping),
+            answer = self.dispatch_checked(route, request) => answer,
+            () = self.stop.cancelled(), if waits => Err(HttpError::Stopping),
         }
     }
 }

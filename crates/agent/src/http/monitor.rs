@@ -2,14 +2,13 @@
 
 use std::convert::Infallible;
 use std::fmt;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_host::log::{Monitor, Verbosity, follow};
-use corediscover_host::timers::ticks;
-use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_model::acl::{Access, Resource};
 use futures_util::future::BoxFuture;
 use hyper::body::{Body, Frame};
 
@@ -17,10 +16,7 @@ use super::Api;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::ApiResponse;
-use crate::acl::Acl;
-
-/// Interval at which the token of an open stream is checked again.
-const TOKEN_INTERVAL: Duration = Duration::from_millis(1024);
+use crate::acl::{Acl, Caller, Peer, RequestSource};
 
 /// Streams log lines until the client disconnects, its token loses the permission, or the agent stops.
 pub(super) struct Lines {
@@ -59,7 +55,8 @@ pub(super) fn monitor(api: &Api, request: &Request) -> Result<ApiResponse, HttpE
     let log = follow(verbosity, request.truth("logjson")?);
     let denied = until_denied(
         api.agent.acl.clone(),
-        request.caller.secret().clone(),
+        request.caller.clone(),
+        request.client,
         api.agent.identity.node_name.clone(),
     );
     let stop = api.stop.clone();
@@ -68,13 +65,18 @@ pub(super) fn monitor(api: &Api, request: &Request) -> Result<ApiResponse, HttpE
 }
 
 /// Completes when the token may no longer read the agent on `node`.
-async fn until_denied(acl: Acl, token: Secret, node: String) {
-    let mut timer = ticks(TOKEN_INTERVAL);
-    while acl
-        .caller(token.clone())
-        .await
-        .is_ok_and(|caller| caller.allows(Resource::Agent(&node), Access::Read))
-    {
-        timer.tick().await;
+async fn until_denied(acl: Acl, mut caller: Caller, client: Option<IpAddr>, node: String) {
+    // An audit that begins later lists the stream by its address alone.
+    let peer =
+        client.map_or(Peer::Unix { uid: None }, |ip| Peer::Tcp { client: (ip, 0).into(), listener: None });
+    while caller.check(Resource::Agent(&node), Access::Read).is_ok() {
+        acl.changed(&caller).await;
+        let Ok(current) = acl.caller(caller.secret().clone()).await else { return };
+        caller = acl.audited(current, || RequestSource {
+            method: "GET",
+            route: "/v1/agent/monitor",
+            peer,
+            user_agent: b"",
+        });
     }
 }

@@ -4,15 +4,19 @@
 use std::collections::BTreeMap;
 
 use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_model::api::debug_config::WAITS_FOR_ACLS;
-use corediscover_model::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
+use corediscover_host::runtime::spawn_blocking;
+use corediscover_model::acl::{Access, Kind, Resource, Secret};
+use corediscover_model::api::debug_config::{
+    CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS,
+};
 use corediscover_model::api::{agent as rows, json};
 use corediscover_model::catalog::Table as _;
 use corediscover_model::catalog::tables::acl::AclTokens;
 use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
 use corediscover_model::membership::{Member, MemberList, MemberStatus};
-use corediscover_model::protocol;
+use corediscover_model::sync::servers::TAG_NOMINATION;
 use corediscover_model::version::{CONSUL_VERSION, REVISION};
+use corediscover_model::{protection, protocol};
 use hyper::StatusCode;
 use serde_json::Value;
 
@@ -26,7 +30,7 @@ use crate::telemetry::Metrics;
 
 type Stats = BTreeMap<&'static str, BTreeMap<&'static str, String>>;
 
-pub(super) async fn myself(api: &Api, _: &Request) -> ApiResponse {
+pub(super) async fn myself(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let agent = &api.agent;
     let identity = &agent.identity;
     let members = agent.members.members();
@@ -38,6 +42,16 @@ pub(super) async fn myself(api: &Api, _: &Request) -> ApiResponse {
         debug_config.insert("ServerMode".to_owned(), server.into());
     }
     add_acl_state(api, &members, &mut debug_config).await;
+    if request.query.has(protection::PARAMETER) {
+        // A nominated client opens the RPC port before it has a Raft state.
+        let serves_rpc = server
+            || members.get(&identity.node_name).is_some_and(|own| own.tags.get(TAG_NOMINATION).is_some());
+        let (inspector, anonymous) = (api.settings.inspector.clone(), anonymous_permissions(api).await);
+        let report = spawn_blocking(move || serde_json::json!(inspector.report(serves_rpc, anonymous))).await;
+        let report =
+            report.map_err(|error| HttpError::Internal(format!("cannot inspect the TLS files: {error}")))?;
+        debug_config.insert(protection::KEY.to_owned(), report);
+    }
     let sections = stats(api, &status, agent.consensus.freshness(), &members);
     let mut out = Vec::with_capacity(4096);
     rows::myself(
@@ -56,7 +70,36 @@ pub(super) async fn myself(api: &Api, _: &Request) -> ApiResponse {
             meta: &identity.node_meta,
         },
     );
-    ApiResponse::json(out)
+    Ok(ApiResponse::json(out))
+}
+
+/// Lists the strongest permission of each kind that a request without a token has for any name.
+async fn anonymous_permissions(api: &Api) -> Option<Vec<String>> {
+    let caller = api.agent.acl.caller(Secret::default()).await.ok()?;
+    let strongest = |(kind, name): (Kind, &str)| {
+        let allows = |access: Access| match caller.permissions() {
+            // The default policy does not apply to `acl`.
+            Some(permissions) if kind == Kind::Acl => permissions.allows(Resource::Acl, access),
+            Some(permissions) => permissions.allows_any(access, |other| other == kind),
+            None => true,
+        };
+        let (_, access) =
+            [(Access::Write, "write"), (Access::Read, "read")].into_iter().find(|(one, _)| allows(*one))?;
+        Some(format!("{name}:{access}"))
+    };
+    let kinds = [
+        (Kind::Acl, "acl"),
+        (Kind::Agent, "agent"),
+        (Kind::Event, "event"),
+        (Kind::Key, "key"),
+        (Kind::Keyring, "keyring"),
+        (Kind::Node, "node"),
+        (Kind::Operator, "operator"),
+        (Kind::Query, "query"),
+        (Kind::Service, "service"),
+        (Kind::Session, "session"),
+    ];
+    Some(kinds.into_iter().filter_map(strongest).collect())
 }
 
 /// Adds the ACL state that `status` and `doctor` use to find members that may not enforce ACLs.
@@ -65,6 +108,9 @@ async fn add_acl_state(api: &Api, members: &MemberList, debug_config: &mut BTree
     if let Some(policy) = acl.cluster_policy().filter(|policy| policy.is_on()) {
         debug_config.insert("ACLsEnabled".to_owned(), true.into());
         debug_config.insert(CLUSTER_ACL_POLICY.to_owned(), policy.to_string().into());
+    }
+    if let Some(mode) = acl.cluster_mode().filter(|mode| *mode < acl.security_mode()) {
+        debug_config.insert(CLUSTER_SECURITY_MODE.to_owned(), mode.as_str().into());
     }
     if acl.is_enabled() && !acl.is_in_force() {
         debug_config.insert(WAITS_FOR_ACLS.to_owned(), true.into());

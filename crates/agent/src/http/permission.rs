@@ -1,16 +1,12 @@
 //! Per-route permissions, and authentication of requests.
 
-use std::sync::atomic::Ordering;
-
-use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_model::acl::{Access, Resource, Secret, SecurityMode};
 use corediscover_model::catalog::tables::acl::AclTokens;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 
 use super::error::HttpError;
-use super::request::{Query, Request};
-use super::response::ApiResponse;
-use super::router::dispatch;
+use super::request::Query;
 use super::{Api, Route};
 use crate::acl::{Caller, Denied};
 
@@ -61,7 +57,7 @@ pub enum Permission {
 impl Permission {
     /// Rejects a caller who lacks this permission. `node` is this agent's node, and `parameter` is the path
     /// parameter.
-    fn check(self, caller: &Caller, node: &str, parameter: &str) -> Result<(), Denied> {
+    pub(super) fn check(self, caller: &Caller, node: &str, parameter: &str) -> Result<(), Denied> {
         let (resource, access) = match self {
             Self::Anyone | Self::Visible | Self::PerItem => return Ok(()),
             Self::AclRead => (Resource::Acl, Access::Read),
@@ -118,46 +114,37 @@ impl Api {
             return Ok(Caller::anybody(token()));
         }
         if route.path == BOOTSTRAP {
+            if acl.security_mode() != SecurityMode::Off {
+                return Err(HttpError::Forbidden(
+                    "Permission denied: ACL bootstrap no longer allowed in a secured cluster. Create tokens as root \
+                     on a member, with `corediscover acl token create`",
+                ));
+            }
             acl.begin().await?;
         }
         if route.permission == Permission::Anyone {
             return Ok(Caller::default());
         }
-        let caller = acl.caller(token()).await.map_err(|denied| match denied {
+        let mut caller = acl.caller(token()).await.map_err(|denied| match denied {
             Denied::NotFound if self.awaits_acl_bootstrap() => Denied::NotBootstrapped,
             denied => denied,
         })?;
-        route.permission.check(&caller, &self.agent.identity.node_name, parameter)?;
+        let node = &self.agent.identity.node_name;
+        if route.permission.check(&caller, node, parameter).is_err() {
+            // The permission may have been granted a moment ago.
+            acl.catch_up(&caller).await;
+            caller = acl.caller(caller.secret().clone()).await?;
+            route.permission.check(&caller, node, parameter)?;
+        }
         Ok(caller)
     }
 
     /// Whether ACLs have not been bootstrapped yet. False on a client, whose token table is never written.
     fn awaits_acl_bootstrap(&self) -> bool {
         let catalog = self.agent.replica.load();
-        catalog.table_index::<AclTokens>() > 1 && catalog.table::<AclTokens>().bootstrapped() == 0
-    }
-
-    /// Calls the handler of a blocking query. The token may lose permissions during the wait, possibly
-    /// through the change that ends the wait. In that case the response is rebuilt with the current
-    /// permissions.
-    pub(super) async fn dispatch_blocking(
-        &self,
-        route: &Route,
-        request: &Request,
-    ) -> Result<ApiResponse, HttpError> {
-        let answer = dispatch(route, self, request).await?;
-        if route.method != "GET" || route.permission == Permission::Anyone {
-            return Ok(answer);
-        }
-        let caller = self.admitted(route, &request.rest, || request.caller.secret().clone()).await?;
-        if caller.permissions() == request.caller.permissions() {
-            return Ok(answer);
-        }
-        let again = request.at_once(caller);
-        let answer = dispatch(route, self, &again).await;
-        request.hides.store(again.has_hidden(), Ordering::Relaxed);
-        *request.filter_work.lock() = again.filter_work.into_inner();
-        answer
+        self.agent.acl.security_mode() == SecurityMode::Off
+            && catalog.table_index::<AclTokens>() > 1
+            && catalog.table::<AclTokens>().bootstrapped() == 0
     }
 }
 

@@ -100,14 +100,15 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     let id = id_of(request, "failed prepared query lookup")?;
     let read = table(api, request).await?;
     match read.whole.table::<PreparedQueries>().get(id) {
-        Some(query) => Ok(ApiResponse::value(&[shown(request, query.clone())?])?.meta(read.meta)),
+        Some(query) => Ok(ApiResponse::value(&[shown(api, request, query.clone())?])?.meta(read.meta)),
         None => Ok(not_found()),
     }
 }
 
 /// Returns a query as the caller may see it. As in Consul, anyone who knows the id of an unnamed query may
 /// read it.
-fn shown(request: &Request, query: PreparedQuery) -> Result<PreparedQuery, HttpError> {
+fn shown(api: &Api, request: &Request, query: PreparedQuery) -> Result<PreparedQuery, HttpError> {
+    may_use_unnamed(api, request, &query, Access::Read)?;
     may_read(request, &query)?;
     Ok(if manages_acls(request) { query } else { query.without_token() })
 }
@@ -126,6 +127,19 @@ fn may(request: &Request, query: &PreparedQuery, access: Access) -> Result<(), H
     Ok(request.caller.check(Resource::Query(name), access)?)
 }
 
+/// No rule covers an unnamed query, so a secured cluster at least requires a token for it.
+fn may_use_unnamed(
+    api: &Api,
+    request: &Request,
+    query: &PreparedQuery,
+    access: Access,
+) -> Result<(), HttpError> {
+    if query.ruled_name().is_some() {
+        return Ok(());
+    }
+    super::security::require_token(api, &request.caller, Resource::Query(""), access)
+}
+
 /// Like [`may`], for a query from the catalog, whose name may be hidden from the caller.
 fn may_access_stored(request: &Request, query: &PreparedQuery, access: Access) -> Result<(), HttpError> {
     let Some(name) = query.ruled_name() else { return Ok(()) };
@@ -137,7 +151,9 @@ async fn may_change(api: &Api, request: &Request, id: &str) -> Result<bool, Http
     let catalog =
         api.knowing(request, |catalog| catalog.table::<PreparedQueries>().get(id).is_some()).await?;
     let present = catalog.table::<PreparedQueries>().get(id);
-    present.map_or(Ok(false), |query| may_access_stored(request, query, Access::Write).map(|()| true))
+    let Some(query) = present else { return Ok(false) };
+    may_use_unnamed(api, request, query, Access::Write)?;
+    may_access_stored(request, query, Access::Write).map(|()| true)
 }
 
 /// With ACLs, rejects a write that refers to an unknown object, with the error that the leader would return.
@@ -161,6 +177,7 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, 
         let text = "ID must be empty when creating a new prepared query";
         return Err(HttpError::Internal(text.to_owned()));
     }
+    may_use_unnamed(api, request, &query, Access::Write)?;
     may(request, &query, Access::Write)?;
     let has_session = check(api, request, &query).await?;
     refuse_unknown(request, has_session, PreparedQueryError::UnknownSession(query.session.clone()))?;
@@ -174,6 +191,7 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, 
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
     let query = PreparedQuery { id: id.to_owned(), ..definition::decode(&request.json()?)? };
+    may_use_unnamed(api, request, &query, Access::Write)?;
     may(request, &query, Access::Write)?;
     let exists = may_change(api, request, id).await?;
     let has_session = check(api, request, &query).await?;
@@ -292,7 +310,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse,
         may_read(request, stored)?;
     }
     let Some(query) = resolve(&read.whole, request)? else { return Ok(not_found()) };
-    let query = shown(request, query)?;
+    let query = shown(api, request, query)?;
     Ok(ApiResponse::value(&Explained { query: &query, meta: Meta::of(&read) })?.meta(read.meta))
 }
 

@@ -119,7 +119,7 @@ impl Api {
                 freshness = self.agent.consensus.barrier(options.mode).await?;
             }
         }
-        self.snapshot(request, &subject, index, &options, freshness).await
+        Ok(self.snapshot(request, &subject, index, &options, freshness))
     }
 
     /// Like [`Api::read`], but with `?cached` reads the local replica without contacting the leader. The
@@ -150,7 +150,7 @@ impl Api {
             source = Source::Fetched;
             self.wait(request, &subject, &options, &index).await;
         }
-        let read = self.snapshot(request, &subject, index, &options, consensus.freshness()).await?;
+        let read = self.snapshot(request, &subject, index, &options, consensus.freshness());
         Ok(Read { source: Some(source), ..read })
     }
 
@@ -169,22 +169,17 @@ impl Api {
     }
 
     /// Takes one catalog snapshot for both the index and the body.
-    async fn snapshot(
+    fn snapshot(
         &self,
         request: &Request,
         subject: &Subject,
         index: impl Fn(&Catalog) -> u64,
         options: &ReadOptions,
         freshness: Freshness,
-    ) -> Result<Read, HttpError> {
+    ) -> Read {
         let replica = &self.agent.replica;
-        let Reading { mut catalog, index, hides } = if options.index > 0 && request.caller.is_restricted() {
-            // The token may have been revoked during the wait.
-            let caller = self.agent.acl.caller(request.caller.secret().clone()).await?;
-            caller.read(replica, subject, options.index, index)
-        } else {
-            request.caller.read(replica, subject, options.index, index)
-        };
+        let Reading { mut catalog, index, hides } =
+            request.caller.read(replica, subject, options.index, index);
         request.hide(|| hides);
         let whole = catalog.whole().clone();
         // For other selections, `hides` does not cover every row.
@@ -194,7 +189,7 @@ impl Api {
             (catalog, is_complete) = (Readable::new(Arc::default(), None, &Selection::Nothing), false);
         }
         let meta = ReadMeta { index, freshness, consistency: Some(options.mode) };
-        Ok(Read { catalog, whole, is_complete, meta, source: None })
+        Read { catalog, whole, is_complete, meta, source: None }
     }
 
     /// Builds the response for a listing. `encode` runs only if the body is not cached. Bodies that depend on the

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::acl::{Access, Resource};
+use corediscover_model::acl::{Access, Resource, SecurityMode};
 use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
 use corediscover_model::catalog::{Catalog, Command, Reply, TableCommand};
 use corediscover_model::reboot::{Denial, alarm, decide, is_over};
@@ -106,10 +106,28 @@ async fn give_back(api: &Api, request: &Request) -> Result<Result<(), Denial>, H
 }
 
 /// Rejects a caller who may not write the node that is to reboot. FleetLock clients cannot send a token, so a
-/// machine's request to its own agent uses the agent's token.
+/// machine's request to its own agent uses the agent's token. A secured cluster allows that request only with
+/// `acl.anonymous_reboot_lock`.
 async fn check(api: &Api, request: &Request, node: &str) -> Result<(), HttpError> {
     let is_here = request.client.is_none_or(|client| client.to_canonical().is_loopback());
     let is_itself = is_here && node == api.agent.identity.node_name && request.caller.secret().is_empty();
+    if is_itself && api.agent.acl.security_mode() == SecurityMode::On {
+        if api.agent.acl.allows_anonymous_reboot_lock()
+            || request.caller.allows(Resource::Node(node), Access::Write)
+        {
+            return Ok(());
+        }
+        return Err(HttpError::Forbidden(
+            "Permission denied: the reboot lock needs a token in a secured cluster. For a client that cannot send \
+             one, such as Zincati, set `acl.anonymous_reboot_lock = true` on this agent",
+        ));
+    }
+    if let Some(auditor) = request.caller.auditor()
+        && is_itself
+        && !api.agent.acl.allows_anonymous_reboot_lock()
+    {
+        auditor.note_requirement(Resource::Node(node), Access::Write);
+    }
     let agent = if is_itself { Some(api.agent.acl.own(TokenKind::Agent).await?) } else { None };
     let caller = agent.as_ref().unwrap_or(&request.caller);
     Ok(caller.check(Resource::Node(node), Access::Write)?)

@@ -1,6 +1,6 @@
 //! `/v1/agent/service` and `/v1/agent/check`: registrations at this agent, TTL updates, maintenance mode.
 
-use corediscover_model::acl::{Access, Resource};
+use corediscover_model::acl::{Access, Resource, SecurityMode};
 use corediscover_model::api::{agent as rows, decode_check, decode_service};
 use corediscover_model::catalog::{Service, Status};
 use corediscover_model::sync::CheckRegistration;
@@ -58,6 +58,12 @@ impl LocalAuthorizer<'_> {
     /// Rejects a registration that would take over a reserved id or another owner's check, or that exceeds a
     /// limit.
     fn admit(&self, service: Option<&Service>, checks: &[CheckRegistration]) -> Result<(), HttpError> {
+        // The sync does not check tokens in this mode, and a client can delay its body for a long time.
+        if !self.request.caller.is_restricted() && self.api.agent.acl.security_mode() == SecurityMode::On {
+            return Err(HttpError::Forbidden(
+                "Permission denied: this agent was secured during the request; send it again with a token",
+            ));
+        }
         let catalog = self.api.agent.replica.snapshot();
         let vet = CatalogAuthorizer { caller: &self.request.caller, catalog: &catalog };
         service.map_or(Ok(()), |service| vet.reserved_service(service))?;

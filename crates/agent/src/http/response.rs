@@ -208,6 +208,14 @@ impl ApiResponse {
         self
     }
 
+    /// Raises the index of a read to `lowest`.
+    pub(super) fn index_at_least(mut self, lowest: u64) -> Self {
+        if let Some(meta) = &mut self.meta {
+            meta.index = meta.index.max(lowest);
+        }
+        self
+    }
+
     /// Omits the index, because this response does not support blocking queries.
     pub(super) fn without_index(mut self) -> Self {
         self.hides_index = true;

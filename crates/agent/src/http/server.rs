@@ -26,8 +26,8 @@ use super::request::{BlockingLimits, Query, Request};
 use super::request_log::LoggedRequest;
 use super::response::{ApiResponse, Body, deny_by_default};
 use super::router::{Route, Target, find};
-use super::{Api, Settings, browser, cache, https, not_found, refusal, ui};
-use crate::acl::Caller;
+use super::{Api, Settings, browser, https, not_found, refusal, ui};
+use crate::acl::{Caller, Denied, Peer};
 use crate::connection_limits::{self, Connections};
 use crate::handle::AgentHandle;
 
@@ -131,7 +131,7 @@ pub async fn run(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let limits = settings.limits.clone();
-    let api = Arc::new(Api { agent, settings, cache: cache::Listings::default(), stop: stop.clone() });
+    let api = Arc::new(Api::new(agent, settings, stop.clone()));
     let open = Connections::default();
     let (mut failed, mut refused) = (0_u64, 0_u64);
     // Connection tasks are joined here, so that open requests can complete during shutdown.
@@ -157,7 +157,7 @@ pub async fn run(
                 }
                 tokio::time::sleep(if closed_one { CLOSE_PAUSE } else { ACCEPT_PAUSE }).await;
             }
-            Ok(Stream::Tcp { stream, peer, tls, loopback_port }) => {
+            Ok(Stream::Tcp { stream, peer, ends, tls, loopback_port }) => {
                 let Some(slot) = open.admit(Some(peer), limits.share_of(peer), limits.connections) else {
                     refused += 1;
                     if refused.is_power_of_two() {
@@ -174,20 +174,21 @@ pub async fn run(
                 let (api, stop) = (api.clone(), stop.child_token());
                 let handshake_timeout = limits.handshake_deadline;
                 match tls {
-                    None => connections.spawn(serve(api, stream, slot, loopback_port, stop)),
+                    None => connections.spawn(serve(api, stream, slot, ends, loopback_port, stop)),
                     Some(tls) => connections.spawn(async move {
                         let handshake =
                             Box::pin(https::handshake(stream, &tls, handshake_timeout, &slot, &stop));
                         if let Some(stream) = handshake.await {
                             // The certificate binds the host name, so DNS rebinding does not work here.
-                            serve(api, stream, slot, None, stop).await;
+                            serve(api, stream, slot, ends, None, stop).await;
                         }
                     }),
                 };
             }
             Ok(Stream::Unix(stream)) => {
                 if let Some(slot) = open.admit(None, connection_limits::ALL, limits.connections) {
-                    connections.spawn(serve(api.clone(), stream, slot, None, stop.child_token()));
+                    let peer = Peer::Unix { uid: stream.peer_cred().ok().map(|owner| owner.uid()) };
+                    connections.spawn(serve(api.clone(), stream, slot, peer, None, stop.child_token()));
                 }
             }
         }
@@ -233,6 +234,7 @@ impl Api {
         &self,
         request: hyper::Request<Incoming>,
         client: Option<IpAddr>,
+        peer: &Peer,
         loopback_port: Option<u16>,
     ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
@@ -242,7 +244,7 @@ impl Api {
                 Ok(browser::check(&head.method, &head.headers, loopback_port, &self.settings)?)
             });
         let answer = match allowed {
-            Ok(()) => self.direct(&mut head, body, client).await,
+            Ok(()) => self.direct(&mut head, body, client, peer).await,
             Err(error) => self.skip(&head, body).await.err().unwrap_or(error).answer(),
         };
         let mut response = answer.into_response();
@@ -257,13 +259,19 @@ impl Api {
     }
 
     /// Routes a request.
-    async fn direct(&self, head: &mut Parts, body: Incoming, client: Option<IpAddr>) -> ApiResponse {
+    async fn direct(
+        &self,
+        head: &mut Parts,
+        body: Incoming,
+        client: Option<IpAddr>,
+        peer: &Peer,
+    ) -> ApiResponse {
         let begin = Instant::now();
         let method = head.method.as_str();
         let answer = match find(method, head.uri.path()) {
             Target::Route(route, rest) => {
                 let rest = rest.into_owned();
-                let answer = self.admit(route, head, rest, body, client).await;
+                let answer = self.admit(route, head, rest, body, client, peer).await;
                 route.timer().record(begin.elapsed());
                 return answer;
             }
@@ -290,6 +298,7 @@ impl Api {
         rest: String,
         body: Incoming,
         client: Option<IpAddr>,
+        peer: &Peer,
     ) -> ApiResponse {
         let Some(query) = Query::parse(head.uri.query().unwrap_or("")) else {
             let error = HttpError::invalid("Invalid query parameters");
@@ -297,8 +306,13 @@ impl Api {
         };
         let token = || token_of(&query, &head.headers);
         let caller = match self.admitted_by_cluster(route, &rest, &query, token).await {
-            Ok(caller) => caller,
-            Err(error) => return refusal(route, &self.skip(head, body).await.err().unwrap_or(error)),
+            Ok(caller) => self.audited(caller, route, peer, &head.headers),
+            Err(error) => {
+                if route.takes_snapshot() && matches!(error, HttpError::Denied(Denied::Lacks(_))) {
+                    Box::pin(self.audit_refused_snapshot(token(), route, peer, &head.headers)).await;
+                }
+                return refusal(route, &self.skip(head, body).await.err().unwrap_or(error));
+            }
         };
         let body = if head.method != Method::GET && !body.is_end_stream() {
             match self.body(route, &caller, body).await {

@@ -115,6 +115,9 @@ fn too_large() -> String {
 /// Whether an operation reads a prefix under which the caller may read no key.
 fn is_unreadable_tree(request: &Request, op: &TxnOp) -> bool {
     let TxnOp::KvRead(KvRead::GetTree(prefix)) = op else { return false };
+    if let Some(auditor) = request.caller.auditor().filter(|auditor| !auditor.strict.may_read_under(prefix)) {
+        auditor.note_listing(Resource::Key(prefix));
+    }
     request.caller.permissions().is_some_and(|may| !may.may_read_under(prefix))
 }
 
@@ -133,9 +136,13 @@ fn is_known(catalog: &Catalog, op: &TxnOp) -> bool {
 /// operation.
 fn keep_readable(request: &Request, result: &mut TxnAnswer) {
     let count = result.rows.len();
+    let reads = |resource: Resource<'_>| {
+        request.caller.audit(resource, Access::Read);
+        request.caller.allows(resource, Access::Read)
+    };
     result.rows.retain(|row| match row {
-        TxnRow::Kv(entry) => request.caller.allows(Resource::Key(&entry.key), Access::Read),
-        TxnRow::Node(node) => request.caller.allows(Resource::Node(&node.node), Access::Read),
+        TxnRow::Kv(entry) => reads(Resource::Key(&entry.key)),
+        TxnRow::Node(node) => reads(Resource::Node(&node.node)),
         TxnRow::Service(_) | TxnRow::Check(_) => true,
     });
     request.hide(|| result.rows.len() < count);

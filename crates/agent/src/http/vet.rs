@@ -152,11 +152,31 @@ impl CatalogAuthorizer<'_> {
     /// Whether an already authorized registration contains only an unchanged node that the caller may not
     /// write.
     pub(super) fn only_repeats_node(&self, wanted: &Registration) -> bool {
-        wanted.service.is_none() && wanted.checks.is_empty() && self.node(&wanted.node.node).is_err()
+        wanted.service.is_none()
+            && wanted.checks.is_empty()
+            && !names_of(self.catalog, &wanted.node.node)
+                .all(|name| self.caller.allows(Resource::Node(name), Access::Write))
+    }
+
+    /// The name of the service that a deregistration removes, or whose check it removes.
+    fn owning_service(&self, wanted: &Deregistration) -> Option<&str> {
+        let id = match &wanted.service_id {
+            Some(id) => id,
+            None => &self.catalog.node(&wanted.node)?.checks.get(wanted.check_id.as_deref()?)?.service_id,
+        };
+        self.service_name(&wanted.node, id)
     }
 
     /// Authorizes a deregistration. Write access to a node allows removing everything on it.
     pub(super) fn deregistration(&self, wanted: &Deregistration) -> Result<(), HttpError> {
+        // The service's permission is sufficient, so an audit must not ask for the node's.
+        if let Some(auditor) = self.caller.auditor()
+            && let Some(service) = self.owning_service(wanted)
+            && !auditor.strict.allows(Resource::Node(&wanted.node), Access::Write)
+            && self.stored_service(service).is_ok()
+        {
+            return Ok(());
+        }
         let Err(denied) = self.node(&wanted.node) else { return Ok(()) };
         match (&wanted.service_id, &wanted.check_id) {
             (Some(id), _) => {

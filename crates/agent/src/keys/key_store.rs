@@ -92,7 +92,7 @@ impl KeyStore {
     /// this machine has just joined through a bootstrap store.
     ///
     /// # Errors
-    /// If the file is damaged or cannot be read.
+    /// If the file is damaged or cannot be read, or the agent runs with `-secure` and has no key.
     pub(crate) fn open(
         settings: &Settings,
         disk: Arc<dyn Disk>,
@@ -113,7 +113,16 @@ impl KeyStore {
         };
         // A machine that joins a cluster adopts the cluster's keyring, whatever it had before.
         let ring = known.cloned().or(own);
-        let store = Self { disk, path, given, demanded: encrypt.demanded, keys: ClusterKeys::default() };
+        let secure = settings.acl.settings.secure;
+        if secure && ring.is_none() {
+            return Err(fault(
+                "-secure needs a cluster key, because any machine could otherwise join and become a server",
+                "pass the key with -encrypt-file FILE. For a new cluster, create the file with `(umask 077; \
+                 corediscover keygen > FILE)`; otherwise copy the output of `corediscover keyring -print` from a member",
+            ));
+        }
+        let demanded = if secure { Some(true) } else { encrypt.demanded };
+        let store = Self { disk, path, given, demanded, keys: ClusterKeys::default() };
         if let Some(ring) = ring {
             if let Some(key) = &encrypt.key
                 && ring.get(key.id()).is_none()

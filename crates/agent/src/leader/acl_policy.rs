@@ -1,5 +1,6 @@
 //! The leader's task that writes the ACL policy to the log once all servers agree on it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use corediscover_model::sync::servers::ServerMember;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::MembersReceiver;
+use super::{MembersReceiver, while_leading};
 use crate::handle::{Consensus, ReadMode, Replica, Topic};
 
 /// Polling interval while a server's configuration differs from the policy. Raft membership changes send no
@@ -28,24 +29,19 @@ pub(crate) struct AclPolicyTask {
 impl AclPolicyTask {
     /// Runs until `stop` is cancelled, and writes only while `leading` is true.
     pub(crate) async fn run(
-        mut self,
-        mut leading: watch::Receiver<bool>,
+        self,
+        leading: watch::Receiver<bool>,
         stop: CancellationToken,
     ) -> anyhow::Result<()> {
-        loop {
-            let leads = *leading.borrow_and_update();
-            tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                Ok(()) = leading.changed() => {}
-                () = self.lead(), if leads => {}
-            }
-        }
+        stop.run_until_cancelled(while_leading(leading, || self.lead())).await;
+        Ok(())
     }
 
-    async fn lead(&mut self) {
+    async fn lead(&self) -> Infallible {
+        let mut gossip = self.members.clone();
         let mut table = self.replica.watch(Topic::Table(AclEnforcement::NAME));
         loop {
-            let members = self.members.borrow_and_update().clone();
+            let members = gossip.borrow_and_update().clone();
             let current = policy(&self.replica.load());
             let mut announced = members.servers().filter_map(|server| configured(server, true));
             let differs = announced.any(|announced| announced != current);
@@ -54,7 +50,7 @@ impl AclPolicyTask {
             }
             tokio::select! {
                 () = table.changed() => {}
-                Ok(()) = self.members.changed() => {}
+                Ok(()) = gossip.changed() => {}
                 () = tokio::time::sleep(POLL), if differs => {}
             }
         }

@@ -6,11 +6,13 @@
 mod acl;
 mod acl_policy;
 mod dead_nodes;
+mod security;
 #[cfg(test)]
 mod tests;
 mod tombstones;
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +30,7 @@ pub use self::acl::AclDuty;
 pub(super) use self::acl_policy::AclPolicyTask;
 pub use self::dead_nodes::follow_dead_nodes;
 pub(crate) use self::dead_nodes::{Connectivity, follow_dead_nodes_with};
+pub(super) use self::security::SecurityTask;
 use self::tombstones::Tombstones;
 use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
@@ -53,6 +56,22 @@ pub struct Settings {
     pub datacenter: String,
     /// The initial autopilot configuration, for a cluster that has none.
     pub autopilot: Autopilot,
+}
+
+/// Starts `task` whenever this server becomes the leader, and cancels it when the server loses leadership.
+async fn while_leading<F: Future<Output = Infallible>>(
+    mut leading: watch::Receiver<bool>,
+    task: impl Fn() -> F,
+) -> Infallible {
+    loop {
+        let leads = *leading.borrow_and_update();
+        tokio::select! {
+            biased;
+            Ok(()) = leading.changed() => {}
+            never = task(), if leads => match never {},
+            else => return std::future::pending().await,
+        }
+    }
 }
 
 /// Starts the leader's tasks. They act only while `leading` is true.

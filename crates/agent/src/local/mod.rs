@@ -18,6 +18,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod unchecked;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -2,12 +2,15 @@
 //! token.
 //!
 //! The node's row and removals need no token, because a cluster member may always maintain its own rows.
+//!
+//! In a secured cluster, the check at registration is the only one. Services would otherwise keep their last status
+//! forever if they were registered before the cluster was secured, or with a machine token that has been replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_model::acl::{Access, Resource, Secret, SecurityMode};
 use corediscover_model::catalog::{Check, Command};
 use parking_lot::Mutex;
 
@@ -18,7 +21,7 @@ use crate::acl::{Acl, Caller, Denied, TokenKind};
 /// Filters the sync's commands by ACLs.
 pub(super) struct SyncAuthorizer {
     shared: Arc<Shared>,
-    acl: Acl,
+    pub(super) acl: Acl,
     /// The blocked services and checks that were already logged, so that each is logged once and not every
     /// minute.
     logged: Mutex<BTreeSet<String>>,
@@ -43,7 +46,9 @@ impl SyncAuthorizer {
             self.is_undecided.store(true, Ordering::Relaxed);
             return Vec::new();
         }
-        if !self.acl.is_in_force() {
+        let is_authorized =
+            self.acl.security_mode() != SecurityMode::Off && !self.acl.has_unchecked_registrations();
+        if is_authorized || !self.acl.is_in_force() {
             return commands;
         }
         let mut permitted = Vec::new();
@@ -132,6 +137,12 @@ pub(super) async fn caller_of(acl: &Acl, (token, source): (Secret, Source)) -> R
     if token.is_empty() && source == Source::Configuration {
         acl.own(TokenKind::ConfigFileServiceRegistration).await
     } else {
-        acl.caller(token).await
+        match acl.caller(token).await {
+            // The registration outlives its token, so an alias check must keep following its target.
+            Err(Denied::NotFound) if acl.security_mode() != SecurityMode::Off => {
+                acl.own(TokenKind::Default).await
+            }
+            resolved => resolved,
+        }
     }
 }

@@ -182,6 +182,13 @@ impl State {
         Some((registration.token.clone(), check.source))
     }
 
+    /// Like [`State::token_of_check`], but a check from the API does not inherit from a configured service.
+    pub(super) fn own_token_of_check(&self, check_id: &str) -> Option<(Secret, Source)> {
+        let source = self.checks.get(check_id)?.source;
+        self.token_of_check(check_id)
+            .map(|token| if token.1 == source { token } else { (Secret::default(), source) })
+    }
+
     /// Saves a service with its checks, and the checks in `named`, for [`State::put_back`].
     pub(super) fn capture(&self, service_id: &str, named: &BTreeSet<&str>) -> Rollback {
         let mut ids: BTreeSet<String> = self.checks_of(service_id).into_iter().collect();

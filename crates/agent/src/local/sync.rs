@@ -115,6 +115,7 @@ impl Sync {
         if is_full {
             self.consensus.barrier(ReadMode::Default).await?;
         }
+        super::unchecked::remove_denied(&self.shared, &self.permits.acl, &self.replica).await?;
         for _ in 0..ROUNDS_MAX {
             let dirty = self.shared.state.lock().take_dirty();
             if dirty.is_empty() {

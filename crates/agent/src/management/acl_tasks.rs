@@ -8,10 +8,10 @@ use corediscover_host::tasks::Spawner;
 use tokio::sync::watch;
 
 use crate::AgentState;
-use crate::acl::{Acl, PolicyFile, Setup};
+use crate::acl::{Acl, MachineTokenTask, PolicyFile, Setup};
 use crate::config::{Settings, remember_acls};
 use crate::formation::cluster_node::RunningNode;
-use crate::leader::{AclDuty, AclPolicyTask};
+use crate::leader::{AclDuty, AclPolicyTask, SecurityTask};
 
 /// Creates the agent's ACLs and starts their tasks.
 pub(crate) fn start(
@@ -19,11 +19,15 @@ pub(crate) fn start(
     policy_file: PolicyFile,
     settings: &Settings,
     node: &RunningNode,
+    node_id: &str,
     spawner: &Spawner,
 ) -> anyhow::Result<Acl> {
     let (replica, consensus) = (setup.replica.clone(), setup.consensus.clone());
     let acl = Acl::of_member(setup, &policy_file)?;
     let stop = || spawner.stop_token();
+    if let Some(task) = MachineTokenTask::open(&acl, node_id, settings.data_dir.as_deref())? {
+        spawner.start("machine tokens", task.run(stop()));
+    }
     let own = settings.clone();
     spawner.start("acl", acl.clone().keep_up(move || remember_acls(&own), stop()));
     spawner
@@ -36,9 +40,15 @@ pub(crate) fn start(
         members: node.gossip.changes(),
     };
     spawner.start("acl policy duty", duty.run(leading.clone(), stop()));
+    let duty = SecurityTask {
+        replica: replica.clone(),
+        consensus: consensus.clone(),
+        members: node.gossip.changes(),
+    };
+    spawner.start("security duty", duty.run(leading.clone(), stop()));
 
     let own = &settings.acl.settings;
-    let management = own.tokens.initial_management.clone().filter(|_| own.enabled);
+    let management = own.tokens.initial_management.clone().filter(|_| own.enabled || own.secure);
     let duty = AclDuty { management, replica, consensus, platform: Arc::new(HostPlatform) };
     let (gate, stop) = (acl.clone(), stop());
     spawner.start("acl duty", async move {

@@ -372,6 +372,9 @@ impl CommandHandler for AutopilotTask {
                 Ok(OrderReply::Done)
             }
             Order::Renew(session) => Ok(OrderReply::Renewed(self.context.sessions.renew(&session)?)),
+            Order::VerifyLogin { .. } | Order::CheckSigningKeys { .. } => {
+                Err(OrderError::Refused("autopilot does not verify logins".to_owned()))
+            }
         }
     }
 }
@@ -387,7 +390,12 @@ fn too_old(servers: &[String]) -> String {
 /// for a change that the leader cannot complete.
 fn decides(order: &Order) -> bool {
     match order {
-        Order::Report | Order::Standing { .. } | Order::Transfer(_) | Order::Renew(_) => false,
+        Order::Report
+        | Order::Standing { .. }
+        | Order::Transfer(_)
+        | Order::Renew(_)
+        | Order::VerifyLogin { .. }
+        | Order::CheckSigningKeys { .. } => false,
         Order::Depart { .. } | Order::Retire(_) | Order::Replace { .. } | Order::Want(_) => true,
     }
 }

@@ -1,10 +1,12 @@
 //! Batches reads of single KV entries. Reads that are ready at the same time go to the server in one request,
 //! because a request costs more than the read itself.
 
+use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-use corediscover_model::catalog::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
+use corediscover_model::catalog::tables::acl::Authorization;
+use corediscover_model::catalog::{KvAnswer, KvQuery, ServerAnswer, ServerQuery, ServerRows};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
@@ -12,8 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Inner;
-use crate::handle::{NoLeader, ReadMode, ServerRead};
-use crate::rpc::messages::{KvReadAnswer, ServerReadAnswer};
+use crate::handle::{Freshness, NoLeader, ReadMode, ServerRead};
 
 /// Capacity of the read queue. Further reads wait until there is room.
 pub(super) const WAITING_MAX: usize = 4096;
@@ -28,16 +29,31 @@ const GATHERING_MAX: Duration = Duration::from_millis(2);
 pub(super) struct Waiter {
     query: KvQuery,
     mode: ReadMode,
-    answer: oneshot::Sender<KvReadAnswer>,
+    tokens: Vec<Authorization>,
+    /// Receives `None` if the server refused one of the batch's tokens.
+    answer: oneshot::Sender<Option<(KvAnswer, Freshness)>>,
 }
 
 impl Inner {
-    /// Reads a KV entry, batched with concurrent reads.
-    pub(super) async fn read_key(&self, query: KvQuery, mode: ReadMode) -> ServerReadAnswer {
+    /// Reads a KV entry, batched with concurrent reads. Returns `None` if the read must be sent alone, because it
+    /// is of another kind or because a token in its batch has changed.
+    pub(super) async fn read_in_batch(
+        &self,
+        read: &ServerRead,
+    ) -> Result<Option<(ServerAnswer, Freshness)>, NoLeader> {
+        let (tokens, query) = match &read.query {
+            ServerQuery::Authorized(tokens, query) => (tokens.clone(), &**query),
+            query => (Vec::new(), query),
+        };
+        let (ServerQuery::Keys(query @ KvQuery::Get { .. }), None) = (query, read.blocking) else {
+            return Ok(None);
+        };
         let (answer, answered) = oneshot::channel();
-        self.key_reads.send(Waiter { query, mode, answer }).await.map_err(|_| NoLeader)?;
-        let (found, freshness) = answered.await.map_err(|_| NoLeader)??;
-        Ok((ServerAnswer { index: found.index, rows: ServerRows::Keys(found.rows) }, freshness))
+        let waiter = Waiter { query: query.clone(), mode: read.mode, tokens, answer };
+        self.key_reads.send(waiter).await.map_err(|_| NoLeader)?;
+        Ok(answered.await.map_err(|_| NoLeader)?.map(|(found, freshness)| {
+            (ServerAnswer { index: found.index, rows: ServerRows::Keys(found.rows) }, freshness)
+        }))
     }
 }
 
@@ -111,8 +127,19 @@ async fn ask(inner: Weak<Inner>, mode: ReadMode, mut waiters: Vec<Waiter>, numbe
     while !waiters.is_empty() {
         let Some(inner) = inner.upgrade() else { break };
         let queries = waiters.iter().map(|waiter| waiter.query.clone()).collect();
-        let read = ServerRead::new(ServerQuery::Together(queries), mode);
+        let tokens: BTreeSet<_> = waiters.iter().flat_map(|waiter| &waiter.tokens).copied().collect();
+        let mut query = ServerQuery::Together(queries);
+        if !tokens.is_empty() {
+            query = ServerQuery::Authorized(tokens.into_iter().collect(), Box::new(query));
+        }
+        let read = ServerRead::new(query, mode);
         let Ok((answer, freshness)) = inner.read_at_server(&read).await else { break };
+        if matches!(answer.rows, ServerRows::TokenChanged(_)) {
+            for waiter in waiters {
+                drop(waiter.answer.send(None));
+            }
+            break;
+        }
         let found = answer.rows.into_together();
         if found.is_empty() {
             break;
@@ -120,7 +147,7 @@ async fn ask(inner: Weak<Inner>, mode: ReadMode, mut waiters: Vec<Waiter>, numbe
         let count = found.len().min(waiters.len());
         for (waiter, found) in waiters.drain(..count).zip(found) {
             // The reader may have gone away.
-            drop(waiter.answer.send(Ok((found, freshness))));
+            drop(waiter.answer.send(Some((found, freshness))));
         }
     }
     number

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::catalog::{Command, KvQuery, Reply, ServerAnswer, ServerQuery};
+use corediscover_model::catalog::{Command, Reply, ServerAnswer};
 use corediscover_model::protocol;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -316,11 +316,9 @@ impl Consensus for Client {
     }
 
     async fn read(&self, read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
-        match read.query {
-            ServerQuery::Keys(query @ KvQuery::Get { .. }) if read.blocking.is_none() => {
-                Ok(self.inner.read_key(query, read.mode).await?)
-            }
-            _ => self.inner.read_at_server(&read).await,
+        match self.inner.read_in_batch(&read).await? {
+            Some(answer) => Ok(answer),
+            None => self.inner.read_at_server(&read).await,
         }
     }
 

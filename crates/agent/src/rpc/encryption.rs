@@ -16,6 +16,7 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
 use super::RpcError;
+use super::rejections::Rejections;
 use crate::handle::{ClusterKeys, Keys};
 
 /// The name in self-signed certificates. It is never verified.
@@ -117,6 +118,7 @@ struct Shared {
     made: OnceLock<SelfSigned>,
     /// The last logged failure for each machine.
     complaints: Mutex<BTreeMap<IpAddr, String>>,
+    rejections: Rejections,
 }
 
 /// TLS with a self-signed certificate. It only encrypts; the cluster key authenticates the peer.
@@ -136,6 +138,11 @@ impl Encryption {
     /// Uses these certificates for all connections from now on.
     pub fn set_certificates(&self, certificates: Option<Certificates>) {
         self.0.certificates.send_replace(certificates.map(Arc::new));
+        self.0.rejections.clear();
+    }
+
+    pub(crate) fn rejections(&self) -> &Rejections {
+        &self.0.rejections
     }
 
     /// The security policy for a connection that starts now.

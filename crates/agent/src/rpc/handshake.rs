@@ -40,6 +40,7 @@ pub(super) async fn connect(address: SocketAddr, identity: &Identity) -> Result<
         call_plain(address, identity).await
     };
     let met = met.and_then(|met| identity.check(&met.peer).map(|()| met));
+    encryption.rejections().record(address, met.as_ref().err());
     encryption.note(address.ip(), met.as_ref().err());
     met
 }

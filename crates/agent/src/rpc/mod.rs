@@ -19,6 +19,7 @@ mod listener;
 pub mod messages;
 #[cfg(test)]
 pub(crate) mod recorded;
+mod rejections;
 mod server_read;
 #[cfg(test)]
 mod tests;

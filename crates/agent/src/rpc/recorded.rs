@@ -6,14 +6,18 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_model::catalog::{Catalog, CatalogError, KvAnswer, KvEntry, KvQuery, KvRows, Reply};
+use corediscover_model::acl::Secret;
+use corediscover_model::catalog::tables::acl::{AclRevisions, Authorization, ChangedTokens, TokenChanged};
+use corediscover_model::catalog::{
+    Catalog, CatalogError, Command, KvAnswer, KvEntry, KvQuery, KvRows, Reply, ServerQuery, ServerRows,
+};
 use corediscover_model::election::{BirthReply, BirthRequest};
 use corediscover_model::names::ClusterId;
 use corediscover_model::protocol;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::frame::{read, reader};
+use super::frame::{Frame, KIND_ANSWER, KIND_MORE, read, reader};
 use super::messages::{
     FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
     ProposeAnswer, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
@@ -21,7 +25,7 @@ use super::messages::{
 use super::{Hello, Method, RemoteError, decode, encode};
 use crate::handle::{
     Blocking, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
-    ProposeError, ReadMode, ServerSelector,
+    ProposeError, ReadMode, ServerRead, ServerSelector,
 };
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
@@ -240,4 +244,37 @@ fn operator_commands_and_reports_keep_the_format_of_the_first_release() {
         (ConsensusState::Follower, 2, Some("m2"))
     );
     assert_eq!((status.last_log_index, status.last_log_term, status.peers.len()), (22, Some(2), 5));
+}
+
+#[test]
+fn token_checks_keep_the_format_of_protocol_5() {
+    #[track_caller]
+    fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, wanted: &T) {
+        let bytes = recorded_by(5, name);
+        assert_eq!(decode::<T>(&bytes).unwrap(), *wanted, "{name}");
+        assert_eq!(encode(wanted).unwrap(), bytes, "{name}");
+    }
+    let token = Authorization { secret: Secret::default().hash(), index: 7 };
+    let refusal = TokenChanged { revision: 9 };
+    check("log/authorized", &Command::Authorized(token, Box::new(Command::KvReap { before: 3 })));
+    check("rpc/propose.answer.token-changed", &ProposeAnswer::Err(ProposeError::Rejected(refusal.into())));
+    let query = ServerQuery::Authorized(vec![token], Box::new(ServerQuery::Snapshot));
+    check("rpc/read.authorized", &ServerRead::new(query, ReadMode::Default));
+    check("rpc/read.rows.token-changed", &ServerRows::TokenChanged(refusal));
+    let tokens = ChangedTokens { all: true, groups: [token.secret.group()].into() };
+    let command = tokens.command().unwrap();
+    check("rpc/follow.acl-revisions", &FollowEvent::Commands(vec![(9, encode(&command).unwrap())]));
+    let mut catalog = Catalog::default();
+    catalog.apply(1, &Command::Protocol { number: 5 });
+    catalog.apply(9, &command);
+    check("table-acl-revisions", catalog.table::<AclRevisions>());
+}
+
+#[tokio::test]
+async fn split_response_keeps_the_frames_of_protocol_4() {
+    let bytes = recorded_by(4, "rpc/split-response");
+    let mut frames = reader(&bytes[..]);
+    for (kind, body) in [(KIND_MORE, "first"), (KIND_ANSWER, "last")] {
+        assert_eq!(read(&mut frames).await.unwrap(), Some(Frame { id: 1, kind, body: body.into() }));
+    }
 }

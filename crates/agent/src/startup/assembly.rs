@@ -28,6 +28,7 @@ use crate::consensus::Server;
 use crate::dns::{DnsSettings, Strategy};
 use crate::handle::{Consensus, Identity, ReloadRequest, Replica};
 use crate::join_address::without_credentials;
+use crate::protection::Inspector;
 use crate::{acl, http, local};
 
 /// File that is locked while an agent uses the data directory.
@@ -93,6 +94,7 @@ pub(crate) fn http_settings(
     settings: &Settings,
     open_files_max: u64,
     reload: mpsc::Sender<ReloadRequest>,
+    inspector: Inspector,
 ) -> anyhow::Result<http::Settings> {
     let usual = http::Limits::default();
     let possible = usize::try_from(open_files_max / 2).unwrap_or(usize::MAX);
@@ -123,6 +125,7 @@ pub(crate) fn http_settings(
         headers: http::ResponseHeaders::new(&rules.response_headers)?,
         telemetry: settings.telemetry.clone(),
         reload: Some(reload),
+        inspector,
         ui,
         dns_policy: dns_policy(settings),
         alternative_zone: settings.alt_domain.as_deref().and_then(|domain| domain.parse().ok()),

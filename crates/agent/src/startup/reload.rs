@@ -18,6 +18,7 @@ use crate::handle::ReloadRequest;
 use crate::keys::https::Https;
 use crate::keys::{check_certificates, rpc_certificates};
 use crate::local::LocalState;
+use crate::protection::{Inspector, LoadedFiles};
 use crate::rpc::Encryption;
 use crate::watches::{self, Watches};
 
@@ -35,6 +36,7 @@ pub(crate) struct Parts {
     pub(crate) https: Option<Https>,
     /// TLS for connections to other agents.
     pub(crate) encryption: Encryption,
+    pub(crate) inspector: Inspector,
     /// TLS for checks.
     pub(crate) connectors: Arc<ArcSwap<Connectors>>,
     /// Absent in tests.
@@ -69,7 +71,7 @@ pub(crate) async fn run(
 }
 
 async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
-    let Parts { local, https, encryption, connectors, watches } = parts;
+    let Parts { local, https, encryption, inspector, connectors, watches } = parts;
     let serves_https = https.is_some();
     let reader = source.clone();
     let read = runtime::spawn_blocking(move || {
@@ -81,9 +83,10 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
         let certificates = rpc_certificates::read(&settings)?;
         let of_checks = check_certificates::read(&settings)?;
         let watches = watches::prepare(&settings.watches)?;
-        anyhow::Ok((settings, definitions, (tls, certificates, of_checks), watches))
+        let loaded = LoadedFiles::read(&settings);
+        anyhow::Ok((settings, definitions, (tls, certificates, of_checks, loaded), watches))
     });
-    let (settings, (services, checks), (tls, certificates, of_checks), prepared) =
+    let (settings, (services, checks), (tls, certificates, of_checks, loaded), prepared) =
         read.await.context("reading the configuration was interrupted")??;
     let (services_count, checks_count) = (services.len(), checks.len());
     local.reload(services, checks).await?;
@@ -91,6 +94,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
         https.served.replace(tls);
     }
     encryption.set_certificates(certificates);
+    inspector.set_loaded(loaded);
     connectors.store(Arc::new(of_checks));
     if let Some(watches) = watches {
         watches.set(prepared);
@@ -118,7 +122,7 @@ mod tests {
     use tokio::sync::{oneshot, watch};
     use tokio_util::sync::CancellationToken;
 
-    use super::{Parts, desk, run};
+    use super::{Inspector, Parts, desk, run};
     use crate::config::{Fragment, Settings, Source, read_paths};
     use crate::handle::{Local as _, ReloadRequest};
     use crate::keys::check_certificates;
@@ -164,7 +168,14 @@ mod tests {
             let (requests, receiver) = desk();
             let stop = CancellationToken::new();
             let encryption = Encryption::default();
-            let parts = Parts { local: local.clone(), https: None, encryption, connectors, watches: None };
+            let parts = Parts {
+                local: local.clone(),
+                https: None,
+                encryption,
+                inspector: Inspector::default(),
+                connectors,
+                watches: None,
+            };
             let running = tokio::spawn(run(source.clone(), parts, receiver, stop.clone()));
             Self { file, source, local, level, requests, stop, running, _folder: dir }
         }

@@ -19,6 +19,7 @@ use crate::keys::check_certificates;
 use crate::keys::https::Https;
 use crate::local::LocalState;
 use crate::management::acl_tasks;
+use crate::protection::Inspector;
 use crate::watches::{self, Watches};
 use crate::{Agent, Birth, checks, dns, features, http, rpc, telemetry};
 
@@ -52,7 +53,7 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
     let ClusterNode { settings, node_id, replica, .. } = node;
     let consensus = running.roles.consensus();
     let acl_setup = assembly::acl_setup(&settings, waits_for_acls, &replica, &consensus);
-    let acl = acl_tasks::start(acl_setup, policy_file, &settings, &running, &spawner)?;
+    let acl = acl_tasks::start(acl_setup, policy_file, &settings, &running, &node_id, &spawner)?;
     let local = LocalState::open(assembly::local_settings(&settings, &node_id)?)?;
     let leaving = Leaving::default();
     let mut identity = assembly::identity(&settings, &node_id, &sockets);
@@ -73,7 +74,7 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
         leaving: leaving.clone(),
         history: History::default(),
         keys: keys.clone(),
-        acl,
+        acl: acl.clone(),
     };
     let open_files_max = descriptors::raise_limit();
     local.start(replica.clone(), consensus, agent.acl.clone(), &spawner);
@@ -87,9 +88,17 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
     let watches = Watches::new(http::InProcessApi::new(agent.clone(), spawner.stop_token()), spawner.clone());
     watches.set(watches::prepare(&settings.watches)?);
     let (asks, requests) = reload::desk();
-    let parts = reload::Parts { local: local.clone(), https, encryption, connectors, watches: Some(watches) };
+    let inspector = Inspector::new(&settings, &sockets, encryption.clone());
+    let parts = reload::Parts {
+        local: local.clone(),
+        https,
+        encryption,
+        inspector: inspector.clone(),
+        connectors,
+        watches: Some(watches),
+    };
     tasks.start("reload", reload::run(source, parts, requests, spawner.stop_token()));
-    let http_settings = assembly::http_settings(&settings, open_files_max, asks)?;
+    let http_settings = assembly::http_settings(&settings, open_files_max, asks, inspector)?;
     tasks.start("http", http::run(http, agent, http_settings, spawner.stop_token()));
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let agent = Agent {
@@ -99,6 +108,7 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
         roles: running.roles,
         leaving,
         keys,
+        acl,
         state: running.state,
         sockets,
         _lock: lock,

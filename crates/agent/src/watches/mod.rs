@@ -101,12 +101,13 @@ async fn run(
     stop: CancellationToken,
 ) {
     let mut follower = Follower::new(definition.watch);
+    let token = api.watch_token(definition.token);
     loop {
         let question = follower.question();
         let reply = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            reply = api.get(&question, definition.datacenter.as_deref(), &definition.token) => reply,
+            reply = api.get(&question, definition.datacenter.as_deref(), &token) => reply,
         };
         let answer = Answer { status: reply.status, index: reply.index, body: &reply.body };
         match follower.answered(answer) {

@@ -14,7 +14,7 @@ pub struct Command {
 
 /// Returns the matching `[Service]` options of the unit file and its drop-ins, in order. As in systemd, an
 /// empty value clears earlier values.
-fn values<'a>(texts: &[&'a str], wanted: impl Fn(&str) -> bool + 'a) -> Vec<(String, String)> {
+pub(super) fn values<'a>(texts: &[&'a str], wanted: impl Fn(&str) -> bool + 'a) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
     for text in texts {
         for option in unit_options(text).into_iter().filter(|option| option.section == "Service") {

@@ -46,6 +46,13 @@ pub struct Facts {
     pub has_group: bool,
 }
 
+impl Facts {
+    /// Whether this machine has no container engine.
+    pub fn is_absent(&self) -> bool {
+        !self.installed && self.socket.is_none() && self.host.starts_with("unix:")
+    }
+}
+
 /// Returns a command that creates the `docker` group and gives it access to the engine's socket. On later
 /// starts, Docker grants that access itself. Podman's socket and its directory are root-only unless its unit
 /// overrides that.
@@ -64,7 +71,7 @@ pub fn make_group(socket: &str, podman: bool) -> String {
 
 /// Checks Docker's installation, socket permissions and API version.
 pub fn judge(facts: &Facts) -> Check {
-    if !facts.installed && facts.socket.is_none() && facts.host.starts_with("unix:") {
+    if facts.is_absent() {
         return if facts.needed {
             let finding = Finding::error(
                 "Docker is not installed, but the registrator is",
@@ -90,6 +97,9 @@ pub fn judge(facts: &Facts) -> Check {
             findings.extend(old(version, api));
             let closed = facts.socket.iter().filter(|_| facts.needed && facts.has_group);
             findings.extend(closed.filter_map(closed_socket));
+            if api_version(api).is_none() {
+                return Check::of(NAME, findings).but_not(format!("cannot parse the API version `{api}`"));
+            }
         }
         Engine::Stopped => findings.push(Finding::error(
             "the Docker daemon is not running",
@@ -110,10 +120,13 @@ pub fn judge(facts: &Facts) -> Check {
     Check::of(NAME, findings)
 }
 
-fn old(version: &str, api: &str) -> Option<Finding> {
+fn api_version(api: &str) -> Option<(u32, u32)> {
     let (major, minor) = api.split_once('.')?;
-    let found: (u32, u32) = (major.parse().ok()?, minor.parse().ok()?);
-    (found < OLDEST).then(|| {
+    Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
+fn old(version: &str, api: &str) -> Option<Finding> {
+    (api_version(api)? < OLDEST).then(|| {
         Finding::error(
             format!(
                 "Docker {version} supports API {api}, but the registrator needs {}.{}",

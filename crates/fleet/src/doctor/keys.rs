@@ -60,21 +60,20 @@ fn stale(claim: &Claim, members: &[Member], facts: &Facts) -> Option<Finding> {
     let is_this = |member: &&Member| {
         member.address == claim.address || member.disk.as_deref() == Some(claim.details.incarnation.as_str())
     };
-    let member = members.iter().find(is_this);
-    let cause = match member {
-        Some(member) if member.alive => return None,
-        Some(member) => {
-            format!("{} is not alive in gossip, but its claim has not expired yet", member.name)
-        }
-        None => "that machine is still waiting to join, cannot reach the others, or is gone".to_owned(),
-    };
     let (id, prefix) = (&claim.machine_id, &facts.prefix);
+    let owner = format!("{prefix}/machines/{id} is the claim of {} ({})", claim.details.name, claim.address);
+    if let Some(member) = members.iter().find(is_this) {
+        return (!member.alive).then(|| {
+            Finding::warning(
+                format!("{owner}, which is not alive in gossip"),
+                "that machine is down or cut off. If it is down, its claim expires without any action",
+                format!("systemctl start corediscover-agent.service # on {}", quote(&member.name)),
+            )
+        });
+    }
     Some(Finding::warning(
-        format!(
-            "{prefix}/machines/{id} is the claim of {} ({}), which is not a member",
-            claim.details.name, claim.address
-        ),
-        cause,
+        format!("{owner}, which is not a member"),
+        "that machine is still waiting to join, cannot reach the others, or is gone",
         format!(
             "{} && {}",
             facts.removal(&format!("machines/{id}")),
@@ -162,7 +161,8 @@ mod tests {
             format!("etcdctl del /p/machines/{ID} && etcdctl del /p/incarnations/{ID}")
         );
         let dead = Member { alive: false, ..member("a", "10.0.0.1", 1) };
-        assert!(judge(&Facts { members: Ok(vec![dead]), ..facts() }).findings[0].cause.contains("alive"));
+        let down = judge(&Facts { members: Ok(vec![dead]), ..facts() });
+        assert_eq!(down.findings[0].fix, "systemctl start corediscover-agent.service # on a");
         let moved = member("a", "10.0.0.7", 1);
         assert!(judge(&Facts { members: Ok(vec![moved]), ..facts() }).is_fine());
     }

@@ -2,16 +2,20 @@
 //! fix each.
 //!
 //! Each check has its own file, with the facts that it needs and a `judge` function that evaluates them. If a
-//! fact could not be collected, the check reports "not checked" with the reason.
+//! fact could not be collected, the check reports "not checked" with the reason; see [`coverage`].
 
 pub mod acl_policy;
 pub mod address;
+pub mod certificates;
 pub mod clock;
 pub mod cluster;
 pub mod cluster_key;
 pub mod command_line;
+pub mod coverage;
+pub mod diagnosis;
 pub mod docker;
 pub mod etcd;
+pub mod exposure;
 pub mod files;
 pub mod gossip_port;
 pub mod identity;
@@ -21,11 +25,13 @@ pub mod open_docker;
 pub mod other_cluster;
 pub mod ports;
 pub mod resolver;
+pub mod security;
+pub mod token_source;
+pub mod tokens;
 pub mod units;
 
 use std::fmt;
 
-use corediscover_model::count::counted;
 use corediscover_model::shell::quote;
 use serde::Serialize;
 
@@ -108,7 +114,7 @@ impl Check {
 }
 
 /// Results of all checks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// Sources of the settings, one sentence each.
     pub settings: Vec<String>,
@@ -139,30 +145,7 @@ impl Report {
 /// Terminal output: the sources of the settings, one line per passed check and one block per finding.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for source in &self.settings {
-            writeln!(f, "settings: {source}")?;
-        }
-        for check in &self.checks {
-            if check.is_fine() {
-                writeln!(f, "ok: {}", check.name)?;
-            }
-            for finding in &check.findings {
-                writeln!(f, "{}: {}", finding.level, one_line(&finding.symptom))?;
-                writeln!(f, "  cause: {}", one_line(&finding.cause))?;
-                writeln!(f, "  fix: {}", finding.fix)?;
-            }
-            for why in &check.not_checked {
-                writeln!(f, "not checked: {}: {}", check.name, one_line(why))?;
-            }
-        }
-        for note in &self.notes {
-            writeln!(f, "note: {}", one_line(note))?;
-        }
-        let (errors, warnings) = (self.count(Level::Error), self.count(Level::Warning));
-        match (errors, warnings) {
-            (0, 0) => writeln!(f, "nothing is wrong"),
-            _ => writeln!(f, "{}, {}", counted(errors, "error"), counted(warnings, "warning")),
-        }
+        diagnosis::Diagnosis::from(self.clone()).fmt(f)
     }
 }
 
@@ -183,9 +166,10 @@ fn split_comment(line: &str) -> (&str, Option<&str>) {
     outside.next().map_or((line, None), |(command, comment)| (command, Some(&comment[MARK.len()..])))
 }
 
-/// Joins the lines of a message, because each item of the report has one line.
-fn one_line(text: &str) -> String {
-    text.lines().map(str::trim).collect::<Vec<_>>().join("; ")
+/// Joins the lines of a message, because each item of the report has one line. Removes control characters,
+/// which other users can put into the names of processes.
+pub(crate) fn one_line(text: &str) -> String {
+    text.lines().map(str::trim).collect::<Vec<_>>().join("; ").replace(char::is_control, " ")
 }
 
 #[cfg(test)]
@@ -220,15 +204,9 @@ mod tests {
             report.to_string(),
             "settings: from corediscover-agent.service\nok: ports\nerror: it failed\n  cause: no disk\n  fix: reboot\n\
              not checked: units: the rest: why\nwarning: late\n  cause: nobody sets it\n  fix: set it\n\
-             note: it has no key\n1 error, 1 warning\n"
+             note: it has no key\nhint: another problem prevents the check: fix the problem that is named above\n\
+             1 error, 1 warning, 1 check skipped: another problem prevents the check (units)\n"
         );
         assert_eq!((report.count(Level::Error), report.count(Level::Warning)), (1, 1));
-    }
-
-    #[test]
-    fn a_report_without_findings_says_so() {
-        let checks = vec![Check::not_checked("etcd", "none is named")];
-        let report = Report { settings: Vec::new(), checks, notes: Vec::new() };
-        assert_eq!(report.to_string(), "not checked: etcd: none is named\nnothing is wrong\n");
     }
 }

@@ -43,6 +43,12 @@ impl Unit {
         ALL.contains(&self.name())
     }
 
+    /// Whether the unit runs or starts at boot. Packages also install units that nobody uses.
+    pub fn is_in_use(&self) -> bool {
+        self.get("ActiveState") != "inactive"
+            || self.get("UnitFileState") == "enabled" && !self.is_not_meant_for_here()
+    }
+
     /// Whether to look for an error in its journal.
     pub fn is_troubled(&self) -> bool {
         self.get("ActiveState") != "active" || self.restarts() > 0

@@ -19,6 +19,10 @@ impl Clock {
     pub fn read(answer: &str, ours: i64) -> Self {
         Self(answer.trim().parse::<i64>().ok().and_then(|theirs| theirs.checked_sub(ours)))
     }
+
+    pub(super) fn is_known(self) -> bool {
+        self.0.is_some()
+    }
 }
 
 /// A finding, with the machines that reported it.

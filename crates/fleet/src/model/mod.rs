@@ -2,6 +2,7 @@
 //! checks host keys. The rest of the crate executes its decisions.
 
 pub mod certificate;
+pub mod coverage;
 pub mod departure;
 pub mod examination;
 pub mod formation;
@@ -17,6 +18,7 @@ pub mod purge;
 pub mod requirements;
 pub mod route;
 pub mod schedule;
+pub mod securing;
 pub mod settings;
 pub mod ssh_config;
 pub mod survey;

@@ -66,6 +66,12 @@ pub enum Refusal {
          and port, or write new units with `corediscover units`"
     )]
     Containers,
+    /// The spec file's `secure` differs from the machine's, which is this value.
+    #[error(
+        "it has `secure: {0}`, which `fleet apply` does not change: correct the spec file, or first run \
+         `corediscover fleet secure` (with --undo to turn secure mode off)"
+    )]
+    Secure(bool),
 }
 
 /// The state of a machine that has an agent.
@@ -136,9 +142,12 @@ impl State {
     /// Returns the settings that result from applying `given`, or `None` if nothing changes.
     ///
     /// # Errors
-    /// If the machine's resolver cannot work with the new settings.
+    /// If the machine's resolver cannot work with the new settings, or they would change `secure`.
     pub fn changed(&self, given: &Draft) -> Result<Option<InForce>, Refusal> {
         let new = self.now.clone().under(given);
+        if new.secure != self.now.secure {
+            return Err(Refusal::Secure(self.now.secure));
+        }
         if new.pairs() == self.now.pairs() {
             return Ok(None);
         }

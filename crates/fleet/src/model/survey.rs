@@ -41,7 +41,7 @@ describe() {
   systemctl show --property=LoadState,ActiveState,SubState -- "$2"
   echo end
 }
-for unit in packages install agent registrator containers resolved proxy template reboot; do
+for unit in packages install agent registrator containers resolved proxy template reboot tokens; do
   unit=corediscover-$unit.service
   [ -e "/var/lib/corediscover-fleet/units/$unit" ] && continue
   for folder in /etc /run /usr/lib /lib; do
@@ -305,7 +305,7 @@ mod tests {
         let names = SCRIPT.lines().find_map(|line| line.strip_prefix("for unit in ")?.strip_suffix("; do"));
         let names: Vec<String> =
             names.unwrap().split(' ').map(|name| format!("corediscover-{name}.service")).collect();
-        assert_eq!(names, corediscover_provision::model::units::INSTALLED);
+        assert_eq!(names, corediscover_provision::model::units::KNOWN);
     }
 
     #[test]

@@ -90,6 +90,16 @@ impl Identity {
 pub struct Authorities(pub(super) Vec<CertificateDer<'static>>);
 
 impl Authorities {
+    /// Parses PEM certificates.
+    ///
+    /// # Errors
+    /// If `text` is damaged or has no certificate.
+    pub fn from_pem(text: &str) -> anyhow::Result<Self> {
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.trim().as_bytes()).collect();
+        let found = found.ok().filter(|found| !found.is_empty());
+        found.map(Self).context("the CA certificate is invalid; pass the content of a PEM file, not its name")
+    }
+
     /// Reads these PEM files, and all files in these directories.
     ///
     /// # Errors
@@ -136,7 +146,7 @@ impl Authorities {
 }
 
 /// The file itself, or the files in a directory.
-fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
@@ -159,6 +169,16 @@ pub(super) fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'st
 }
 
 pub(super) fn private_key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
+    let key = read_private_key(path)?;
+    let mode = std::fs::metadata(path).map_or(0, |file| file.permissions().mode());
+    if mode & OTHERS_READ != 0 {
+        tracing::warn!("the private key {0} is world-readable; run `chmod o-r {0}`", path.display());
+    }
+    Ok(key)
+}
+
+/// Like [`private_key`], without logging a warning.
+pub(super) fn read_private_key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
     let text = pem(path)?;
     if text.contains("ENCRYPTED") {
         return Err(fault(
@@ -170,14 +190,8 @@ pub(super) fn private_key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>>
         ));
     }
     let key = sections(path, &text)?.into_iter().next();
-    let key = key
-        .with_context(|| format!("{} holds no private key", path.display()))
-        .hint("a PEM file is expected, with a line such as `-----BEGIN PRIVATE KEY-----`")?;
-    let mode = std::fs::metadata(path).map_or(0, |file| file.permissions().mode());
-    if mode & OTHERS_READ != 0 {
-        tracing::warn!("the private key {0} is world-readable; run `chmod o-r {0}`", path.display());
-    }
-    Ok(key)
+    key.with_context(|| format!("{} holds no private key", path.display()))
+        .hint("a PEM file is expected, with a line such as `-----BEGIN PRIVATE KEY-----`")
 }
 
 /// All PEM sections of type `T`.

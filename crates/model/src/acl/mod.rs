@@ -3,19 +3,26 @@
 //! A request carries a token secret. Servers resolve the secret to an [`Identity`], whose [`Permissions`]
 //! decide what the request may do. Client agents fetch the identity from a server and cache it.
 
+pub mod audit;
 mod enforcement;
+pub mod explain;
+pub mod login;
+mod machine_token;
 mod permissions;
 pub mod rules;
 mod secret;
+mod security;
 mod settings;
 pub mod templates;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::enforcement::{Announcement, Enforcement, Level, TAG_ACL_POLICY};
+pub use self::machine_token::MachineToken;
 pub use self::permissions::{DefaultPolicy, Kind, Permissions, Rules};
-pub use self::secret::{Secret, SecretHash};
-pub use self::settings::{DownPolicy, Settings, Tokens};
+pub use self::secret::{Secret, SecretHash, TokenGroup};
+pub use self::security::{SECURITY_PATH, SecurityMode, SecurityStatus, TAG_SECURE, discovery_rules};
+pub use self::settings::{DownPolicy, Settings, TAG_ACL_CACHE, Tokens};
 
 /// The accessor id of the anonymous token, which applies to requests without a secret.
 pub const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";

@@ -114,6 +114,23 @@ impl Permissions {
         Self(Arc::new(Inner { rules, otherwise: Fallback::Default(default) }))
     }
 
+    /// The same rules under default deny, with [`super::discovery_rules`] added. A `deny` rule still applies.
+    #[must_use]
+    pub fn with_discovery(&self) -> Self {
+        Self::of([&self.0.rules, &super::discovery_rules()], DefaultPolicy::Deny)
+    }
+
+    /// The same rules with another default policy.
+    #[must_use]
+    pub fn with_default(&self, policy: DefaultPolicy) -> Self {
+        Self::of([&self.0.rules], policy)
+    }
+
+    /// Whether all services and nodes are readable.
+    pub fn discovers_everything(&self) -> bool {
+        self.reads_all(Kind::Service) && self.reads_all(Kind::Node)
+    }
+
     /// Whether these permissions are valid under `policy`. Permissions include the default policy they were
     /// computed with.
     pub fn is_under(&self, policy: DefaultPolicy) -> bool {
@@ -135,7 +152,7 @@ impl Permissions {
 
     /// `Some(true)` if every name that begins with `prefix` is readable, `Some(false)` if none is, and `None`
     /// if it depends on the name. `kind` must be a kind with names.
-    pub(crate) fn reads_under(&self, kind: Kind, prefix: &str) -> Option<bool> {
+    pub fn reads_under(&self, kind: Kind, prefix: &str) -> Option<bool> {
         let by_default = self.0.otherwise != Fallback::Default(DefaultPolicy::Deny);
         let Some(names) = self.0.rules.0.get(&kind) else { return Some(by_default) };
         let inherited = names.by_prefix(prefix).map_or(by_default, |access| access != Access::Deny);
@@ -202,7 +219,7 @@ impl Permissions {
     }
 }
 
-fn of_resource(resource: Resource<'_>) -> (Kind, &str) {
+pub(super) fn of_resource(resource: Resource<'_>) -> (Kind, &str) {
     match resource {
         Resource::Acl => (Kind::Acl, ""),
         Resource::Agent(name) => (Kind::Agent, name),
@@ -254,6 +271,14 @@ impl Rules {
                 })
                 .collect(),
         )
+    }
+
+    /// Lists the rules of one kind, each as its name, whether it matches only that exact name, and its access.
+    pub(super) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&str, bool, Access)> {
+        self.0.get(&kind).into_iter().flat_map(|names| {
+            let exact = names.exact.iter().map(|(name, access)| (name.as_str(), true, *access));
+            exact.chain(names.prefix.iter().map(|(name, access)| (name.as_str(), false, *access)))
+        })
     }
 
     /// Adds the rules of another policy.

@@ -157,13 +157,24 @@ pub fn translate(text: &str) -> Result<String, RulesError> {
     Ok(written(text, LineEnds::Any)?.into_iter().map(rule).collect())
 }
 
+/// Formats a rule as one line of HCL.
+pub(super) fn one_line(kind: Kind, name: &str, is_exact: bool, access: Access) -> String {
+    let access = word_of(access);
+    let word = NAMED.into_iter().chain(SINGLE).find(|(_, known)| *known == kind).map_or("", |(word, _)| word);
+    if SINGLE.contains(&(word, kind)) {
+        return format!("{word} = \"{access}\"");
+    }
+    let suffix = if is_exact { "" } else { PREFIX };
+    format!("{word}{suffix} {} {{ policy = \"{access}\" }}", quoted(name))
+}
+
 /// Quotes a string for HCL.
 pub(super) fn quoted(text: &str) -> String {
     // An unescaped `${` would start an interpolation.
     Value::from(text).to_string().replace("${", r"\u0024{")
 }
 
-fn word_of(access: Access) -> &'static str {
+pub(crate) fn word_of(access: Access) -> &'static str {
     match access {
         Access::Deny => "deny",
         Access::Read => "read",

@@ -15,6 +15,17 @@ pub struct Secret(String);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SecretHash([u8; 32]);
 
+/// One of the 4,096 groups by which agents track changes to tokens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TokenGroup(u16);
+
+impl SecretHash {
+    /// The token's group: the first 12 bits of the hash.
+    pub fn group(&self) -> TokenGroup {
+        TokenGroup(u16::from_be_bytes([self.0[0], self.0[1]]) >> 4)
+    }
+}
+
 impl Secret {
     /// The secret of the anonymous token, which applies to requests without a secret.
     pub const ANONYMOUS: &'static str = "anonymous";

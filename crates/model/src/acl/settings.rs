@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use super::{DefaultPolicy, Secret};
+use crate::duration;
+
+/// The gossip tag with [`Settings::cache_summary`], which `doctor` compares. Agents with the defaults omit it.
+pub const TAG_ACL_CACHE: &str = "acl_cache";
 
 /// How an agent treats tokens while no server is reachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,6 +35,10 @@ pub struct Settings {
     pub enable_key_list_policy: bool,
     /// The agent's own tokens.
     pub tokens: Tokens,
+    /// Whether the agent enforces [`super::SecurityMode::On`], whatever the cluster's mode (`-secure`).
+    pub secure: bool,
+    /// Whether local requests without a token may take this machine's reboot lock in that mode.
+    pub anonymous_reboot_lock: bool,
 }
 
 /// Tokens in the configuration.
@@ -50,6 +58,23 @@ pub struct Tokens {
     pub dns: Option<Secret>,
 }
 
+impl Settings {
+    /// Formats `down_policy` and `token_ttl`, as in `extend-cache,30s`.
+    pub fn cache_summary(&self) -> String {
+        let down_policy = match self.down_policy {
+            DownPolicy::ExtendCache => "extend-cache",
+            DownPolicy::Allow => "allow",
+            DownPolicy::Deny => "deny",
+        };
+        format!("{down_policy},{}", duration::format(self.token_ttl))
+    }
+
+    /// The value of the tag [`TAG_ACL_CACHE`].
+    pub fn cache_tag(&self) -> Option<String> {
+        Some(self.cache_summary()).filter(|summary| *summary != Self::default().cache_summary())
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -59,6 +84,8 @@ impl Default for Settings {
             token_ttl: Duration::from_secs(30),
             enable_key_list_policy: false,
             tokens: Tokens::default(),
+            secure: false,
+            anonymous_reboot_lock: false,
         }
     }
 }

@@ -8,3 +8,5 @@ pub const WAITS_FOR_ACLS: &str = "WaitsForAcls";
 pub const CLUSTER_ACL_POLICY: &str = "ClusterACLPolicy";
 /// The agent enforces no ACLs, but servers of release 0.2 hold tokens.
 pub const OLD_SERVERS_HAVE_TOKENS: &str = "OldServersHaveTokens";
+/// The cluster's security mode, if it is weaker than that of this agent, which runs with `-secure`.
+pub const CLUSTER_SECURITY_MODE: &str = "ClusterSecurityMode";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Key;
 use super::command::{CatalogError, Reply};
 use super::tables::TableName;
+use super::tables::acl::ChangedTokens;
 
 /// The result of applying one log entry.
 #[derive(Debug, Clone, PartialEq)]
@@ -37,6 +38,8 @@ pub struct Changes {
     pub servers: bool,
     /// The changed tables among those in [`super::tables`].
     pub tables: BTreeSet<TableName>,
+    /// The tokens whose permissions may have changed.
+    pub tokens: ChangedTokens,
     /// Whether the catalog was restored from a snapshot, so that any row may differ and indexes may be lower.
     pub everything: bool,
 }
@@ -57,6 +60,7 @@ impl Changes {
         self.keys.extend(other.keys);
         self.servers |= other.servers;
         self.tables.extend(other.tables);
+        self.tokens.merge(&other.tokens);
         self.everything |= other.everything;
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::kv::{KvDelete, KvWrite};
 use super::rows::{Check, Service};
 use super::servers::ServersCommand;
-use super::tables::acl::{AclError, AclRow};
+use super::tables::acl::{AclError, AclRevisions, AclRow, Authorization, TokenChanged};
 use super::tables::prepared_queries::PreparedQueryError;
 use super::tables::sessions::Sessions;
 use super::tables::{Holder, Table as _, TableCommand};
@@ -50,6 +50,8 @@ pub enum Command {
     Table(TableCommand),
     /// Several operations that are applied atomically.
     Txn(Vec<TxnOp>),
+    /// A command from an API request, which is applied only if the request's token is unchanged.
+    Authorized(Authorization, Box<Command>),
 }
 
 impl Command {
@@ -58,14 +60,25 @@ impl Command {
         match self {
             Self::KvWrite(_) | Self::KvDelete(_) | Self::KvReap { .. } | Self::Txn(_) => Holder::Servers,
             Self::Table(command) => command.holder(),
+            Self::Authorized(_, command) => command.holder(),
             _ => Holder::EveryAgent,
         }
     }
 
-    /// The command that client replicas apply in place of a server-only command, given that command's result.
+    /// Whether client replicas apply the command as it is. They have no tokens to check an authorization against.
+    pub fn is_streamed(&self) -> bool {
+        self.holder() == Holder::EveryAgent && !matches!(self, Self::Authorized(..))
+    }
+
+    /// The command that client replicas apply in place of one that is not streamed, given that command's result.
     pub fn for_every_agent(&self, result: &Result<Reply, CatalogError>) -> Option<Self> {
         match (self, result) {
             (Self::Txn(ops), Ok(Reply::Txn(answer))) if answer.has_succeeded() => txn::for_every_agent(ops),
+            (_, Err(CatalogError::TokenChanged(_) | CatalogError::TooEarly)) => None,
+            (Self::Authorized(_, command), _) => match command.holder() {
+                Holder::EveryAgent => Some(Self::clone(command)),
+                Holder::Servers => command.for_every_agent(result),
+            },
             _ => None,
         }
     }
@@ -79,6 +92,7 @@ impl Command {
             Self::KvWrite(write) if write.condition.is_lock() => Sessions::PROTOCOL,
             Self::Txn(ops) if ops.iter().any(TxnOp::is_lookup_by_id) => txn::PROTOCOL_WITH_NODE_IDS,
             Self::Txn(_) => Sessions::PROTOCOL,
+            Self::Authorized(_, command) => command.protocol().max(AclRevisions::PROTOCOL),
             _ => protocol::FIRST,
         }
     }
@@ -101,6 +115,7 @@ impl fmt::Display for Command {
             Self::Servers(command) => write!(f, "servers: {command}"),
             Self::Protocol { number } => write!(f, "protocol {number}"),
             Self::Table(command) => command.fmt(f),
+            Self::Authorized(_, command) => command.fmt(f),
             Self::Txn(ops) => write!(f, "transaction of {}", ops.len()),
         }
     }
@@ -206,6 +221,9 @@ pub enum CatalogError {
     /// The command needs a higher protocol version than the cluster uses.
     #[error("the cluster does not use this feature yet")]
     TooEarly,
+    /// The token of a [`Command::Authorized`] has changed.
+    #[error(transparent)]
+    TokenChanged(#[from] TokenChanged),
     /// A prepared query command was rejected.
     #[error(transparent)]
     PreparedQuery(#[from] PreparedQueryError),

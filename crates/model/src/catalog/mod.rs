@@ -149,7 +149,12 @@ impl Catalog {
         assert!(self.index < index, "log entries are applied once and in order");
         self.index = index;
         let mut changes = Changes::default();
-        let result = match command {
+        let result = self.execute(command, &mut changes);
+        Outcome { index, result, changes }
+    }
+
+    fn execute(&mut self, command: &Command, changes: &mut Changes) -> Result<Reply, CatalogError> {
+        match command {
             // The leader raises the protocol version before it proposes such a command. This check ensures
             // that a bug there cannot make the servers' catalogs diverge.
             command if command.protocol() > self.protocol && !command.raises_protocol() => {
@@ -159,27 +164,30 @@ impl Catalog {
                 self.protocol = self.protocol.max(*number);
                 Ok(Reply::Done)
             }
-            Command::Table(command) => self.apply_table(command, &mut changes),
+            Command::Authorized(token, command) => {
+                self.check_authorization(token)?;
+                self.execute(command, changes)
+            }
+            Command::Table(command) => self.apply_and_revise(command, changes),
             Command::ClusterBorn { cluster_id } => {
                 self.cluster.get_or_insert_with(|| cluster_id.clone());
                 Ok(Reply::Done)
             }
-            Command::Register(registration) => self.register(registration, &mut changes),
+            Command::Register(registration) => self.register(registration, changes),
             Command::Deregister(deregistration) => {
-                self.deregister(deregistration, &mut changes);
+                self.deregister(deregistration, changes);
                 Ok(Reply::Done)
             }
-            Command::KvWrite(write) => self.kv_write(write, &mut changes).map(Reply::Bool),
-            Command::KvDelete(delete) => Ok(Reply::Bool(self.kv_delete(delete, &mut changes))),
+            Command::KvWrite(write) => self.kv_write(write, changes).map(Reply::Bool),
+            Command::KvDelete(delete) => Ok(Reply::Bool(self.kv_delete(delete, changes))),
             Command::KvReap { before } => {
                 self.kv_reap(*before);
                 Ok(Reply::Done)
             }
-            Command::Batch(commands) => self.batch(commands, &mut changes),
-            Command::Txn(ops) => Ok(Reply::Txn(Box::new(self.txn(ops, &mut changes)))),
-            Command::Servers(command) => Ok(Reply::Bool(self.apply_servers(index, command, &mut changes))),
-        };
-        Outcome { index, result, changes }
+            Command::Batch(commands) => self.batch(commands, changes),
+            Command::Txn(ops) => Ok(Reply::Txn(Box::new(self.txn(ops, changes)))),
+            Command::Servers(command) => Ok(Reply::Bool(self.apply_servers(self.index, command, changes))),
+        }
     }
 
     /// Applies commands as one entry. Returns the first error, if any; the other commands are still applied.

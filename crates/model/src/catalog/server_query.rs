@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Catalog;
 use super::kv::{KvAnswer, KvQuery, KvRows};
 use super::snapshot::Depth;
-use super::tables::acl::{AclQuery, AclRow, AclTokens};
+use super::tables::acl::{AclQuery, AclRow, AclTokens, Authorization, TokenChanged};
 use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, ResolveToken};
@@ -40,6 +40,8 @@ pub enum ServerQuery {
     WhoIs(ResolveToken),
     /// Tokens, policies or roles.
     Acl(AclQuery),
+    /// A read for API requests, which is served only if the tokens of all of them are unchanged.
+    Authorized(Vec<Authorization>, Box<ServerQuery>),
 }
 
 /// The data that a blocking read waits for.
@@ -76,6 +78,8 @@ pub enum ServerRows {
     Identity(Option<Box<Identity>>),
     /// Response to [`ServerQuery::Acl`].
     Acl(Vec<AclRow>),
+    /// The refusal of a [`ServerQuery::Authorized`].
+    TokenChanged(TokenChanged),
 }
 
 /// The rows that a read found, and the index that a blocking query waits on.
@@ -92,7 +96,7 @@ impl ServerQuery {
         match self {
             Self::Keys(KvQuery::Get { key }) => Awaited::Key(key),
             Self::Keys(KvQuery::List { prefix } | KvQuery::Keys { prefix, .. }) => Awaited::KeyPrefix(prefix),
-            Self::Readable { query, .. } => query.awaited(),
+            Self::Readable { query, .. } | Self::Authorized(_, query) => query.awaited(),
             Self::Acl(query) => Awaited::Table(query.table()),
             // These queries never block.
             Self::WhoIs(_) => Awaited::Table(AclTokens::NAME),
@@ -173,6 +177,13 @@ impl Catalog {
                     _ => (KvAnswer { index: 1, rows: KvRows::Entries(Vec::new()) }, false),
                 };
                 ServerAnswer { index, rows: ServerRows::Readable { rows, hides } }
+            }
+            ServerQuery::Authorized(tokens, query) => {
+                match tokens.iter().try_for_each(|token| self.check_authorization(token)) {
+                    Ok(()) => self.server_query(query),
+                    // The highest index ends a blocking query.
+                    Err(changed) => ServerAnswer { index: u64::MAX, rows: ServerRows::TokenChanged(changed) },
+                }
             }
             ServerQuery::WhoIs(asked) => {
                 let identity = self.who_is(asked).map(Box::new);

@@ -8,6 +8,7 @@
 mod chain;
 mod check;
 pub mod containers;
+mod hidden;
 mod instances;
 mod report;
 mod subject;

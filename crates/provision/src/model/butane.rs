@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::Serialize;
 
 use super::ignition::{MODE_PROGRAM, units_after_fetch};
+use super::key_file::KeyFile;
 use super::render::{RenderError, indented, render};
 use super::spec::{Spec, SpecError};
 use super::system::System;
@@ -63,6 +64,7 @@ struct Values<'a> {
     variant: &'static str,
     version: &'static str,
     servers: u8,
+    key: Option<KeyFile>,
     file: Option<FileValues<'a>>,
     units: Vec<UnitValues>,
 }
@@ -99,6 +101,7 @@ pub fn butane(spec: &Spec, variant: Variant) -> Result<String, RenderError> {
             variant: name,
             version,
             servers: spec.servers.count(),
+            key: KeyFile::of(spec),
             file,
             units: units_after_fetch(spec)?
                 .into_iter()

@@ -5,6 +5,7 @@
 use serde::Serialize;
 
 use super::etcd::{DISCOVERY_PLACEHOLDER, Etcd, MachineFile, Tls};
+use super::key_file::KeyFile;
 use super::render::{RenderError, indented, render};
 use super::spec::Spec;
 use super::units::{INSTALL, Manager, unit_files};
@@ -17,6 +18,7 @@ const DROP_IN_INDENT: usize = 12;
 #[derive(Serialize)]
 struct Values {
     servers: u8,
+    key: Option<KeyFile>,
     placeholder: bool,
     discovery: Option<String>,
     fleet: bool,
@@ -98,6 +100,7 @@ pub fn cloud_config(spec: &Spec) -> Result<String, RenderError> {
         "cloud-config",
         &Values {
             servers: spec.servers.count(),
+            key: KeyFile::of(spec),
             placeholder,
             discovery,
             fleet: spec.fleet,

@@ -7,6 +7,7 @@ use corediscover_resolver::model::{KEEP_SERVERS, PACKAGES as PACKAGES_RESOLVER};
 use serde::Serialize;
 
 use super::binary::{Binary, link_line};
+use super::key_file::KeyFile;
 use super::render::{RenderError, indented, render};
 use super::spec::Spec;
 use super::units::{INSTALL, Manager, RESOLVED, UnitFile, unit_files};
@@ -21,6 +22,7 @@ const CONTENT_INDENT: usize = 6;
 #[derive(Serialize)]
 struct Values {
     servers: u8,
+    key: Option<KeyFile>,
     /// Minimum systemd version that the units require.
     since: u32,
     /// A command that puts the binary on the `PATH`.
@@ -99,6 +101,7 @@ pub fn cloud_init(spec: &Spec) -> Result<String, RenderError> {
         "cloud-init",
         &Values {
             servers: spec.servers.count(),
+            key: KeyFile::of(spec),
             since: spec.systemd.units_since(),
             link: link_line(spec.binary_path()),
             // The agent's unit starts the unit that downloads the binary, and waits for it.

@@ -24,9 +24,12 @@ const MACHINE_ID: &str = "${MACHINE_ID:?set it to the content of /etc/machine-id
 #[derive(Serialize)]
 struct Values<'a> {
     servers: u8,
+    /// Whether the registrator reads its token from the agent's volume. Docker's socket gives it that access anyway.
+    secure: bool,
     image: &'a str,
     command: Vec<String>,
-    /// Files on the machine that the agent reads.
+    /// Files on the machine that the agent reads. They are mounted with Compose's long syntax, because the short
+    /// syntax creates a directory in place of a missing file.
     files: Vec<String>,
     registry: String,
 }
@@ -45,13 +48,10 @@ pub fn compose(spec: &Spec) -> Result<String, RenderError> {
         "compose",
         &Values {
             servers: spec.servers.count(),
+            secure: spec.secure,
             image,
             command: command(spec).iter().map(|word| quoted(word)).collect(),
-            files: etcd_files(spec)
-                .into_iter()
-                .map(|file| file.path)
-                .chain(spec.encrypt_file.as_ref().map(ToString::to_string))
-                .collect(),
+            files: etcd_files(spec).into_iter().map(|file| file.path).chain(spec.key_path()).collect(),
             registry: format!("consul://{}", spec.agent_http()),
         },
     )
@@ -98,8 +98,11 @@ fn command(spec: &Spec) -> Vec<String> {
         addresses => addresses.iter().map(ToString::to_string).collect(),
     };
     add(&["-client", &client.join(" ")]);
-    if let Some(path) = &spec.encrypt_file {
-        add(&["-encrypt-file", &path.to_string()]);
+    if spec.secure {
+        add(&["-secure"]);
+    }
+    if let Some(path) = spec.key_path() {
+        add(&["-encrypt-file", &path]);
     }
     words
 }
@@ -144,7 +147,9 @@ mod tests {
         let flags = "--etcd-ca /etc/etcd/ca.pem --etcd-cert /etc/etcd/cert.pem --etcd-key /etc/etcd/key.pem";
         assert!(words.contains(flags), "{words}");
         let text = compose(&draft.into_spec(Format::Compose).unwrap()).unwrap();
-        assert!(text.contains("      - \"/etc/etcd/key.pem:/etc/etcd/key.pem:ro\"\n"), "{text}");
+        let mount =
+            r#"{type: "bind", source: "/etc/etcd/key.pem", target: "/etc/etcd/key.pem", read_only: true}"#;
+        assert!(text.contains(mount), "{text}");
         // Without this capability, root in the container cannot read a key with mode 0600 that etcd's user
         // owns.
         assert!(text.contains("      - \"DAC_OVERRIDE\"\n"), "{text}");

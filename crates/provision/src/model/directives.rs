@@ -102,6 +102,7 @@ mod tests {
         "PartOf=",
         "PermissionsStartOnly=",
         "PrivateDevices=",
+        "PrivateNetwork=",
         "PrivateTmp=",
         "ProtectHome=yes",
         "ProtectSystem=yes",
@@ -145,6 +146,7 @@ mod tests {
         ("LockPersonality=", 235),
         ("StateDirectory=", 235),
         ("StateDirectoryMode=", 235),
+        ("SystemCallFilter=@chown", 235),
         ("SystemCallFilter=@setuid", 235),
         ("SystemCallFilter=@system-service", 239),
         ("Upholds=", 249),
@@ -213,6 +215,7 @@ mod tests {
             Draft { binary: Some(download), ..Draft::default() },
             Draft { binary: Some("image=a/b:1".parse().unwrap()), ..Draft::default() },
             Draft { proxy: Some(true), ..Draft::default() },
+            Draft { secure: Some(true), ..Draft::default() },
         ]
     }
 

@@ -8,7 +8,10 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use corediscover_model::installation::DATA_DIR_VARIABLE;
+
 use super::shell::{WordError, eval_word};
+use super::spec::KEY_FILE;
 
 /// The default image.
 pub const IMAGE_DEFAULT: &str = "corediscover";
@@ -188,6 +191,21 @@ pub struct DockerRun {
 }
 
 impl DockerRun {
+    /// Like [`Self::line`], for an agent with `-secure` whose key is in the machine's [`KEY_FILE`].
+    ///
+    /// # Errors
+    /// Same as [`Self::line`].
+    pub fn secure_line(&self) -> Result<String, DockerRunError> {
+        // Unlike `--volume`, `--mount` fails if the file is missing.
+        let own = [
+            format!("--mount=type=bind,source={KEY_FILE},target={KEY_FILE},readonly"),
+            format!("--env={DATA_DIR_VARIABLE}=/data"),
+        ];
+        let arguments = own.into_iter().chain(self.arguments.iter().cloned()).collect();
+        let line = Self { arguments, ..self.clone() }.line()?;
+        Ok(format!("{} -secure -encrypt-file {KEY_FILE}\n", line.trim_end()))
+    }
+
     /// Formats the command, including a trailing newline.
     ///
     /// # Errors

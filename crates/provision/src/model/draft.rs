@@ -23,6 +23,8 @@ pub struct Draft {
     pub etcd_user: Option<MachineFile>,
     /// Path on the machines of the file with the cluster key.
     pub encrypt_file: Option<MachineFile>,
+    /// Whether the agents require a cluster key and deny requests by default.
+    pub secure: Option<bool>,
     /// Discovery URL for the machines' own etcd2.
     pub discovery: Option<Url>,
     /// Machines to join, if there is no etcd.
@@ -68,6 +70,7 @@ impl Draft {
             etcd_files: self.etcd_files.or(tls_below),
             etcd_user: self.etcd_user.or(user_below),
             encrypt_file: self.encrypt_file.or(below.encrypt_file),
+            secure: self.secure.or(below.secure),
             discovery,
             join,
             fleet: self.fleet.or(below.fleet),
@@ -90,7 +93,8 @@ impl Draft {
     /// When settings contradict each other, or the format does not support one of them.
     pub fn into_spec(self, format: Format) -> Result<Spec, SpecError> {
         let etcd = Etcd::new(self.etcd, self.discovery, self.join, self.etcd_files)?;
-        let is_usual = format == Format::CloudConfig && matches!(etcd, Etcd::Local { .. });
+        let secure = self.secure.unwrap_or_default();
+        let is_usual = !secure && format == Format::CloudConfig && matches!(etcd, Etcd::Local { .. });
         let fleet = format.has_fleet() && self.fleet.unwrap_or(is_usual);
         if matches!(etcd, Etcd::Absent { .. }) {
             if fleet {
@@ -99,6 +103,10 @@ impl Draft {
             if self.etcd_user.is_some() {
                 return Err(SpecError::UserWithoutEtcd);
             }
+        }
+        // Our password does not protect fleet's keys: etcd v2's guest role may write everything by default.
+        if secure && fleet && etcd.tls().is_none_or(|tls| tls.identity.is_none()) {
+            return Err(SpecError::FleetWithOpenEtcd);
         }
         let servers = self.servers.unwrap_or_default();
         let peers = etcd.join().len();
@@ -125,6 +133,8 @@ impl Draft {
             etcd,
             etcd_user: self.etcd_user,
             encrypt_file: self.encrypt_file,
+            secure,
+            key: None,
             fleet,
             proxy,
             binary,

@@ -79,6 +79,15 @@ const REASONS: &[(&str, &str)] = &[
         "ConfigurationDirectory=docker",
         "/etc/docker must be writable: the DNS server for containers is configured there",
     ),
+    (
+        "CapabilityBoundingSet=CAP_CHOWN",
+        "to read the agent's tokens, and to give the registrator's token to the group docker",
+    ),
+    (
+        "RuntimeDirectory=corediscover-tokens",
+        "holds a copy of each unit's token, which unprivileged users cannot read",
+    ),
+    ("PrivateNetwork=", "the unit only copies files, so it has no network"),
     ("ExecStopPost=-", "reverts this unit's configuration changes"),
     (
         "ExecStart=/bin/sh -c 'pause=",
@@ -144,9 +153,14 @@ const REASONS: &[(&str, &str)] = &[
     ),
     ("runcmd:", "runs only at the first boot; everything for later boots is in the units"),
     ("\"--no-block\"", "the agent waits for the other machines, but the boot must not"),
+    (
+        "path: \"/etc/corediscover/cluster-key",
+        "the cluster key: whoever can read this document can take over the cluster",
+    ),
     // Butane.
     ("variant:", "the operating system"),
     ("overwrite:", "replaces the file if the image already has one"),
+    ("mode: 384", "0600 as a decimal number: only root can read the file"),
     ("mode:", "0755 as a decimal number, because versions of YAML differ on octal numbers"),
     ("hash:", "the download is rejected if its digest differs"),
     ("enabled:", "starts the unit at every boot"),
@@ -155,6 +169,7 @@ const REASONS: &[(&str, &str)] = &[
     ("restart: \"always\"", "restarts the container after a crash and after a boot"),
     ("stop_grace_period:", "gives the agent time to leave the cluster before it is killed"),
     ("read_only:", "the container can only write to its volume"),
+    ("COREDISCOVER_DATA_DIR:", "commands in this container find their ACL token in the agent's volume"),
     ("cap_drop:", "drops all root privileges"),
     ("cap_add:", "adds back the capability to bind port 53 for DNS"),
     ("\"DAC_OVERRIDE\"", "adds back the capability to read the etcd files regardless of their owner"),
@@ -205,6 +220,8 @@ pub fn explain(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::key_ring::ClusterKey;
+
     use super::{REASONS, explain};
     use crate::model::Spec;
     use crate::model::etcd::{Etcd, TlsFiles};
@@ -237,6 +254,10 @@ mod tests {
                 texts.extend(format.files(&spec).unwrap().into_iter().map(|file| file.text));
             }
             texts.extend(unit_files(&spec, Manager::Fleet).unwrap().into_iter().map(|file| file.text));
+        }
+        let secure = Spec { secure: true, key: ClusterKey::new(&[7; 32]).ok(), ..Spec::default() };
+        for format in Format::ALL {
+            texts.extend(format.files(&secure).unwrap().into_iter().map(|file| file.text));
         }
         let lines: Vec<&str> = texts.iter().flat_map(|text| text.lines()).map(str::trim_start).collect();
         for (start, _) in REASONS {

@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
+use super::key_file::KeyFile;
 use super::render::RenderError;
 use super::spec::{Spec, SpecError};
 use super::units::{Manager, UnitFile, unit_files, unit_files_after_download};
@@ -62,7 +63,7 @@ struct Header {
 
 #[derive(Serialize)]
 struct Storage<'a> {
-    files: [File<'a>; 1],
+    files: Vec<File<'a>>,
 }
 
 #[derive(Serialize)]
@@ -70,13 +71,14 @@ struct File<'a> {
     path: &'a str,
     overwrite: bool,
     mode: u32,
-    contents: Contents<'a>,
+    contents: Contents,
 }
 
 #[derive(Serialize)]
-struct Contents<'a> {
-    source: &'a str,
-    verification: Verification,
+struct Contents {
+    source: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    verification: Option<Verification>,
 }
 
 #[derive(Serialize)]
@@ -114,17 +116,23 @@ pub(super) fn units_after_fetch(spec: &Spec) -> Result<Vec<UnitFile>, RenderErro
 /// Only if a built-in template is broken.
 pub fn ignition(spec: &Spec, version: Version) -> Result<String, RenderError> {
     let files = units_after_fetch(spec)?;
-    let storage = spec.binary.only_download().map(|(url, sha512)| Storage {
-        files: [File {
-            path: spec.binary_path(),
-            overwrite: true,
-            mode: MODE_PROGRAM,
-            contents: Contents {
-                source: url.as_str(),
-                verification: Verification { hash: format!("sha512-{sha512}") },
-            },
-        }],
+    let binary = spec.binary.only_download().map(|(url, sha512)| File {
+        path: spec.binary_path(),
+        overwrite: true,
+        mode: MODE_PROGRAM,
+        contents: Contents {
+            source: url.to_string(),
+            verification: Some(Verification { hash: format!("sha512-{sha512}") }),
+        },
     });
+    let key = KeyFile::of(spec).map(|key| File {
+        path: key.path,
+        overwrite: true,
+        mode: key.mode,
+        contents: Contents { source: key.url, verification: None },
+    });
+    let stored: Vec<_> = binary.into_iter().chain(key).collect();
+    let storage = (!stored.is_empty()).then_some(Storage { files: stored });
     let config = Config {
         ignition: Header { version: version.as_str() },
         storage,

@@ -37,6 +37,8 @@ pub struct InForce {
     pub dns_port: DnsPort,
     /// Addresses for HTTP and DNS; empty for loopback.
     pub client: Vec<IpAddr>,
+    /// Whether the agent runs with `-secure`. `fleet secure` changes it, so it is not among the [pairs](Self::pairs).
+    pub secure: bool,
 }
 
 impl InForce {
@@ -51,6 +53,7 @@ impl InForce {
             domain: read(unit, "domain")?,
             dns_port: read(unit, "dns-port")?,
             client: addresses.map_err(|_| format!("-client {client}"))?,
+            secure: is_secure(unit),
         })
     }
 
@@ -61,6 +64,7 @@ impl InForce {
             domain: file.domain.clone().unwrap_or(self.domain),
             dns_port: file.dns_port.unwrap_or(self.dns_port),
             client: if file.client.is_empty() { self.client } else { file.client.clone() },
+            secure: file.secure.unwrap_or(self.secure),
         }
     }
 
@@ -83,13 +87,16 @@ impl InForce {
         for (name, value) in self.pairs() {
             text.extend([name, ": ", &quoted(&value), "\n"]);
         }
+        if self.secure {
+            text.push_str("secure: true\n");
+        }
         text
     }
 
     /// Returns the default spec with these settings applied.
     pub fn spec(&self) -> Spec {
-        let Self { domain, dns_port, client } = self.clone();
-        Spec { domain, dns_port, client, ..Spec::default() }
+        let Self { domain, dns_port, client, secure } = self.clone();
+        Spec { secure, domain, dns_port, client, ..Spec::default() }
     }
 
     /// Whether containers must send DNS queries to the resolver rather than directly to the agent.
@@ -119,6 +126,7 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("discovery", draft.discovery.is_some()),
         ("join", !draft.join.is_empty()),
         ("encrypt_file", draft.encrypt_file.is_some()),
+        ("secure", draft.secure.is_some()),
         ("fleet", draft.fleet.is_some()),
         ("proxy", draft.proxy.is_some()),
         ("binary", draft.binary.is_some()),
@@ -128,6 +136,13 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("oldest_systemd", draft.systemd.is_some()),
     ];
     said.into_iter().filter(|(_, is_said)| *is_said).map(|(name, _)| name).collect()
+}
+
+/// Whether a command line in the unit has the flag `-secure`.
+fn is_secure(unit: &str) -> bool {
+    let joined = unit.replace("\\\n", " ");
+    let mut words = joined.lines().filter(|line| line.starts_with("ExecStart=")).flat_map(command_words);
+    words.any(|word| matches!(word.as_str(), "-secure" | "--secure" | "-secure=true" | "--secure=true"))
 }
 
 fn read<T: std::str::FromStr + Default>(unit: &str, flag: &str) -> Result<T, String> {
@@ -167,6 +182,7 @@ mod tests {
             domain: "corp.example".parse().unwrap(),
             dns_port: "53".parse().unwrap(),
             client: vec!["127.0.0.1".parse().unwrap(), "fd00::7".parse().unwrap()],
+            secure: false,
         };
         let file = spec_file::read(&own.text()).unwrap();
         assert_eq!(only_at_setup(&file), [""; 0]);

@@ -18,6 +18,7 @@ pub mod explain;
 pub mod format;
 pub mod ignition;
 pub mod in_force;
+mod key_file;
 pub mod lint;
 pub mod proxy;
 pub mod reboot;
@@ -32,6 +33,7 @@ pub mod system;
 pub mod template;
 #[cfg(test)]
 mod tests;
+pub mod tokens;
 pub mod units;
 pub mod vagrant;
 mod yaml;

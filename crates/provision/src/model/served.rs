@@ -57,6 +57,8 @@ pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<
         let binary = Some(draft.binary.clone().unwrap_or_else(|| binary.clone()));
         let system = if path == FEDORA_COREOS { System::FedoraCoreos } else { System::default() };
         let spec = Draft { binary, system: Some(system), ..draft.clone() }.into_spec(format);
+        let spec =
+            spec.and_then(|spec| if spec.needs_key() { Err(SpecError::KeyNotServed) } else { Ok(spec) });
         let text = |text: String| if explained { explain::explain(&text) } else { text };
         let one = |path: &str, content_type, made: Result<String, SpecError>| Document {
             path: path.to_owned(),

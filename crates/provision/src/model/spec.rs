@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 pub use corediscover_model::address::AddressSource;
 use corediscover_model::architecture::{Architecture, UnknownArchitecture};
+use corediscover_model::key_ring::ClusterKey;
 pub use corediscover_model::names::DOMAIN_BYTES_MAX;
 use corediscover_model::names::{DNS_LABEL_BYTES_MAX, Datacenter, NameError};
 use corediscover_model::sync::servers::SERVERS_MAX;
@@ -24,6 +25,8 @@ pub const SERVERS_DEFAULT: u8 = 3;
 const NAME_BYTES_MAX: usize = 253;
 /// Consul's default port for DNS. It can be used without root privileges.
 pub const DNS_PORT_DEFAULT: u16 = 8600;
+/// Path of the cluster key on secured machines, unless `encrypt_file` names another.
+pub const KEY_FILE: &str = "/etc/corediscover/cluster-key";
 /// The agent's HTTP port.
 const HTTP_PORT: u16 = 8500;
 
@@ -84,6 +87,20 @@ pub enum SpecError {
     /// fleet stores its units in etcd.
     #[error("fleet needs etcd: use --etcd, or omit fleet and use plain units")]
     FleetWithoutEtcd,
+    /// fleet runs every unit that it finds in etcd as root.
+    #[error(
+        "machines that run fleet cannot be secured while etcd is open, because every user and container could start \
+         units as root: omit fleet, or use an etcd that requires client certificates with --etcd, --etcd-ca, \
+         --etcd-cert and --etcd-key"
+    )]
+    FleetWithOpenEtcd,
+    /// Anybody who can reach `serve-provision` can read its documents.
+    #[error(
+        "serve-provision would give the cluster key to anybody who can reach it: put the key into the machines' \
+         image and name it with --encrypt-file, or use an etcd that requires credentials (--etcd-user-file or \
+         --etcd-cert), or serve only the binary and generate the user-data with `cloud-init --secure --binary url=…`"
+    )]
+    KeyNotServed,
     /// The binary is part of the container image.
     #[error(
         "containers take the binary from their image: use image=NAME, or do not specify a source for the binary"
@@ -322,6 +339,10 @@ pub struct Spec {
     pub etcd_user: Option<MachineFile>,
     /// File on the machines with the cluster key.
     pub encrypt_file: Option<MachineFile>,
+    /// Whether the agents require a cluster key and deny requests by default.
+    pub secure: bool,
+    /// The cluster key that user-data writes to [`KEY_FILE`], if the spec [needs one](Self::needs_key).
+    pub key: Option<ClusterKey>,
     /// Whether the machines run fleet.
     pub fleet: bool,
     /// Whether the machines run the reverse proxy.
@@ -345,6 +366,20 @@ pub struct Spec {
 }
 
 impl Spec {
+    /// Whether the machines need a cluster key at [`KEY_FILE`]. A secured cluster shares its key through etcd only
+    /// if etcd requires credentials.
+    pub fn needs_key(&self) -> bool {
+        let has_credentials = self.etcd.endpoints().is_some()
+            && (self.etcd_user.is_some() || self.etcd.tls().is_some_and(|tls| tls.identity.is_some()));
+        self.secure && self.encrypt_file.is_none() && !has_credentials
+    }
+
+    /// Path of the file on the machines from which the agent reads the cluster key.
+    pub(super) fn key_path(&self) -> Option<String> {
+        let given = self.encrypt_file.as_ref().map(ToString::to_string);
+        given.or_else(|| self.needs_key().then(|| KEY_FILE.to_owned()))
+    }
+
     /// Path of the binary on the machines.
     pub fn binary_path(&self) -> &str {
         match &self.binary {
@@ -380,6 +415,8 @@ impl Default for Spec {
             etcd: Etcd::Local { discovery: None },
             etcd_user: None,
             encrypt_file: None,
+            secure: false,
+            key: None,
             fleet: true,
             proxy: false,
             binary: Binary::default(),

@@ -18,7 +18,7 @@ use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 /// Maximum size of a spec file in bytes. Valid files are far smaller.
 pub const SPEC_FILE_BYTES_MAX: usize = 64 << 10;
 /// All keys, in the order in which [`print`] writes them.
-const NAMES: [&str; 19] = [
+const NAMES: [&str; 20] = [
     "servers",
     "etcd",
     "etcd_ca",
@@ -28,6 +28,7 @@ const NAMES: [&str; 19] = [
     "discovery",
     "join",
     "encrypt_file",
+    "secure",
     "fleet",
     "proxy",
     "binary",
@@ -137,6 +138,7 @@ fn set(draft: &mut Draft, name: &str, value: &Node) -> Option<Result<(), SpecFil
         "discovery" => one(value, &mut draft.discovery),
         "join" => many(value, &mut draft.join),
         "encrypt_file" => one(value, &mut draft.encrypt_file),
+        "secure" => truth(value, &mut draft.secure),
         "fleet" => truth(value, &mut draft.fleet),
         "proxy" => truth(value, &mut draft.proxy),
         "binary" => binary(value, &mut draft.binary),
@@ -230,6 +232,7 @@ struct Values {
     discovery: Option<String>,
     join: Vec<String>,
     encrypt_file: Option<String>,
+    secure: bool,
     fleet: bool,
     proxy: bool,
     binary: Vec<String>,
@@ -276,6 +279,7 @@ pub fn print(spec: &Spec, format: Format) -> Result<String, RenderError> {
             discovery,
             join,
             encrypt_file: spec.encrypt_file.as_ref().map(ToString::to_string),
+            secure: spec.secure,
             fleet: spec.fleet,
             proxy: spec.proxy,
             binary: spec.binary.entries(),
@@ -340,7 +344,7 @@ mod tests {
         };
         let full = read(
             "servers: 5\nnode: machine-id\nadvertise: public\ndomain: corp.example\nclient: 127.0.0.1,::1\n\
-             oldest_systemd: 250\nproxy: yes\n",
+             oldest_systemd: 250\nproxy: yes\nsecure: yes\n",
         );
         let closed = read(
             "etcd: https://a,https://b\netcd_ca: /etc/etcd/ca.pem\netcd_cert: /etc/etcd/c.pem\netcd_key: /etc/etcd/k.pem\n\

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::binary::{Binary, link_line};
 use super::etcd::Etcd;
 use super::format::OutputFile;
+use super::key_file::KeyFile;
 use super::render::{RenderError, render};
 use super::spec::{SERVERS_DEFAULT, Spec, SpecError};
 use super::units::{INSTALL, Manager, unit_files};
@@ -21,6 +22,8 @@ const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 28, 128, 3);
 /// The network of all machines. `VirtualBox` must be configured to allow it.
 const NETWORK: Ipv4Addr = Ipv4Addr::new(172, 28, 128, 0);
 const NETWORK_PREFIX: u32 = 24;
+/// The file beside the Vagrantfile from which the cluster key is uploaded. The caller writes it with a private mode.
+pub const KEY_COPY: &str = "cluster-key";
 /// Maximum number of virtual machines, so that they fit on one host.
 pub const MACHINES_MAX: u8 = 9;
 
@@ -93,6 +96,8 @@ struct Values<'a> {
     link: Option<String>,
     /// Whether the machines need HAProxy.
     proxy: bool,
+    key: Option<KeyFile>,
+    key_copy: &'static str,
     units: Vec<&'static str>,
     /// The network of all machines.
     network: String,
@@ -160,6 +165,8 @@ pub fn vagrant_with(
             brought,
             link: link_line(spec.binary_path()),
             proxy: spec.proxy,
+            key: KeyFile::of(&spec),
+            key_copy: KEY_COPY,
             units: units.iter().map(|unit| unit.name).filter(|name| *name != INSTALL).collect(),
             network: format!("{NETWORK}/{NETWORK_PREFIX}"),
             keep_servers: KEEP_SERVERS,

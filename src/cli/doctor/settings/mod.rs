@@ -1,6 +1,8 @@
 //! Determines the paths, addresses and ports that `doctor` checks. Flags take precedence over the installed
 //! units, which take precedence over the defaults.
 
+mod client;
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -8,21 +10,25 @@ use anyhow::Context as _;
 use clap::Parser as _;
 
 use super::Args;
+use super::gaps::{gap, unreadable};
 use crate::agent::config::{Fragment, HttpAddress, Settings as AgentSettings};
+use crate::agent::protection::tls_files;
 use crate::cli::agent::CONFIG_DIR_VARIABLE;
 use crate::cli::bootstrap::EtcdArgs;
 use crate::cli::local_agent::CheckedFlags;
 use crate::cli::tls_options::TlsArgs;
-use crate::cli::{Command, CommandLine, Usage, arguments, settings_file, token};
-use crate::client::{Address, Client};
+use crate::cli::{Command, CommandLine, Usage, arguments, settings_file};
+use crate::client::Address;
 use crate::hint::{causes, fault};
 use crate::host::machine_id::MACHINE_ID_FILE;
 use crate::host::program;
+use crate::host::tls::TlsFiles;
 use crate::host::unit_files::{self, UnitFile};
 use crate::model::address::AddressSource;
 use crate::model::count::counted;
 use crate::model::doctor::address::Advertise;
 use crate::model::doctor::command_line;
+use crate::model::doctor::coverage::Gap;
 use crate::model::doctor::other_cluster::Place;
 use crate::model::doctor::ports::{Protocol, RequiredPort};
 use crate::model::names::MachineId;
@@ -78,6 +84,11 @@ pub(super) struct Settings {
     pub(super) units: Vec<(&'static str, UnitFile)>,
     /// Where the settings came from, for the report.
     pub(super) sources: Vec<String>,
+    /// The sources that could not be read. The checks may then have used wrong settings.
+    pub(super) gaps: Vec<Gap>,
+    pub(super) tls_files: Vec<TlsFiles>,
+    /// Whether the agent is configured as a server.
+    pub(super) is_server: bool,
 }
 
 impl Settings {
@@ -88,6 +99,9 @@ impl Settings {
     pub(super) fn find(args: Args) -> anyhow::Result<Self> {
         let units = units::ALL.into_iter().filter_map(|name| Some((name, unit_files::find(name)?))).collect();
         let mut settings = Self::usual(units);
+        settings
+            .gaps
+            .extend(units::KNOWN.iter().filter_map(|name| unit_files::check_readable(name).err()).map(gap));
         settings.read_units();
         if let Some(host) =
             settings.unit(REGISTRATOR).and_then(|unit| command_line::variable(&unit.texts(), "DOCKER_HOST"))
@@ -121,6 +135,9 @@ impl Settings {
             program: program::own_path(),
             units,
             sources: Vec::new(),
+            gaps: Vec::new(),
+            tls_files: Vec::new(),
+            is_server: false,
         }
     }
 
@@ -167,9 +184,10 @@ impl Settings {
                 self.read_resolved(&command.words);
             }
             let file = resolved.and_then(|unit| command_line::variable(&unit.texts(), VARIABLE));
-            // An unreadable file is reported by the check of that unit's state.
-            if let Some(Ok(file)) = file.map(|path| settings_file::read(Path::new(&path))) {
-                self.take_file(&file);
+            match file.map(|path| settings_file::read(Path::new(&path))) {
+                Some(Ok(file)) => self.take_file(&file),
+                Some(Err(error)) => self.gaps.push(gap(error)),
+                None => {}
             }
             self.sources.push(format!("{AGENT} is not installed: using flags and defaults"));
             return;
@@ -194,6 +212,7 @@ impl Settings {
             Err(error) => Err(error),
         };
         self.sources.push(source.unwrap_or_else(|error| {
+            self.gaps.push(unreadable().gap(format!("cannot load the settings of {path}")));
             format!("cannot load the settings of {path} ({}): using flags and defaults", causes(&error))
         }));
     }
@@ -237,6 +256,7 @@ impl Settings {
         let whole = settings_file::with_flag(words.clone(), "--config-dir", Some(dir));
         let Err(error) = self.read_command(whole) else { return Ok(String::new()) };
         self.read_command(words)?;
+        self.gaps.push(unreadable().gap(format!("cannot load the agent's configuration in {dir}")));
         // Configuration errors span several lines; join them into one.
         let reason: Vec<String> = causes(&error).split_whitespace().map(str::to_owned).collect();
         Ok(format!(", without the agent's configuration in {dir} ({})", reason.join(" ")))
@@ -290,6 +310,8 @@ impl Settings {
         self.domain.clone_from(&agent.domain);
         self.dns.clone_from(&agent.dns);
         self.dns_port = agent.ports.dns;
+        self.tls_files = tls_files(agent);
+        self.is_server = agent.server;
         self.bind = agent.bind;
         self.server_port = agent.ports.server;
         self.gossip_port = agent.ports.serf_lan;
@@ -364,12 +386,6 @@ impl Settings {
             self.sources.push(format!("{} from the command line or its environment", said.join(", ")));
         }
         Ok(())
-    }
-
-    /// Builds the API client for the agent.
-    pub(super) fn client(&self) -> anyhow::Result<Client> {
-        let token = token::of_file(self.token_file.as_deref())?;
-        self.tls.client(self.http.clone(), token)
     }
 
     /// The agent's DNS listener, preferably on loopback.

@@ -1,25 +1,23 @@
-//! ACL bootstrap, which creates the first management token. Also serves the replication and auth method
-//! endpoints, which respond like a Consul server that uses neither feature.
+//! ACL bootstrap, which creates the first management token. Also serves the replication endpoint, which
+//! responds like a Consul server that does not replicate tokens.
 
 use std::path::PathBuf;
 
 use corediscover_host::hint::HINT_PREFIX;
 use corediscover_model::acl::Secret;
 use corediscover_model::api::acl::{ReplicationRow, TokenRow, bootstrap_secret};
-use corediscover_model::api::fields::DecodeError;
-use corediscover_model::catalog::tables::acl::{AclError, AclQuery, AclRow, AclTokenCommand};
+use corediscover_model::catalog::tables::acl::{AclError, AclRow, AclTokenCommand};
 use corediscover_model::catalog::{CatalogError, TableCommand};
 use corediscover_model::names::is_uuid;
 use corediscover_model::sync::management_token;
 use hyper::StatusCode;
 
-use super::{decoded, new_id, now, read, write};
-use crate::acl::Denied;
+use super::{decoded, new_id, now, write};
 use crate::handle::ProposeError;
 use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::request::Request;
-use crate::http::response::{ApiResponse, ReadMeta};
+use crate::http::response::ApiResponse;
 
 /// The file in the data directory that an operator creates to allow another ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
@@ -82,25 +80,4 @@ async fn reset_index(path: Option<PathBuf>) -> Option<u64> {
 
 pub(in crate::http) fn replication(_api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
     ApiResponse::value(&ReplicationRow::default())
-}
-
-/// Lists auth methods or binding rules. The list is always empty.
-pub(in crate::http) async fn nothing(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    let (_, meta) = read(api, request, AclQuery::RoleNamed { name: String::new() }).await?;
-    Ok(ApiResponse::json("[]").meta(ReadMeta { index: 1, ..meta }))
-}
-
-pub(in crate::http) fn login(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    let method = decoded(request, "Failed to decode request body", |body| {
-        Ok::<_, DecodeError>(body["AuthMethod"].as_str().unwrap_or_default().to_owned())
-    })?;
-    let text = format!("{}: auth method {method:?} not found", Denied::NotFound);
-    Ok(ApiResponse::text(StatusCode::FORBIDDEN, text))
-}
-
-pub(in crate::http) fn logout(_api: &Api, request: &Request) -> ApiResponse {
-    if request.caller.secret().is_empty() {
-        return ApiResponse::text(StatusCode::UNAUTHORIZED, "Supplied token does not exist");
-    }
-    ApiResponse::text(StatusCode::FORBIDDEN, "Permission denied: token wasn't created via login")
 }

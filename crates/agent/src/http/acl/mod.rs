@@ -2,8 +2,12 @@
 //!
 //! The route table defines the permission that each handler requires.
 
+mod auth_methods;
 mod authorize;
+mod binding_rules;
 mod bootstrap;
+mod explain;
+mod login;
 mod policies;
 mod roles;
 mod rules;
@@ -19,8 +23,14 @@ use corediscover_model::names::uuid_text;
 use hyper::StatusCode;
 use serde_json::Value;
 
+pub(super) use self::auth_methods::{auth_method, auth_methods, delete_auth_method, set_auth_method};
 pub(super) use self::authorize::authorize;
-pub(super) use self::bootstrap::{bootstrap, login, logout, nothing, replication};
+pub(super) use self::binding_rules::{
+    binding_rule, binding_rules, create_binding_rule, delete_binding_rule, update_binding_rule,
+};
+pub(super) use self::bootstrap::{bootstrap, replication};
+pub(super) use self::explain::{explain_own, explain_token};
+pub(super) use self::login::{login, logout};
 pub(super) use self::policies::{
     create_policy, delete_policy, policies, policy, policy_by_name, update_policy,
 };

@@ -32,8 +32,7 @@ pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<ApiR
         policy.is_none_or(|id| grants.policies.iter().any(|link| link.id == id))
             && role.is_none_or(|id| token.roles.iter().any(|link| link.id == id))
             && service.is_none_or(|name| grants.service_identities.iter().any(|one| one.service_name == name))
-            // No token is created by an auth method.
-            && given("authmethod").is_none()
+            && given("authmethod").is_none_or(|name| token.auth_method.eq_ignore_ascii_case(name))
     };
     let may_see = sees_secrets(request);
     let shown = rows.iter().filter_map(found).filter(fits).map(|token| TokenRow::new(token, may_see));
@@ -73,7 +72,7 @@ pub(super) fn unknown(meta: ReadMeta) -> ApiResponse {
     ApiResponse::text(StatusCode::FORBIDDEN, Denied::NotFound.to_string()).meta(meta)
 }
 
-fn found(row: &AclRow) -> Option<&Token> {
+pub(super) fn found(row: &AclRow) -> Option<&Token> {
     if let AclRow::Token(token) = row { Some(token) } else { None }
 }
 

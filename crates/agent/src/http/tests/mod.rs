@@ -2,6 +2,7 @@
 
 mod acl_paths;
 mod agent_paths;
+mod audit;
 mod blocking;
 mod catalog_paths;
 mod config_paths;
@@ -17,6 +18,7 @@ mod permissions;
 mod protected;
 mod query_paths;
 mod reboot_paths;
+mod revocation;
 mod session_paths;
 mod snapshot_paths;
 mod transport;
@@ -48,6 +50,7 @@ struct TestApi {
     leaving: Leaving,
     history: History,
     keys: ClusterKeys,
+    acl: Acl,
     stop: CancellationToken,
     settings: Settings,
     _tasks: Spawner,
@@ -77,7 +80,8 @@ impl TestApi {
             datacenter: "dc1".into(),
             replica: replica.clone(),
             consensus: consensus.clone(),
-        });
+        })
+        .unwrap();
         let agent = AgentHandle {
             identity: Arc::new(identity(pretty)),
             replica: replica.clone(),
@@ -88,7 +92,7 @@ impl TestApi {
             leaving: leaving.clone(),
             history: history.clone(),
             keys: keys.clone(),
-            acl: acl.unwrap(),
+            acl: acl.clone(),
         };
         let mut addresses = vec!["127.0.0.1:0".parse().unwrap()];
         addresses.extend_from_slice(more);
@@ -113,6 +117,7 @@ impl TestApi {
             leaving,
             history,
             keys,
+            acl,
             stop,
             settings,
             _tasks: tasks,

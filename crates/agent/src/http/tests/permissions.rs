@@ -33,7 +33,8 @@ const ADDRESS: &str = "10.9.9.9";
 const EXECUTE: &str = "/v1/query/*/execute";
 /// Routes whose response is constant in this test. Every other route must show the seeded data to a
 /// management token; otherwise the test would prove nothing about that route.
-const ALWAYS_THE_SAME: [&str; 7] = [
+const ALWAYS_THE_SAME: [&str; 8] = [
+    "/v1/acl/explain/self",
     "/v1/acl/token/self",
     "/v1/catalog/connect/*",
     "/v1/catalog/gateway-services/*",
@@ -44,7 +45,7 @@ const ALWAYS_THE_SAME: [&str; 7] = [
 ];
 
 /// The ids to substitute into paths.
-struct Ids {
+pub(super) struct Ids {
     session: String,
     query: String,
 }
@@ -65,8 +66,11 @@ pub(super) struct State {
 impl TestApi {
     /// Starts an API with ACLs, a default policy of deny, and the built-in tokens.
     pub(super) async fn guarded() -> Self {
-        let acls =
-            acl::Settings { enabled: true, default_policy: DefaultPolicy::Deny, ..acl::Settings::default() };
+        Self::with_acls(DefaultPolicy::Deny).await
+    }
+
+    pub(super) async fn with_acls(default_policy: DefaultPolicy) -> Self {
+        let acls = acl::Settings { enabled: true, default_policy, ..acl::Settings::default() };
         let subject = Self::start_from(Settings::default(), &[], false, acls).await;
         subject.consensus.apply(&Command::Protocol { number: protocol::CURRENT }).unwrap();
         for command in plan_acl(&Catalog::default(), Some(&Secret::from(MANAGEMENT)), 1, 1) {
@@ -105,7 +109,7 @@ impl TestApi {
     }
 
     /// Registers data for every route that could reveal it.
-    async fn seed(&self) -> Ids {
+    pub(super) async fn seed(&self) -> Ids {
         for path in [
             REGISTER,
             "/v1/coordinate/update",
@@ -174,7 +178,7 @@ pub(super) fn policy(rules: &str) -> Policy {
 }
 
 /// Builds a request path that refers to the data from [`TestApi::seed`].
-fn target(path: &str, ids: &Ids) -> String {
+pub(super) fn target(path: &str, ids: &Ids) -> String {
     let parameter: &str = match path {
         "/v1/kv/*" => "kept/key",
         "/v1/health/state/*" => "any",
@@ -182,13 +186,14 @@ fn target(path: &str, ids: &Ids) -> String {
         "/v1/query/*" => &ids.query,
         "/v1/config/*" => "service-defaults/kept",
         "/v1/agent/service/maintenance/*" => "kept?enable=true",
+        "/v1/acl/explain/self" => return format!("{path}?resource=key&name=kept/key&access=read"),
         _ => "kept",
     };
     path.replace('*', parameter)
 }
 
 /// The request body for a path, if it needs one.
-fn body(path: &str) -> &'static str {
+pub(super) fn body(path: &str) -> &'static str {
     match path {
         REGISTER => {
             r#"{"Node":"kept","Address":"10.9.9.9","Service":{"Service":"kept","Port":80},

@@ -28,7 +28,7 @@ impl TestApi {
         (reply.status, reply.text().to_owned())
     }
 
-    async fn ask_to_reboot(&self, token: &str, id: &str) -> Reply {
+    pub(super) async fn ask_to_reboot(&self, token: &str, id: &str) -> Reply {
         let body = format!(r#"{{"client_params":{{"group":"default","id":"{id}"}}}}"#);
         let head = format!(
             "POST /v1/pre-reboot?token={token} HTTP/1.1\r\nHost: test\r\nfleet-lock-protocol: true\r\n\

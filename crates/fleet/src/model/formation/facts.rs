@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use corediscover_model::acl::{SecurityMode, SecurityStatus};
 use corediscover_model::key_ring::KeyId;
 use corediscover_model::names::ClusterId;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::spec_file;
+use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::units::{self, REGISTRATOR, RESOLVED};
 use corediscover_resolver::model::podman;
 use corediscover_resolver::model::version;
@@ -42,6 +44,7 @@ fi
 echo 'file birth'; cat "$data/gossip-birth.json" 2>/dev/null
 echo; echo 'file peers'; cat "$data/peers.json" 2>/dev/null
 echo; echo 'file members'; /opt/bin/corediscover members --json 2>/dev/null
+echo; echo 'file security'; /opt/bin/corediscover operator security --json 2>/dev/null
 echo; echo 'file version'; /opt/bin/corediscover version 2>/dev/null
 echo 'file systemd'; systemctl --version 2>/dev/null
 echo 'file parts'
@@ -64,7 +67,7 @@ CONSUL_HTTP_TOKEN='' CONSUL_HTTP_TOKEN_FILE='' /opt/bin/corediscover info 2>&1 |
 pid=$(systemctl show --property=MainPID corediscover-agent.service | cut -d= -f2)
 [ "${pid:-0}" -gt 0 ] && ! [ "/proc/$pid/exe" -ef /opt/bin/corediscover ] && echo stale
 # The other units may run a binary from another package, which we must not replace.
-for unit in registrator proxy template reboot; do
+for unit in registrator proxy template reboot tokens; do
   pid=$(systemctl show --property=MainPID "corediscover-$unit.service" | cut -d= -f2)
   case $(readlink "/proc/${pid:-0}/exe") in */opt/bin/corediscover' (deleted)') echo stale ;; esac
 done
@@ -148,8 +151,10 @@ pub struct Facts {
     pub remembers: Vec<IpAddr>,
     /// Whether its agent is running.
     pub runs: bool,
-    /// Whether its agent rejects requests without an ACL token.
+    /// Whether its agent rejects root's commands unless they are given an ACL token.
     pub denies: bool,
+    /// The mode that its agent enforces; `None` if the agent is down or too old.
+    pub security: Option<SecurityMode>,
     /// Whether its agent or another unit of ours runs an older binary than the installed one, and so has to be restarted.
     pub stale: bool,
     /// Whether Docker is installed.
@@ -207,12 +212,15 @@ impl Facts {
         self.resolved = has("resolved");
         self.runs = has("agent");
         self.denies = has("denies");
+        self.security =
+            serde_json::from_str::<SecurityStatus>(text("security")).ok().map(|status| status.mode);
         self.stale = has("stale");
         let is = |word: &str, unit: &str| has(&format!("{word} {unit}"));
         // The proxy's unit is left out, so that it is written and enabled again whenever it is requested.
-        self.units = units::ALL.into_iter().filter(|unit| is("unit", unit)).collect();
-        let those =
-            |word: &str| units::ALL.into_iter().chain([PROXY]).filter(|unit| is(word, unit)).collect();
+        self.units = units::ALL.into_iter().chain([TOKENS]).filter(|unit| is("unit", unit)).collect();
+        let those = |word: &str| {
+            units::ALL.into_iter().chain([PROXY, TOKENS]).filter(|unit| is(word, unit)).collect()
+        };
         self.enabled = those("enabled");
         self.down = those("down");
         self.starting = those("starting");

@@ -6,6 +6,7 @@
 mod facts;
 mod program;
 mod refusal;
+mod security;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ use corediscover_provision::model::units::AGENT;
 pub use self::facts::{Facts, HEAD, MemberView, SCRIPT, Seen};
 pub use self::program::{is_newer, keeps_program};
 pub use self::refusal::Refusal;
+pub use self::security::security_mode;
 pub use self::settings::{Asked, RequestedSettings, Settings, flag_in_unit};
 pub use self::tokens::token_warning;
 use super::networks::{Networks, common};

@@ -418,6 +418,7 @@ fn a_flag_in_a_unit_is_read_in_every_valid_form() {
             domain: "corp.example".parse().unwrap(),
             dns_port: "53".parse().unwrap(),
             client: vec!["127.0.0.1".parse().unwrap(), "fd00::7".parse().unwrap()],
+            secure: false,
         })
     );
     for strange in ["-domain ${DOMAIN}", "-dns-port -1", "-client {{ GetPrivateIP }}"] {

@@ -14,8 +14,7 @@ pub fn token_warning(machines: &[Facts], is_changed: impl Fn(usize) -> bool) -> 
         format!(
             "warning: {} rejects requests without an ACL token, and every member enforces the cluster's policy. On {}, the \
              registrator, proxy, template and reboot units will need tokens, and DNS will need a token or a policy for the \
-             anonymous token (\"Switching ACLs on\" in docs/security.md). This command needs CONSUL_HTTP_TOKEN_FILE to check the \
-             result",
+             anonymous token (\"Switching ACLs on\" in docs/security.md). `corediscover fleet secure` provides these tokens",
             closed.name,
             names.join(", ")
         )

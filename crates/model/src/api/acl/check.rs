@@ -12,8 +12,8 @@ use crate::duration;
 use crate::names::is_uuid;
 
 /// Consul's limits on a token's lifetime.
-const EXPIRES_AFTER_MIN: Duration = Duration::from_mins(1);
-const EXPIRES_AFTER_MAX: Duration = Duration::from_hours(24);
+pub(super) const EXPIRES_AFTER_MIN: Duration = Duration::from_mins(1);
+const EXPIRES_AFTER_MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 /// Longest name of a policy or role.
 const NAME_BYTES_MAX: usize = 128;
 /// Longest name of a service or node in an identity.
@@ -41,6 +41,9 @@ pub fn new_token(given: GivenToken, now: u64) -> Result<Token, String> {
         return Err("Invalid Token: SecretID is not a valid UUID".to_owned());
     }
     let expires_at = end(&given, now)?;
+    if !given.token.auth_method.is_empty() {
+        return Err("AuthMethod field is disallowed outside of Login".to_owned());
+    }
     check_token(&given)?;
     Ok(Token { created_at: now, expires_at, ..given.token })
 }
@@ -63,9 +66,6 @@ fn check_accessor(id: &str) -> Result<(), String> {
 fn check_token(given: &GivenToken) -> Result<(), String> {
     if given.has_rules {
         return Err("Rules cannot be specified for this token".to_owned());
-    }
-    if given.has_auth_method {
-        return Err("AuthMethod field is disallowed outside of Login".to_owned());
     }
     let services = &given.token.grants.service_identities;
     if let Some(service) =
@@ -92,7 +92,7 @@ fn end(given: &GivenToken, now: u64) -> Result<Option<u64>, String> {
             return Err("Token Expiration TTL and Expiration Time cannot both be set".to_owned());
         }
         Some(end) => {
-            let end = u64::try_from(end.as_nanosecond()).unwrap_or(0);
+            let end = u64::try_from(end.as_nanosecond().max(0)).unwrap_or(u64::MAX);
             let left = end.checked_sub(now).ok_or("ExpirationTime cannot be before CreateTime")?;
             Duration::from_nanos(left)
         }
@@ -123,7 +123,7 @@ pub fn check_policy(policy: &Policy) -> Result<(), String> {
     rules::parse(&policy.rules).map(drop).map_err(|error| error.to_string())
 }
 
-fn check_name(kind: &str, name: &str) -> Result<(), String> {
+pub(super) fn check_name(kind: &str, name: &str) -> Result<(), String> {
     if name.is_empty() {
         return Err(format!("Invalid {kind}: no Name is set"));
     }
@@ -195,7 +195,7 @@ pub fn preview(template: &str, name: &str) -> Result<Policy, String> {
 
 /// Whether `name` is a valid identity name: lower-case letters and digits, with `-` and `_` allowed between
 /// them.
-fn is_identity(name: &str) -> bool {
+pub(crate) fn is_identity(name: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     name.len() <= IDENTITY_BYTES_MAX
         && name.bytes().all(is_inner)

@@ -66,32 +66,44 @@ impl Question {
     /// The requested resource and access level; `None` if the request is always denied.
     fn wanted(&self) -> Result<Option<(Resource<'_>, Access)>, String> {
         let (kind, name) = (self.resource.as_str(), self.segment.as_str());
-        let resource = match kind {
-            "acl" => Resource::Acl,
-            "agent" => Resource::Agent(name),
-            "event" => Resource::Event(name),
-            "key" => Resource::Key(name),
-            "keyring" => Resource::Keyring,
-            "mesh" => Resource::Mesh,
-            "node" => Resource::Node(name),
-            "operator" => Resource::Operator,
-            "peering" => Resource::Peering,
-            "query" => Resource::Query(name),
-            // Read access to a service includes its intentions.
-            "intention" | "service" => Resource::Service(name),
-            "session" => Resource::Session(name),
-            _ => return Err(format!("Invalid ACL resource requested: {kind:?}")),
-        };
-        Ok(Some(match (kind, self.access.to_ascii_lowercase().as_str()) {
-            (_, "read") => (resource, Access::Read),
-            // There is no service mesh, so intentions cannot be written.
-            ("intention", "write") => return Ok(None),
-            (_, "write") => (resource, Access::Write),
-            ("key", "list") => (Resource::KeyPrefix(name), Access::List),
-            ("key", "write-prefix") => (Resource::KeyPrefix(name), Access::Write),
-            _ => return Err(format!("Invalid access level for {kind} resource: {}", self.access)),
-        }))
+        // Read access to a service includes its intentions.
+        let resource = resource(if kind == "intention" { "service" } else { kind }, name)
+            .ok_or_else(|| format!("Invalid ACL resource requested: {kind:?}"))?;
+        let (resource, access) = with_access(resource, &self.access)
+            .ok_or_else(|| format!("Invalid access level for {kind} resource: {}", self.access))?;
+        // There is no service mesh, so intentions cannot be written.
+        Ok((kind != "intention" || access == Access::Read).then_some((resource, access)))
     }
+}
+
+/// Parses a resource kind, as ACL rules spell it.
+pub(super) fn resource<'a>(kind: &str, name: &'a str) -> Option<Resource<'a>> {
+    Some(match kind {
+        "acl" => Resource::Acl,
+        "agent" => Resource::Agent(name),
+        "event" => Resource::Event(name),
+        "key" => Resource::Key(name),
+        "keyring" => Resource::Keyring,
+        "mesh" => Resource::Mesh,
+        "node" => Resource::Node(name),
+        "operator" => Resource::Operator,
+        "peering" => Resource::Peering,
+        "query" => Resource::Query(name),
+        "service" => Resource::Service(name),
+        "session" => Resource::Session(name),
+        _ => return None,
+    })
+}
+
+/// Parses an access level. For `list` and `write-prefix`, a key's name is a prefix.
+pub(super) fn with_access<'a>(resource: Resource<'a>, access: &str) -> Option<(Resource<'a>, Access)> {
+    Some(match (resource, access.to_ascii_lowercase().as_str()) {
+        (_, "read") => (resource, Access::Read),
+        (_, "write") => (resource, Access::Write),
+        (Resource::Key(name), "list") => (Resource::KeyPrefix(name), Access::List),
+        (Resource::Key(name), "write-prefix") => (Resource::KeyPrefix(name), Access::Write),
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

@@ -75,8 +75,6 @@ pub struct GivenToken {
     pub token: Token,
     /// Whether the request has inline `Rules`, as before Consul 1.4.
     pub(super) has_rules: bool,
-    /// Whether the request sets `AuthMethod`, which only a login may do.
-    pub(super) has_auth_method: bool,
     /// `ExpirationTTL` in nanoseconds; 0 if unset.
     pub(super) expires_after: i64,
     /// `ExpirationTime`, if set.
@@ -98,12 +96,12 @@ pub fn decode_token(value: &Value) -> Result<GivenToken, DecodeError> {
         roles: links(&fields, "Roles")?,
         grants: grants(&fields)?,
         local: fields.boolean("Local")?,
+        auth_method: fields.text("AuthMethod")?,
         ..Token::default()
     };
     Ok(GivenToken {
         token,
         has_rules: fields.is_set("Rules"),
-        has_auth_method: fields.is_set("AuthMethod"),
         expires_after: fields.nanoseconds("ExpirationTTL")?,
         expires_at,
     })

@@ -81,6 +81,8 @@ pub struct TokenRow<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     templated_policies: Vec<TemplatedRow<'a>>,
     local: bool,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    auth_method: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     expiration_time: Option<Time>,
     create_time: Time,
@@ -198,6 +200,7 @@ impl<'a> TokenRow<'a> {
             node_identities: nodes(grants),
             templated_policies: templated(grants),
             local: token.local,
+            auth_method: &token.auth_method,
             expiration_time: token.expires_at.map(Time),
             create_time: Time(token.created_at),
             hash: &token.hash,

@@ -63,10 +63,6 @@ fn invalid_tokens_get_consuls_error_messages() {
         (json!({"ExpirationTTL": "1s"}), "ExpirationTime cannot be less than 1m0s in the future (was 1s)"),
         (json!({"ExpirationTTL": "x"}), "Token decoding failed: time: invalid duration \"x\""),
         (json!({"ExpirationTTL": "-1h"}), "Token Expiration TTL '-1h0m0s' should be > 0"),
-        (
-            json!({"ExpirationTTL": "25h"}),
-            "ExpirationTime cannot be more than 24h0m0s in the future (was 25h0m0s)",
-        ),
         (json!({"ExpirationTime": "2020-01-01T00:00:00Z"}), "ExpirationTime cannot be before CreateTime"),
         (
             json!({"ExpirationTTL": "1h", "ExpirationTime": "2100-01-01T00:00:00Z"}),

@@ -69,6 +69,8 @@ pub enum Shape {
     Texts,
     /// A map of strings.
     TextMap,
+    /// A map of lists of strings.
+    TextsMap,
     /// An object with these fields.
     Fields(&'static [(&'static str, Shape)]),
     /// A map of objects with these fields.
@@ -132,6 +134,31 @@ impl Filter {
     /// must call [`Work::check`] before it uses the results.
     pub fn matches_within(&self, row: &[u8], work: &mut Work) -> bool {
         serde_json::from_slice(row).is_ok_and(|row: Value| self.expression.holds(&row, work) == Ok(true))
+    }
+
+    /// Whether a parsed row matches.
+    pub(crate) fn evaluate(&self, row: &Value, work: &mut Work) -> Result<bool, LimitError> {
+        self.expression.holds(row, work)
+    }
+
+    /// The keys that the expression looks up in a top-level map, as `map.key` or as `key in map`.
+    pub(crate) fn keys_of(&self, map: &str) -> Vec<&str> {
+        let (mut keys, mut pending) = (Vec::new(), vec![&self.expression]);
+        while let Some(expression) = pending.pop() {
+            match expression {
+                Expression::And(left, right) | Expression::Or(left, right) => {
+                    pending.extend([&**right, &**left]);
+                }
+                Expression::Not(inner) => pending.push(inner),
+                Expression::Match { path, test, .. } => match (path.as_slice(), test) {
+                    ([field, key], _) | ([field], Test::Contains(key)) if field == map => {
+                        keys.push(key.as_str());
+                    }
+                    _ => {}
+                },
+            }
+        }
+        keys
     }
 }
 

@@ -272,6 +272,7 @@ fn shape_at(fields: FieldShapes, path: &[String]) -> Option<(Shape, bool)> {
         (shape, []) => Some((*shape, false)),
         (Shape::Fields(inner) | Shape::FieldsList(inner), rest) => shape_at(inner, rest),
         (Shape::TextMap, [_]) => Some((Shape::Text, true)),
+        (Shape::TextsMap, [_]) => Some((Shape::Texts, true)),
         (Shape::FieldsMap(inner), [_, rest @ ..]) if !rest.is_empty() => shape_at(inner, rest),
         _ => None,
     }

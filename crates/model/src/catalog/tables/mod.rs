@@ -17,7 +17,9 @@ use std::fmt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::acl::{AclEnforcement, AclPolicies, AclRoles, AclTokens};
+use self::acl::{
+    AclAuthMethods, AclEnforcement, AclMachines, AclPolicies, AclRevisions, AclRoles, AclSecurity, AclTokens,
+};
 use self::config_entries::ConfigEntries;
 use self::coordinates::Coordinates;
 use self::prepared_queries::PreparedQueries;
@@ -100,6 +102,13 @@ pub struct Indexed<T> {
     pub index: u64,
 }
 
+impl<T: Table> Indexed<T> {
+    /// Whether snapshots leave the table out. The tables of protocol 4 and earlier are always written.
+    fn is_omitted(&self) -> bool {
+        T::PROTOCOL > 4 && *self == Self::default()
+    }
+}
+
 /// A table that is registered in the `tables!` list at the end of this file.
 pub trait Listed: Table {
     /// The name that blocking queries use to wait for this table.
@@ -115,7 +124,7 @@ macro_rules! tables {
         #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default)]
         pub(super) struct Tables {
-            $($field: Indexed<$table>,)*
+            $(#[serde(skip_serializing_if = "Indexed::is_omitted")] $field: Indexed<$table>,)*
         }
 
         /// Identifies a registered table.
@@ -296,5 +305,9 @@ tables! {
     acl_policies: AclPolicies,
     acl_roles: AclRoles,
     acl_tokens: AclTokens,
+    acl_auth_methods: AclAuthMethods,
     acl_enforcement: AclEnforcement,
+    acl_security: AclSecurity,
+    acl_machines: AclMachines,
+    acl_revisions: AclRevisions,
 }

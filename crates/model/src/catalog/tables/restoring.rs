@@ -10,6 +10,7 @@ use bytes::{Buf as _, Bytes};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::acl::AclMachines;
 use super::{Applied, Holder, Indexed, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, CheckRows, NodeRow, Reply, TableIndexes};
 
@@ -73,7 +74,7 @@ impl Table for Restoring {
         if saved.protocol > catalog.protocol {
             return answer(false);
         }
-        catalog.restore(saved);
+        catalog.restore(saved)?;
         changes.everything = true;
         answer(true)
     }
@@ -105,8 +106,12 @@ impl Catalog {
     }
 
     /// Replaces all rows with those of `saved`. Keeps the cluster id, the protocol version, the server table,
-    /// the cluster's ACL policy and the reboot lock.
-    fn restore(&mut self, mut saved: Self) {
+    /// the cluster's ACL policy, the security mode and the reboot lock.
+    fn restore(&mut self, mut saved: Self) -> Result<(), CatalogError> {
+        // The snapshot's machine tokens may have been revoked, or belong to another cluster. The agents notice that
+        // their current tokens are missing, and register them again.
+        AclMachines::remove_all(&mut saved)?;
+        saved.tables.acl_machines.rows = AclMachines::remove_all(&mut self.clone())?;
         // Rows from this cluster keep their indexes. Indexes from another cluster are unrelated to this log,
         // so its rows get the current index.
         if saved.cluster != self.cluster || saved.index > self.index {
@@ -114,9 +119,11 @@ impl Catalog {
         }
         saved.tables.reboot_lock = self.tables.reboot_lock.clone();
         saved.tables.acl_enforcement = self.tables.acl_enforcement.clone();
+        saved.tables.acl_security = self.tables.acl_security.clone();
         saved.tables.sessions.rows.count_anew();
         let (cluster, servers) = (self.cluster.clone(), self.servers.clone());
         *self = Self { index: self.index, protocol: self.protocol, cluster, servers, ..saved };
+        Ok(())
     }
 
     /// Sets the index of every row and table.

@@ -60,6 +60,7 @@ pub struct Birth {
     probe: Probe,
     waiting: Option<Waiting>,
     refused: bool,
+    withholds_keys: bool,
 }
 
 impl Birth {
@@ -84,7 +85,14 @@ impl Birth {
             probe: Probe::NotYet,
             waiting: None,
             refused: false,
+            withholds_keys: false,
         }
+    }
+
+    /// Sets whether the store must not be trusted with encryption keys. If so, this machine neither writes keys
+    /// to the store nor takes any from it, and as the leader it removes those that are there.
+    pub fn withhold_keys(&mut self, withholds: bool) {
+        self.withholds_keys = withholds;
     }
 
     /// The state that has to be on disk.
@@ -320,7 +328,10 @@ impl Birth {
             certificate: Some(certificate.without_keys()),
         };
         // While a cluster is disabling encryption, new machines do not get its keys.
-        let keys = certificate.key_ring.clone().filter(|ring| ring.plain() != PlainText::Allowed);
+        let keys = certificate
+            .key_ring
+            .clone()
+            .filter(|ring| !self.withholds_keys && ring.plain() != PlainText::Allowed);
         self.enter(record, keys, actions);
     }
 
@@ -343,6 +354,9 @@ impl Birth {
     /// Adds our encryption keys to a certificate that has none, such as one written by release 0.1 or read
     /// from disk.
     fn with_our_keys(&self, certificate: Certificate) -> Certificate {
+        if self.withholds_keys {
+            return certificate.without_keys();
+        }
         Certificate { key_ring: certificate.key_ring.clone().or_else(|| self.ring.clone()), ..certificate }
     }
 }

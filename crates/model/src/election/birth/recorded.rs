@@ -122,6 +122,12 @@ impl Birth {
     /// Offers the agent the store's encryption keys if they are newer. Otherwise the leader writes the
     /// agent's keys to the store if they differ.
     fn share_keys(&mut self, (stored, revision): (&Certificate, Revision), actions: &mut Vec<Action>) {
+        if self.withholds_keys {
+            if self.leader && stored.key_ring.is_some() {
+                self.swap(revision, stored.without_keys(), actions);
+            }
+            return;
+        }
         let own = self.ring.as_ref();
         let is_given_up = |stored: &KeyRing| {
             stored.plain() == PlainText::Allowed && own.is_none_or(|own| !own.shares_a_key_with(stored))

@@ -54,6 +54,9 @@ export const connection = {
   unknown: false,
   /** Whether ACLs may have filtered the data in the current view. */
   hides: false,
+  /** The agent's security mode, once loaded, and whether machines have tokens in that mode. */
+  mode: undefined,
+  isSecured: false,
   changed() {},
 };
 
@@ -78,9 +81,12 @@ const exact = json => json.replace(/"Flags": ?(\d{16,})/g, '"Flags":"$1"');
  * Sends a request and resolves to `{ data, index, status }`. Throws a `Refusal` for a status of 400 or higher,
  * except for 404 if `missing` is given.
  *
+ * Two kinds of responses do not show whether the user's token is valid. An `isPublic` route ignores the token. An
+ * `isTokenLookup` route reports a missing token in the same way as an invalid token of the user, and this is treated as a 404.
+ *
  * URLs are relative to the page's parent directory, so the UI also works behind a proxy that adds a path prefix.
  */
-export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
+export async function ask(url, { method = 'GET', body, signal, missing, isPublic, isTokenLookup } = {}) {
   let answer, text;
   const sent = token;
   const headers = sent ? { 'X-Consul-Token': sent } : {};
@@ -97,6 +103,7 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
     throw error;
   }
   const isDenied = answer.status === 403 && /^(Permission denied|ACL not found)|: ACL not found$/.test(text);
+  const isMissingToken = isTokenLookup && isDenied && text === 'ACL not found';
   // A denied request always has `X-Consul-KnownLeader: false`, so ignore that header.
   const known = isDenied ? null : answer.headers.get('X-Consul-KnownLeader');
   const leader = known === null ? connection.leader : known === 'true';
@@ -105,17 +112,25 @@ export async function ask(url, { method = 'GET', body, signal, missing } = {}) {
   const isPart = sent ? answer.headers.get('X-Consul-Results-Filtered-By-ACLs') === 'true'
     : answer.headers.get('X-Consul-Default-ACL-Policy') === 'deny';
   // A response to a request with a previous token says nothing about the current token.
-  const rights = sent === token && {
+  const rights = sent === token && !isPublic && !isMissingToken && {
     refuses: connection.refuses || isDenied,
     unknown: isDenied && !text.startsWith('Permission denied'),
     hides: connection.hides || isPart,
   };
   note({ answers: true, leader, contact, ...rights });
   const index = Number(answer.headers.get('X-Consul-Index') ?? 0);
-  if (answer.status === 404 && missing !== undefined) return { data: missing, index, status: 404 };
+  if ((answer.status === 404 || isMissingToken) && missing !== undefined) return { data: missing, index, status: 404 };
   if (!answer.ok) throw new Refusal(answer.status, text);
   const isJson = answer.headers.get('Content-Type')?.startsWith('application/json');
   return { data: isJson ? JSON.parse(exact(text)) : text, index, status: answer.status };
+}
+
+/** Reads the security mode and default policy that the agent enforces. Resolves to `undefined` if that fails. */
+export async function readSecurity() {
+  const security = await ask('/v1/operator/security', { isPublic: true }).then(({ data }) => data, () => undefined);
+  const mode = security?.Mode ?? connection.mode ?? 'off';
+  note({ mode, isSecured: mode !== 'off' });
+  return security;
 }
 
 const pause = (ms, signal) => new Promise(done => {

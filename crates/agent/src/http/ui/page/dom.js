@@ -5,6 +5,8 @@
 
 /** Marks a placeholder for an element that is already in the page and has not changed. */
 export const SAME = 'data-same';
+/** The attributes of a field whose text the browser must not complete or correct. */
+export const VERBATIM = { autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' };
 const HANDLERS = ['onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'ontoggle'];
 
 /** Creates an element. Attributes that are undefined, null or false are omitted, as are such children. */

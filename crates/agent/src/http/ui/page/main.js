@@ -1,6 +1,10 @@
 // The UI's entry point: routes the URL to a view and shows the connection status.
 
-import { ask, connection, identify } from './api.js';
+import { POLICY, ROLE, TOKEN } from './acl.js';
+import { aclForm } from './acl-form.js';
+import { aclItem } from './acl-item.js';
+import { aclList } from './acl-list.js';
+import { ask, connection, identify, readSecurity } from './api.js';
 import { draw, h } from './dom.js';
 import { command, name, plain, span } from './words.js';
 import { changes } from './changes.js';
@@ -30,6 +34,12 @@ const VIEWS = {
   sessions: [sessions, 'Sessions'],
   changes: [changes, 'Changes'],
   dns: [dns, 'DNS'],
+  ...Object.fromEntries([TOKEN, POLICY, ROLE].flatMap(kind => [
+    [kind.all, [aclList(kind), 'ACLs']],
+    [kind.one, [aclItem(kind), 'ACLs']],
+    [`new-${kind.one}`, [aclForm(kind, 'new'), 'ACLs']],
+    [`edit-${kind.one}`, [aclForm(kind, 'edit'), 'ACLs']],
+  ])),
   // Bookmarks may have the URLs of release 0.2.
   nodes: [machines, 'Machines'],
   node: [machine, 'Machines'],
@@ -77,10 +87,17 @@ const AGE_MAX = 1e12;
 /** The agent's node name and datacenter, once loaded. */
 let self;
 
-/** Prompts for an ACL token and reloads the view. */
 async function enterToken() {
-  const text = await secret('ACL token', 'Enter the token’s secret ID. The browser forgets it when this tab is closed.', 'Use this token');
-  if (text === undefined) return;
+  const text = await secret('ACL token', [
+    connection.isSecured && ['To get a short-lived token, run ', h('code', null, 'sudo corediscover ui-token'), ' on any machine. '],
+    'Enter the token’s secret ID. The browser forgets it when this tab is closed.',
+    connection.hasToken && ' Leave the field empty to continue without a token.',
+  ], 'Use this token');
+  if (text !== undefined) useToken(text);
+}
+
+/** Sets the ACL token and reloads the view. */
+function useToken(text) {
   identify(text);
   self = undefined;
   open(true);
@@ -90,14 +107,18 @@ async function enterToken() {
 const tokenButton = text => h('button', { type: 'button', onclick: enterToken }, text);
 
 /** Shows a notice that ACLs may have filtered the view, unless the access denied notice is already shown. */
-function tellPart({ hides, refuses, hasToken }) {
-  draw(document.querySelector('#part'), hides && (hasToken
-    ? 'ACLs hide some results from your token.'
-    : !refuses && ['ACLs may hide some results. ', tokenButton('Enter a token…')]));
+function tellPart({ hides, refuses, hasToken, mode }) {
+  const part = document.querySelector('#part');
+  // Browsing a secured cluster without a token is normal, so that notice is not a warning.
+  const isVisitor = mode === 'on' && !hasToken;
+  part.classList.toggle('neutral', isVisitor);
+  if (isVisitor) draw(part, 'Without a token, you can see services and machines. ', tokenButton('Enter a token…'));
+  else if (hasToken) draw(part, hides && 'ACLs hide some results from your token.');
+  else draw(part, mode && hides && !refuses && ['ACLs may hide some results. ', tokenButton('Enter a token…')]);
 }
 
 function tell(facts) {
-  const { answers, since, leader, contact, refuses, unknown, hasToken } = facts;
+  const { answers, since, leader, contact, refuses, unknown, hasToken, mode } = facts;
   const status = answers ? (leader ? 'live' : 'no leader') : 'offline';
   draw(document.querySelector('#agent'),
     self && [name(self.NodeName), h('span', { class: 'quiet' }, ` ${plain(self.Datacenter)} `)],
@@ -117,14 +138,17 @@ function tell(facts) {
         '. To diagnose the problem, run this on one of the machines:'),
       command('corediscover doctor'));
   } else if (hasToken && unknown) {
-    draw(trouble, h('p', null, 'This token does not exist in the cluster. ', tokenButton('Enter another token…')));
-  } else if (refuses && !hasToken) {
+    draw(trouble, h('p', null, 'This token does not exist in the cluster. It may have expired or been deleted. ',
+      tokenButton('Enter another token…'), ' ',
+      h('button', { type: 'button', onclick: () => useToken('') }, 'Continue without a token')));
+  } else if (refuses && !hasToken && mode && mode !== 'on') {
     draw(trouble, h('p', null, 'ACLs are enabled, and some data requires a token. ',
       tokenButton('Enter a token…')));
   } else draw(trouble);
 }
 
 async function introduce() {
+  await readSecurity();
   try {
     self = (await ask('/v1/agent/self')).data.Config;
   } catch {
@@ -137,6 +161,8 @@ connection.changed = facts => {
   tell(facts);
   if (facts.answers && !self) introduce();
 };
+// A view sends this event to open the token dialog.
+addEventListener('entertoken', enterToken);
 addEventListener('hashchange', () => open(false));
 // Following the skip link would switch views, because the URL fragment selects the view.
 document.querySelector('.skip').addEventListener('click', event => {

@@ -1,6 +1,6 @@
 // The overview: the health of the whole cluster, its failing checks, and its latest changes.
 
-import { connection } from './api.js';
+import { connection, readSecurity } from './api.js';
 import { changeItem, noChanges } from './changes.js';
 import { followCluster, readNodes, tally } from './cluster.js';
 import { draw, h } from './dom.js';
@@ -91,14 +91,23 @@ function latest({ data, error }) {
   ];
 }
 
+/** Renders the security mode, and what it means for requests without a token. */
+function securityMode({ Mode, DefaultPolicy }) {
+  const effect = { off: 'no ACLs', allow: 'ACLs allow by default', deny: 'ACLs deny by default' }[DefaultPolicy];
+  const kind = { on: 'passing', audit: 'warning' }[Mode] ?? 'quiet';
+  return [state(kind, `Security mode ${Mode}`), ' · ', h('a', { href: place('tokens') }, effect)];
+}
+
 export function overview(main) {
   let cluster;
   const body = h('div');
   const shorten = shortened(render, CHECKS_SHOWN);
-  main.append(h('h1', null, 'Overview'), body);
+  const mode = h('span', { class: 'quiet' });
+  main.append(h('div', { class: 'bar' }, h('h1', null, 'Overview'), mode), body);
 
   function render() {
-    const { services, nodes, failing, changes } = cluster;
+    const { services, nodes, failing, changes, security } = cluster;
+    draw(mode, security && securityMode(security));
     draw(body,
       h('ul', { class: 'tiles' }, [servicesTile, instancesTile, machinesTile, serversTile].map(make => make(cluster))),
       h('div', null, notices(cluster)),
@@ -112,7 +121,7 @@ export function overview(main) {
 
   return followCluster({
     read: async (wait, get) => ({ ...await readNodes(wait, get), services: await get('/v1/internal/ui/services') }),
-    poll: async attempt => ({ changes: await attempt('/v1/agent/history') }),
+    poll: async attempt => ({ changes: await attempt('/v1/agent/history'), security: await readSecurity() }),
     show: data => { cluster = data; render(); },
     failed: error => draw(body, refusal(error)),
   });

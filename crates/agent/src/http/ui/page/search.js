@@ -22,14 +22,14 @@ export const searchBar = (...fields) =>
 
 /**
  * A search field and a row of choices for the list in `view`. Both are kept in the URL's `query`, the choice as `parameter`.
- * `fields` names what is searched, and `changed` is called after each change.
+ * `fields` names what is searched, and `changed` is called after each change. `isPrivate` keeps the search text out of the URL.
  */
-export function filters(view, query, parameter, fields, changed) {
+export function filters(view, query, parameter, fields, changed, { isPrivate = false } = {}) {
   const bar = searchBar();
   const value = key => query.get(key) ?? '';
   function set(key, text) {
     query.set(key, text);
-    history.replaceState(null, '', place(view, undefined, Object.fromEntries(query)));
+    history.replaceState(null, '', place(view, undefined, { ...Object.fromEntries(query), ...isPrivate && { find: '' } }));
     changed();
   }
   const option = ([choice, label, amount]) => h('label', null,

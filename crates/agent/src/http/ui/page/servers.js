@@ -15,7 +15,7 @@ const COLUMNS = [
   ['Server'], ['State'], ['Role'], ['Entries behind', 'amount'], ['Last contact', 'amount wide'], ['Address', 'wide'],
 ];
 
-/** A token without `operator:read` cannot tell learners from voters, so all servers count then. */
+/** Without `operator:read`, the API does not report which servers are learners, so every server is counted as a voter. */
 const voters = ({ servers }) => servers.filter(server => server.Voter !== false);
 
 /** Names a server by its address if ACLs hide its name. */

@@ -69,8 +69,13 @@ export const output = text => h('pre', { tabindex: '0', 'aria-label': 'Output' }
 export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(pair => pair && pair[1])
   .map(([term, ...values]) => h('div', null, h('dt', null, term), h('dd', null, values))));
 
-/** Renders an error message from the agent. */
-export const refusal = (error, before = '') => h('p', { class: 'error' }, before, error.message);
+/** Renders an error message from the agent. `before` names a failed action. A view that only needs a token is not an error. */
+export function refusal(error, before = '') {
+  const needed = !before && /^Permission denied: anonymous token lacks permission '(.+?)'/.exec(error.message)?.[1];
+  return needed
+    ? h('p', null, 'This view needs a token with ', h('code', null, needed), '.')
+    : h('p', { class: 'error' }, before, error.message);
+}
 
 /** Shown instead of the getting-started hints when ACLs may be the reason that a list is empty. */
 export const hidden = what => h('p', null, `There are no ${what} that you have permission to see.`);

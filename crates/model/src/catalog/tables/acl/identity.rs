@@ -1,6 +1,6 @@
 //! Resolves token secrets to identities.
 
-use super::{AclPolicies, AclRoles, AclTokens};
+use super::{AclPolicies, AclRevisions, AclRoles, AclTokens};
 use crate::acl::{ANONYMOUS, Identity, Permissions, ResolveToken, Secret};
 use crate::catalog::Catalog;
 
@@ -8,7 +8,7 @@ impl Catalog {
     /// An index that increases with every change that can affect an identity.
     pub fn acl_index(&self) -> u64 {
         let (tokens, roles) = (self.table_index::<AclTokens>(), self.table_index::<AclRoles>());
-        tokens.max(roles).max(self.table_index::<AclPolicies>())
+        tokens.max(roles).max(self.table_index::<AclPolicies>()).max(self.table_index::<AclRevisions>())
     }
 
     /// Resolves a secret; `None` if no token has it or the token has expired. Only servers have the data for

@@ -1,25 +1,35 @@
 //! The tables of ACL tokens, policies and roles. Only servers hold them; clients send an [`AclQuery`] or a
 //! [`WhoIs`](crate::acl::WhoIs).
 
+mod auth_methods;
 mod enforcement;
+mod enrollment;
 mod grants;
 mod identity;
+mod machines;
 mod policies;
 mod query;
+mod revisions;
 mod roles;
+mod security;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::auth_methods::{AclAuthMethodCommand, AclAuthMethods, AuthMethod, BindingRule};
 pub use self::enforcement::AclEnforcement;
+pub use self::enrollment::{Enrollment, MachineSecrets, TokenIds};
 pub use self::grants::{Grants, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};
+pub use self::machines::{AclMachineCommand, AclMachines};
 pub use self::policies::{
     AclPolicies, AclPolicyCommand, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Policy, builtin,
 };
 pub use self::query::{AclQuery, AclRow};
+pub use self::revisions::{AclRevisions, Authorization, ChangedTokens, TokenChanged};
 pub use self::roles::{AclRoleCommand, AclRoles, Role};
+pub use self::security::{AclSecurity, SecurityCommand};
 pub use self::tokens::{AclTokenCommand, AclTokens, Token};
 
 /// The prefix of ids that Consul reserves for built-in rows.
@@ -86,4 +96,19 @@ pub enum AclError {
     /// ACLs have already been bootstrapped.
     #[error("ACL bootstrap no longer allowed (reset index: {0})")]
     BootstrapOver(u64),
+    /// A binding rule names an auth method that does not exist.
+    #[error("cannot find auth method with name {0:?}")]
+    NoAuthMethod(String),
+    /// The binding rule to update does not exist.
+    #[error("cannot find binding rule {0}")]
+    NoBindingRule(String),
+    /// An attempt to move a token or a binding rule to another auth method.
+    #[error("Cannot change AuthMethod of {0}")]
+    AuthMethodChanged(String),
+    /// An attempt to clone a token from a login.
+    #[error("Cannot clone a token created from an auth method")]
+    LoginCloned,
+    /// The auth method or its rules changed after the JWT was verified.
+    #[error("The auth method was changed during the login. Log in again.")]
+    LoginOutdated,
 }

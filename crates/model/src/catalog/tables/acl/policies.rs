@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::grants::hash;
 use super::{AclError, AclRow};
 use crate::acl::{Rules, rules};
+use crate::catalog::query::changed_keys;
 use crate::catalog::tables::{Applied, Holder, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
@@ -133,6 +134,11 @@ impl From<AclPolicies> for Vec<Policy> {
 }
 
 impl AclPolicies {
+    /// The ids of the policies that were deleted since `before`.
+    pub(super) fn deleted_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a str> {
+        changed_keys(&before.by_id, &self.by_id).filter(|id| self.get(id).is_none())
+    }
+
     /// All policies, sorted by id.
     pub fn all(&self) -> impl Iterator<Item = &Policy> {
         self.by_id.values().map(|row| &row.policy)

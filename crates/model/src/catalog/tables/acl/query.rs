@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{AclPolicies, AclRoles, AclTokens, Policy, Role, Token};
+use super::{AclAuthMethods, AclPolicies, AclRoles, AclTokens, AuthMethod, BindingRule, Policy, Role, Token};
 use crate::acl::SecretHash;
 use crate::catalog::{Catalog, Listed as _, TableName};
 
@@ -39,6 +39,14 @@ pub enum AclQuery {
     Role { id: String },
     /// The role with a name.
     RoleNamed { name: String },
+    /// All auth methods.
+    AuthMethods,
+    /// The auth method with a name.
+    AuthMethod { name: String },
+    /// The binding rules of an auth method, or all binding rules if `method` is empty.
+    BindingRules { method: String },
+    /// The binding rule with an id.
+    BindingRule { id: String },
 }
 
 /// A row in response form, with names in its links.
@@ -48,6 +56,8 @@ pub enum AclRow {
     Token(Token),
     Policy(Policy),
     Role(Role),
+    AuthMethod(AuthMethod),
+    BindingRule(BindingRule),
 }
 
 impl AclQuery {
@@ -57,6 +67,10 @@ impl AclQuery {
             Self::Tokens { .. } | Self::Token { .. } | Self::TokenWithSecret { .. } => AclTokens::NAME,
             Self::Policies | Self::Policy { .. } | Self::PolicyNamed { .. } => AclPolicies::NAME,
             Self::Roles | Self::Role { .. } | Self::RoleNamed { .. } => AclRoles::NAME,
+            Self::AuthMethods
+            | Self::AuthMethod { .. }
+            | Self::BindingRules { .. }
+            | Self::BindingRule { .. } => AclAuthMethods::NAME,
         }
     }
 }
@@ -70,6 +84,9 @@ impl Catalog {
             |token: &Token, now: u64| (!token.is_expired(now)).then(|| AclRow::Token(token.shown(self)));
         let policy = |policy: &Policy| AclRow::Policy(policy.clone());
         let role = |role: &Role| AclRow::Role(role.shown(policies));
+        let methods = self.table::<AclAuthMethods>();
+        let method = |method: &AuthMethod| AclRow::AuthMethod(method.clone());
+        let rule = |rule: &BindingRule| AclRow::BindingRule(rule.clone());
         let rows = match query {
             AclQuery::Tokens { now } => tokens.all().filter_map(|row| token(row, *now)).collect(),
             AclQuery::Token { accessor_id, now } => {
@@ -84,10 +101,16 @@ impl Catalog {
             AclQuery::Roles => roles.all().map(role).collect(),
             AclQuery::Role { id } => roles.get(id).map(role).into_iter().collect(),
             AclQuery::RoleNamed { name } => roles.named(name).map(role).into_iter().collect(),
+            AclQuery::AuthMethods => methods.all().map(method).collect(),
+            AclQuery::AuthMethod { name } => methods.named(name).map(method).into_iter().collect(),
+            AclQuery::BindingRules { method } if method.is_empty() => methods.rules().map(rule).collect(),
+            AclQuery::BindingRules { method } => methods.rules_of(method).map(rule).collect(),
+            AclQuery::BindingRule { id } => methods.rule(id).map(rule).into_iter().collect(),
         };
         let index = match query.table() {
             TableName::AclTokens => self.table_index::<AclTokens>(),
             TableName::AclPolicies => self.table_index::<AclPolicies>(),
+            TableName::AclAuthMethods => self.table_index::<AclAuthMethods>(),
             _ => self.table_index::<AclRoles>(),
         };
         (index, rows)

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::grants::{self, Grants, Link};
 use super::{AclError, AclPolicies, AclRow};
+use crate::catalog::query::changed_keys;
 use crate::catalog::tables::{Applied, Holder, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
@@ -76,6 +77,11 @@ impl From<AclRoles> for Vec<Role> {
 }
 
 impl AclRoles {
+    /// The ids of the roles that were deleted since `before`.
+    pub(super) fn deleted_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a str> {
+        changed_keys(&before.by_id, &self.by_id).filter(|id| self.get(id).is_none())
+    }
+
     /// All roles in stored form, sorted by id.
     pub(super) fn all(&self) -> impl Iterator<Item = &Role> {
         self.by_id.values().map(Arc::as_ref)
@@ -87,7 +93,7 @@ impl AclRoles {
     }
 
     /// The role with this name, in stored form.
-    pub(super) fn named(&self, name: &str) -> Option<&Role> {
+    pub(crate) fn named(&self, name: &str) -> Option<&Role> {
         self.get(self.by_name.get(&key_of(name))?)
     }
 

@@ -202,3 +202,43 @@ fn acl_tables_are_in_server_snapshots_but_not_on_clients() {
     assert_eq!(client.table::<AclTokens>().all().count(), 0);
     assert!(!format!("{catalog:?}").contains("a-secret"), "secrets are not shown");
 }
+
+#[test]
+fn authorized_command_is_refused_only_after_a_change_to_its_own_token() {
+    let delete_policy =
+        |number| TableCommand::AclPolicies(AclPolicyCommand::Delete { id: uuid_text(number) });
+    let delete_token =
+        |number| TableCommand::AclTokens(AclTokenCommand::Delete { accessor_id: uuid_text(number) });
+    let role = |policies| {
+        let grants = Grants { policies, ..Grants::default() };
+        Box::new(Role { id: uuid_text(4), name: "r".to_owned(), grants, ..Role::default() })
+    };
+    for (change, is_refused) in [
+        (delete_policy(1), true),
+        (delete_policy(2), true),
+        (delete_policy(3), false),
+        (TableCommand::AclRoles(AclRoleCommand::Update(role(Vec::new()))), true),
+        (TableCommand::AclRoles(AclRoleCommand::Delete { id: uuid_text(4) }), true),
+        (TableCommand::AclTokens(AclTokenCommand::Update(Box::new(token(5, "s", &[])))), true),
+        (delete_token(5), true),
+        (delete_token(6), false),
+    ] {
+        let mut catalog = catalog();
+        catalog.apply(9, &Command::Protocol { number: 5 });
+        for (number, name) in [(1, "own"), (2, "inherited"), (3, "unrelated")] {
+            policy(&mut catalog, number, name, "");
+        }
+        written(&mut catalog, TableCommand::AclRoles(AclRoleCommand::Create(role(vec![named("inherited")]))));
+        create(&mut catalog, Token { roles: vec![named("r")], ..token(5, "s", &["own"]) }).unwrap();
+        create(&mut catalog, token(6, "t", &[])).unwrap();
+        let token = super::Authorization { secret: Secret::from("s").hash(), index: catalog.acl_index() };
+        let mut client = catalog.of_every_agent();
+        let changes = catalog.apply(98, &Command::Table(change.clone())).changes;
+        client.apply(98, &changes.tokens.command().unwrap());
+        assert_eq!(client, catalog.of_every_agent(), "{change}");
+        let command = Command::Authorized(token, Box::new(Command::Batch(Vec::new())));
+        let result = catalog.apply(99, &command).result;
+        assert_eq!(matches!(result, Err(CatalogError::TokenChanged(_))), is_refused, "{change}");
+        assert_eq!(command.for_every_agent(&result).is_none(), is_refused, "{change}");
+    }
+}

@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::grants::{self, Grants, Link};
-use super::{AclError, AclPolicies, AclRoles, AclRow, RESERVED};
+use super::{AclAuthMethods, AclError, AclPolicies, AclRoles, AclRow, RESERVED};
 use crate::acl::{ANONYMOUS, Secret, SecretHash};
 use crate::catalog::tables::{Applied, Holder, Table};
 use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
@@ -30,6 +30,9 @@ pub struct Token {
     pub grants: Grants,
     /// Whether the token is valid only in this datacenter.
     pub local: bool,
+    /// The auth method that created the token; empty unless it comes from a login.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub auth_method: String,
     /// When it expires, in nanoseconds since 1970.
     pub expires_at: Option<u64>,
     /// When it was created, in nanoseconds since 1970.
@@ -46,7 +49,7 @@ pub struct Token {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub struct AclTokens {
-    by_accessor: OrdMap<Key, Arc<Token>>,
+    pub(super) by_accessor: OrdMap<Key, Arc<Token>>,
     by_secret: OrdMap<SecretHash, Key>,
     /// Raft index at which the first management token was created; 0 until then.
     bootstrapped: u64,
@@ -191,7 +194,7 @@ impl AclTokens {
         self.get(id).is_some() || self.by_secret.contains_key(&Secret::from(id).hash())
     }
 
-    fn create(&mut self, token: &Token, catalog: &Catalog) -> Result<Token, AclError> {
+    pub(super) fn create(&mut self, token: &Token, catalog: &Catalog) -> Result<Token, AclError> {
         if self.is_used(&token.accessor_id) {
             return Err(AclError::AccessorTaken);
         }
@@ -224,9 +227,15 @@ impl AclTokens {
         if token.expires_at.is_some() && token.expires_at != old.expires_at {
             return Err(AclError::ExpirationChanged(id.clone()));
         }
+        // Servers with an earlier protocol version ignore the field, and all servers must reach the same result.
+        let names_method = catalog.protocol() >= AclAuthMethods::PROTOCOL && !token.auth_method.is_empty();
+        if names_method && token.auth_method != old.auth_method {
+            return Err(AclError::AuthMethodChanged(id.clone()));
+        }
         let mut token = Token {
             accessor_id: old.accessor_id.clone(),
             secret_id: old.secret_id.clone(),
+            auth_method: old.auth_method.clone(),
             expires_at: old.expires_at,
             created_at: old.created_at,
             create_index: old.create_index,
@@ -243,6 +252,9 @@ impl AclTokens {
 
     fn copy(&mut self, of: &str, token: &Token, catalog: &Catalog) -> Result<Token, AclError> {
         let old = self.get(of).filter(|old| !old.is_expired(token.created_at)).ok_or(AclError::NotFound)?;
+        if !old.auth_method.is_empty() {
+            return Err(AclError::LoginCloned);
+        }
         let description = if token.description.is_empty() { &old.description } else { &token.description };
         let copy = Token {
             accessor_id: token.accessor_id.clone(),
@@ -255,13 +267,14 @@ impl AclTokens {
         self.create(&copy, catalog)
     }
 
-    fn remove_expired(&mut self, now: u64) -> bool {
-        let expired = self.by_accessor.iter().filter(|(_, token)| token.is_expired(now));
-        let expired: Vec<Key> = expired.map(|(id, _)| id.clone()).collect();
-        for id in &expired {
+    /// Removes the matching tokens, and returns whether there were any.
+    pub(super) fn remove_where(&mut self, matches: impl Fn(&Token) -> bool) -> bool {
+        let tokens = self.by_accessor.iter().filter(|(_, token)| matches(token));
+        let ids: Vec<Key> = tokens.map(|(id, _)| id.clone()).collect();
+        for id in &ids {
             self.remove(id);
         }
-        !expired.is_empty()
+        !ids.is_empty()
     }
 }
 
@@ -317,7 +330,7 @@ impl Table for AclTokens {
                 return Ok(Applied { reply: Reply::Bool(true), changed });
             }
             AclTokenCommand::RemoveExpired { now } => {
-                let changed = self.remove_expired(*now);
+                let changed = self.remove_where(|token| token.is_expired(*now));
                 return Ok(Applied { reply: Reply::Done, changed });
             }
         };

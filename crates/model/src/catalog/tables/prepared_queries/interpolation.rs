@@ -4,8 +4,6 @@
 //! Parsing and evaluation happen in one pass. An evaluation error, such as a division by zero, becomes a
 //! value that fails only when it is used, so an error in the unused branch of a conditional is harmless.
 
-use super::template::Variables;
-
 /// Maximum nesting depth of expressions. Each level uses stack space.
 const DEPTH_MAX: usize = 32;
 /// Longest result in bytes.
@@ -14,6 +12,19 @@ const TEXT_BYTES_MAX: usize = 16 * 1024;
 /// one comes first.
 const OPERATORS: [&[&str]; 6] =
     [&["||"], &["&&"], &["==", "!="], &["<=", ">=", "<", ">"], &["+", "-"], &["*", "/", "%"]];
+
+/// The variables that `${…}` can refer to. Prepared queries and binding rules have different ones.
+pub(crate) trait Scope {
+    /// The characters that a variable's name may contain besides letters and digits.
+    const NAME_PUNCTUATION: &'static str = "_.";
+
+    fn variable(&self, name: &str) -> Option<String>;
+
+    /// The result of `match(number)`; `None` if this scope has no such function.
+    fn group(&self, _number: i64) -> Option<&str> {
+        None
+    }
+}
 
 /// A syntax error in a template string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -55,19 +66,19 @@ impl Value {
 }
 
 /// Interpolates a string. The outer error is a syntax error, the inner one an evaluation error.
-pub(super) fn fill(text: &str, facts: &Variables<'_>) -> Result<Result<String, String>, SyntaxError> {
+pub(crate) fn fill(text: &str, facts: &impl Scope) -> Result<Result<String, String>, SyntaxError> {
     let mut parser = Parser { text, position: 0, depth: 0, facts };
     Ok(parser.text(false)?.into_text())
 }
 
-struct Parser<'a> {
+struct Parser<'a, S> {
     text: &'a str,
     position: usize,
     depth: usize,
-    facts: &'a Variables<'a>,
+    facts: &'a S,
 }
 
-impl<'a> Parser<'a> {
+impl<'a, S: Scope> Parser<'a, S> {
     fn rest(&self) -> &'a str {
         &self.text[self.position..]
     }
@@ -209,7 +220,7 @@ impl<'a> Parser<'a> {
             return Ok(combine("-", Value::Number(0), value));
         }
         let rest = self.rest();
-        let is_part = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '.');
+        let is_part = |letter: char| letter.is_ascii_alphanumeric() || S::NAME_PUNCTUATION.contains(letter);
         let (word, _) = rest.split_at(rest.find(|letter: char| !is_part(letter)).unwrap_or(rest.len()));
         if word.is_empty() {
             return Err(self.expected("expression"));
@@ -233,24 +244,22 @@ impl<'a> Parser<'a> {
             return Err(self.expected("\")\""));
         }
         Ok(match (group.number(), group) {
-            (Some(group), _) => Value::Text(self.facts.group(group).to_owned()),
+            (Some(group), _) => match self.facts.group(group) {
+                Some(text) => Value::Text(text.to_owned()),
+                None => Value::Failed("unknown function called: match".to_owned()),
+            },
             (None, Value::Failed(reason)) => Value::Failed(reason),
             (None, _) => Value::Failed("the argument of match must be a number".to_owned()),
         })
     }
 
     fn variable(&self, name: &str) -> Value {
-        let text = match name {
-            "true" => return Value::Truth(true),
-            "false" => return Value::Truth(false),
-            "name.full" => self.facts.full,
-            "name.prefix" => self.facts.prefix,
-            "name.suffix" => self.facts.suffix,
-            // There are no network segments.
-            "agent.segment" => "",
-            _ => return Value::Failed(format!("unknown variable accessed: {name}")),
-        };
-        Value::Text(text.to_owned())
+        match (name, self.facts.variable(name)) {
+            ("true", _) => Value::Truth(true),
+            ("false", _) => Value::Truth(false),
+            (_, Some(text)) => Value::Text(text),
+            (_, None) => Value::Failed(format!("unknown variable accessed: {name}")),
+        }
     }
 }
 

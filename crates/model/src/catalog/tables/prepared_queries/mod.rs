@@ -4,7 +4,7 @@ mod definition;
 mod execution;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
-mod interpolation;
+pub(crate) mod interpolation;
 mod limits;
 mod template;
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::interpolation::{SyntaxError, fill};
+use super::interpolation::{Scope, SyntaxError, fill};
 use super::limits::NAME_BYTES_MAX;
 use super::{NAME_PREFIX_MATCH, PreparedQuery, ServiceQuery};
 use crate::regexp;
@@ -63,10 +63,23 @@ pub(super) struct Variables<'a> {
     pub(super) groups: Vec<String>,
 }
 
-impl Variables<'_> {
+impl Scope for Variables<'_> {
+    fn variable(&self, name: &str) -> Option<String> {
+        let text = match name {
+            "name.full" => self.full,
+            "name.prefix" => self.prefix,
+            "name.suffix" => self.suffix,
+            // There are no network segments.
+            "agent.segment" => "",
+            _ => return None,
+        };
+        Some(text.to_owned())
+    }
+
     /// A capture group; empty if there is no such group.
-    pub(super) fn group(&self, number: i64) -> &str {
-        usize::try_from(number).ok().and_then(|number| self.groups.get(number)).map_or("", String::as_str)
+    fn group(&self, number: i64) -> Option<&str> {
+        let group = usize::try_from(number).ok().and_then(|number| self.groups.get(number));
+        Some(group.map_or("", String::as_str))
     }
 }
 

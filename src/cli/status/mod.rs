@@ -1,29 +1,26 @@
 //! `corediscover status`: prints an overview of the cluster's leader, members, services and problems.
 
+mod query;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde::Serialize;
 use serde_json::Value;
 
+pub(super) use self::query::{protection_of, read, read_self, read_with};
 use super::connection::{self, ConnectionArgs};
+use super::doctor::reason_of;
 use super::members::status_text;
-use super::reboot::REBOOT_LOCK;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, explain, table};
-use crate::client::{Client, ClientError, Member};
-use crate::model::acl::{Announcement, TAG_ACL_POLICY};
+use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, table};
+use crate::client::Member;
+use crate::hint::fault;
+use crate::model::acl::{Level, SecurityMode, SecurityStatus};
 use crate::model::count::counted;
-use crate::model::doctor::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
-use crate::model::doctor::cluster::{Disagreement, IGNORED_PROTECTION, Peer, WAITS_FOR_ACLS, disagreements};
-use crate::model::doctor::gossip_port::CutOff;
-use crate::model::membership::OtherCluster;
-use crate::model::protocol;
+use crate::model::doctor::cluster::{Disagreement, Peer, disagreements};
+use crate::model::doctor::coverage::{Gap, Reason};
 use crate::model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
-use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 
-/// Milliseconds without contact to the leader after which a voter counts as unavailable. A healthy voter
-/// responds several times a second.
-const CONTACT_MILLIS_MAX: u64 = 10_000;
 /// Milliseconds within which a voter must have responded to the leader to be certainly running. Gossip needs
 /// longer to mark a stopped server as failed.
 const RUNNING_MILLIS_MAX: u64 = 500;
@@ -68,6 +65,18 @@ pub(super) struct Status {
     pub(super) advice: Vec<String>,
     /// Messages about inconsistencies in the cluster.
     pub(super) warnings: Vec<String>,
+    /// The security mode of the queried agent.
+    security: SecurityMode,
+    /// The parts of the status that could not be read.
+    not_checked: Vec<String>,
+    /// Those parts with their reasons, for `doctor`.
+    #[serde(skip)]
+    pub(super) gaps: Vec<Gap>,
+    #[serde(skip)]
+    pub(super) enforced: SecurityStatus,
+    /// Whether the request had no token, and ACLs hid all members.
+    #[serde(skip)]
+    needs_token: bool,
     /// The warnings in structured form, for `doctor`.
     #[serde(skip)]
     pub(super) disagreements: Vec<Disagreement>,
@@ -89,175 +98,18 @@ pub(super) struct MemberLine {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let status = block_on(async { Ok(read(&client).await) })?;
-    let status = connection::explain(status, "cannot read the cluster's state")?;
+    let needs_token = |cause: &str| {
+        let skip = Reason::Token.skip("status", cause);
+        fault(format!("cannot read the cluster's state: {}: {cause}", skip.reason), skip.fix)
+    };
+    let status = match status {
+        Err(error) if reason_of(&error) == Reason::Token => return Err(needs_token(&error.to_string())),
+        Ok(status) if status.needs_token => return Err(needs_token("ACLs hide all members")),
+        status => connection::explain(status, "cannot read the cluster's state")?,
+    };
     let text = if args.json { serde_json::to_string_pretty(&status)? + "\n" } else { status.text()? };
     output.data(&text)?;
     Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_FINE })
-}
-
-/// Reads the whole status from one agent, using stale reads so that it works without a leader.
-pub(super) async fn read(client: &Client) -> Result<Status, ClientError> {
-    let leader = client.status_leader().await?.unwrap_or_default();
-    let voters: Vec<String> = client.get_json("/v1/status/peers", &[]).await?;
-    let (members, hides_members) = client.agent_members().await?;
-    let names = client.catalog_services(&[("stale", "")]).await?;
-    let mut services = BTreeMap::new();
-    let known = passing_instances(client).await?;
-    for name in names.into_keys() {
-        let passing = match &known {
-            Some(known) => known.get(&name).copied().unwrap_or(0),
-            None => client.health_service(&name, &[("stale", ""), ("passing", "")]).await?.len(),
-        };
-        services.insert(name, passing);
-    }
-    let mut status = assess(leader, voters, &members, services);
-    // For a request without a token, the agent does not report that ACLs filtered the list. An empty list
-    // implies filtering, because the agent is itself a member.
-    if hides_members || members.is_empty() {
-        // A server that is hidden from the token must not be reported as dead.
-        status.disagreements.retain(|found| !matches!(found, Disagreement::Voter { name: None, .. }));
-        status.disagreements.push(Disagreement::Hidden);
-    }
-    let (hidden, more) = explain::hidden(client).await?;
-    status.not_in_dns = hidden.iter().map(explain::in_short).collect();
-    status.not_in_dns_more = more;
-    // Names of servers that do not count towards the fault tolerance.
-    let mut unable = Vec::new();
-    if status.leader.is_empty() {
-        // A cluster that is still forming has no leader either, but all its servers are alive.
-        if status.disagreements.iter().any(|found| matches!(found, Disagreement::Voter { .. })) {
-            let way_back = "Run `corediscover doctor` to see what to start, or how to recover if a server is lost for good";
-            status.advice.push(way_back.to_owned());
-        }
-    } else {
-        // Only the leader has this report. If the request fails, the rest is still worth showing.
-        match client.get_json::<Value>("/v1/operator/servers", &[]).await {
-            Ok(report) => {
-                status.servers = super::operator::server_lines(&report);
-                status.advise_more_servers(&report, &members);
-                status.recognize_running_voters(&report);
-                unable.extend(unheard(&report));
-            }
-            Err(error) => status.disagreements.push(Disagreement::NoReport(error.to_string())),
-        }
-    }
-    status.disagreements.extend(other_clusters(client).await?.into_iter().map(Disagreement::OtherCluster));
-    let own = client.agent_self().await?;
-    status.node = own["Config"]["NodeName"].as_str().map(str::to_owned);
-    let full = full_disks(client, &own).await?;
-    unable.extend(full.keys().cloned());
-    status.disagreements.extend(full.into_values().map(Disagreement::Disk));
-    let cut_off = cut_off(client).await?;
-    unable.extend(cut_off.iter().map(|found| found.node.clone()));
-    status.disagreements.extend(cut_off.into_iter().map(Disagreement::CutOff));
-    status.disagreements.extend(ignored_protection(&own).map(Disagreement::Open));
-    if own["DebugConfig"][WAITS_FOR_ACLS] == true {
-        status.disagreements.push(Disagreement::WaitsForAcls);
-    }
-    status.disagreements.extend(acl_problems(&members, &own).into_iter().map(Disagreement::Acls));
-    status.fault_tolerance = status.tolerance(&unable);
-    status.disagreements.extend(late_reboot(client).await?.map(Disagreement::Reboot));
-    status.warnings = status.disagreements.iter().map(ToString::to_string).collect();
-    Ok(status)
-}
-
-/// Counts the passing instances of all services with one request. Returns `None` if the agent is too old for
-/// that.
-async fn passing_instances(client: &Client) -> Result<Option<BTreeMap<String, usize>>, ClientError> {
-    let rows: Vec<Value> = match client.get_json("/v1/internal/ui/services", &[("stale", "")]).await {
-        Err(ClientError::Status { .. }) => return Ok(None),
-        found => found?,
-    };
-    let passing = |row: &Value| {
-        let count = usize::try_from(row["InstancesPassing"].as_u64()?).ok()?;
-        Some((row["Name"].as_str()?.to_owned(), count))
-    };
-    Ok(rows.iter().map(passing).collect())
-}
-
-/// Returns other clusters found at the agent's join addresses. Agents of release 0.1 do not report them.
-async fn other_clusters(client: &Client) -> Result<Vec<OtherCluster>, ClientError> {
-    match client.get_json("/v1/agent/other-clusters", &[]).await {
-        Err(ClientError::Status { .. }) => Ok(Vec::new()),
-        others => others,
-    }
-}
-
-/// Returns the security settings that the agent's configuration contains but that have no effect.
-fn ignored_protection(own: &Value) -> Option<String> {
-    let keys = own["DebugConfig"][IGNORED_PROTECTION].as_array().into_iter().flatten();
-    let keys: Vec<&str> = keys.filter_map(Value::as_str).collect();
-    (!keys.is_empty()).then(|| keys.join(", "))
-}
-
-/// Returns problems with members that may not enforce the cluster's ACLs. `own` is the response of
-/// `/v1/agent/self`.
-fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
-    let config = &own["DebugConfig"];
-    let policy = Announcement::in_effect(config[CLUSTER_ACL_POLICY].as_str(), true).unwrap_or_default();
-    let uses_acls = config["ACLsEnabled"] == true && config[WAITS_FOR_ACLS] != true
-        || config[OLD_SERVERS_HAVE_TOKENS] == true;
-    let alive = members.iter().filter(|member| member.status == ALIVE);
-    let members: Vec<_> = alive
-        .map(|member| acl_policy::Member {
-            name: &member.name,
-            is_server: member.is_server(),
-            protocol: protocol::of_tags(&member.tags.clone().into()),
-            tag: member.tags.get(TAG_ACL_POLICY).map(String::as_str),
-        })
-        .collect();
-    let mut problems = acl_policy::problems(&members, policy, uses_acls);
-    // An older agent has no record of the cluster's policy, so its response proves nothing about newer members.
-    if members.iter().any(|member| own["Config"]["NodeName"] == member.name && member.is_old()) {
-        problems.retain(|problem| matches!(problem, acl_policy::Problem::OldMembers(_)));
-    }
-    problems
-}
-
-/// Returns the alarm about a machine that has not come back from a reboot. Agents of release 0.1 do not
-/// report it.
-async fn late_reboot(client: &Client) -> Result<Option<String>, ClientError> {
-    match client.get_json::<Value>(REBOOT_LOCK, &[("stale", "")]).await {
-        Err(ClientError::Status { .. }) => Ok(None),
-        found => Ok(found?["Alarm"].as_str().map(str::to_owned)),
-    }
-}
-
-/// Returns the disk-full warnings from the catalog, by node name. The queried agent's own warning is added
-/// directly, because a full disk can prevent catalog writes.
-async fn full_disks(client: &Client, own: &Value) -> Result<BTreeMap<String, String>, ClientError> {
-    let checks: Vec<Value> = client.get_json("/v1/health/state/warning", &[("stale", "")]).await?;
-    let said = checks.iter().filter(|check| check["CheckID"] == STORAGE_CHECK);
-    let said = said.map(|check| (&check["Node"], &check["Output"]));
-    let texts = said.chain([(&own["Config"]["NodeName"], &own["Stats"]["raft"]["storage"])]);
-    Ok(texts
-        .filter_map(|(node, text)| Some((node.as_str()?.to_owned(), text.as_str()?.to_owned())))
-        .collect())
-}
-
-/// Returns the machines whose gossip port is blocked by a firewall, according to the catalog.
-async fn cut_off(client: &Client) -> Result<Vec<CutOff>, ClientError> {
-    let filter = format!("CheckID == {GOSSIP_PORT_CHECK}");
-    let query = [("stale", ""), ("filter", filter.as_str())];
-    let checks: Vec<Value> = client.get_json("/v1/health/state/passing", &query).await?;
-    let read = |check: &Value| {
-        Some(CutOff {
-            node: check["Node"].as_str()?.to_owned(),
-            blocked: Blocked::read(check["Notes"].as_str()?)?,
-            text: check["Output"].as_str()?.to_owned(),
-        })
-    };
-    Ok(checks.iter().filter(|check| check["CheckID"] == GOSSIP_PORT_CHECK).filter_map(read).collect())
-}
-
-/// Returns the names of voters that have had no recent contact with the leader.
-fn unheard(report: &Value) -> impl Iterator<Item = String> {
-    let voters = report["Servers"].as_array().into_iter().flatten().filter(|server| server["Voter"] == true);
-    let silent = voters.filter(|server| {
-        let heard = server["LastContactMs"].as_u64().is_some_and(|millis| millis <= CONTACT_MILLIS_MAX);
-        server["Leader"] != true && !heard
-    });
-    silent.filter_map(|server| server["Node"].as_str().map(str::to_owned))
 }
 
 fn assess(
@@ -308,6 +160,11 @@ fn assess(
         servers: Vec::new(),
         advice: Vec::new(),
         warnings: Vec::new(),
+        security: SecurityMode::Off,
+        not_checked: Vec::new(),
+        gaps: Vec::new(),
+        enforced: SecurityStatus::default(),
+        needs_token: false,
         disagreements,
         peers,
     }
@@ -417,7 +274,12 @@ impl Status {
         for line in self.servers.iter().chain(&self.advice) {
             writeln!(text, "{line}")?;
         }
-        text.push('\n');
+        let acls = match self.enforced.default_policy {
+            Level::Off => "ACLs are off",
+            Level::Allow => "ACLs allow by default",
+            Level::Deny => "ACLs deny by default",
+        };
+        writeln!(text, "Security mode: {}; {acls}\n", self.security)?;
         let mut rows = vec![["Machine", "Address", "Role", "Status"].map(str::to_owned)];
         for member in &self.members {
             rows.push([
@@ -443,6 +305,9 @@ impl Status {
         }
         for warning in &self.warnings {
             writeln!(text, "\nwarning: {warning}")?;
+        }
+        for part in &self.not_checked {
+            writeln!(text, "\nnot checked: {part}")?;
         }
         Ok(text)
     }

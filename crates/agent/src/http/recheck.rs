@@ -1,0 +1,145 @@
+//! Makes sure that no request completes under permissions that were changed before it began.
+//!
+//! A request is admitted with a cached token. Servers check that token with everything that the handler sends
+//! them (`checked_consensus.rs`). For the rest, the replica has every change to the token after a read barrier.
+//! If the permissions turn out to be different, the response is discarded and the handler runs again.
+
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+
+use super::checked_consensus::{RETRIES_MAX, run_as};
+use super::error::HttpError;
+use super::request::Request;
+use super::response::ApiResponse;
+use super::router::dispatch;
+use super::{Api, Permission, Route};
+use crate::acl::Caller;
+
+/// Path prefixes whose writes have no effect except through the Raft log. Any other write waits for a read
+/// barrier before its handler runs.
+const THROUGH_THE_LOG: [&str; 10] = [
+    "/v1/kv/",
+    "/v1/txn",
+    "/v1/catalog/",
+    "/v1/session/create",
+    "/v1/session/destroy/",
+    "/v1/query",
+    "/v1/config",
+    "/v1/coordinate/",
+    "/v1/acl/",
+    "/v1/snapshot",
+];
+
+fn has_unchecked_effects(route: &Route) -> bool {
+    route.method != "GET" && !THROUGH_THE_LOG.iter().any(|path| route.path.starts_with(path))
+}
+
+/// Whether the permissions select the rows of the response, so that its index must rise when they change.
+fn is_filtered(route: &Route, request: &Request) -> bool {
+    match route.path {
+        "/v1/kv/*" => request.query.has("recurse") || request.query.has("keys"),
+        path => route.permission == Permission::Visible || path == "/v1/session/locks",
+    }
+}
+
+/// The index of a blocking query; 0 for other requests.
+fn awaited_index(request: &Request) -> u64 {
+    request.query.text("index").parse().unwrap_or(0)
+}
+
+impl Api {
+    /// Calls the handler of a route, and again whenever the caller's permissions have changed meanwhile.
+    pub(super) async fn dispatch_checked(
+        &self,
+        route: &Route,
+        request: &Request,
+    ) -> Result<ApiResponse, HttpError> {
+        match self.attempt(route, request, request.caller.changed_at()).await {
+            Some(answer) => answer,
+            None => Box::pin(self.repeat(route, request)).await,
+        }
+    }
+
+    async fn repeat(&self, route: &Route, request: &Request) -> Result<ApiResponse, HttpError> {
+        for _ in 0..RETRIES_MAX {
+            let caller = self.admitted(route, &request.rest, || request.caller.secret().clone()).await?;
+            let mut changed_at = caller.changed_at();
+            // The permissions can also change while the token does not, as when the agent gets another default token.
+            if request.may_wait() && changed_at <= awaited_index(request) {
+                changed_at = self.agent.replica.load().index();
+            }
+            let again = request.at_once(caller);
+            if let Some(answer) = self.attempt(route, &again, changed_at).await {
+                request.hides.store(again.has_hidden(), Ordering::Relaxed);
+                *request.filter_work.lock() = again.filter_work.into_inner();
+                return answer;
+            }
+        }
+        Err(HttpError::Internal(format!(
+            "the permissions of the token changed {RETRIES_MAX} times during the request; send the request again"
+        )))
+    }
+
+    /// Runs the handler once. Returns `None` if the request had no effect and must be authorized again.
+    /// `changed_at` is the index at which the caller's permissions last changed.
+    async fn attempt(
+        &self,
+        route: &Route,
+        request: &Request,
+        changed_at: u64,
+    ) -> Option<Result<ApiResponse, HttpError>> {
+        let (acl, caller) = (&self.agent.acl, &request.caller);
+        let is_final = has_unchecked_effects(route);
+        if is_final {
+            acl.catch_up(caller).await;
+        }
+        // Receiving the body may have taken long enough for the token to expire.
+        if route.method != "GET" && acl.is_outdated(caller) && self.has_changed(caller).await {
+            return None;
+        }
+        let changed_at = if is_filtered(route, request) { changed_at } else { 0 };
+        // An index beyond the replica's would make the next blocking query miss the changes up to it.
+        let lowest_index = changed_at.min(self.agent.replica.load().index());
+        let waits = request.may_wait() && route.method == "GET" && route.permission != Permission::Anyone;
+        let handler = pin!(dispatch(route, self, request));
+        let (answer, run) = if waits {
+            tokio::select! {
+                biased;
+                done = run_as(caller, handler) => done,
+                () = self.until_changed(request, changed_at) => return None,
+            }
+        } else {
+            run_as(caller, handler).await
+        };
+        match run.refusal {
+            Some(Err(denied)) => return Some(Err(denied.into())),
+            _ if run.has_written || is_final => return Some(answer),
+            Some(Ok(())) => return None,
+            None => {}
+        }
+        if !run.has_asked_leader
+            && !["stale", "max_stale", "cached"].iter().any(|name| request.query.has(name))
+        {
+            acl.catch_up(caller).await;
+        }
+        if (waits || acl.is_outdated(caller)) && self.has_changed(caller).await {
+            return None;
+        }
+        Some(answer.map(|answer| answer.index_at_least(lowest_index)))
+    }
+
+    /// Completes when a blocking query must return because of its caller's permissions.
+    async fn until_changed(&self, request: &Request, changed_at: u64) {
+        if (1..changed_at).contains(&awaited_index(request)) {
+            // The client's last result was filtered with the earlier permissions.
+            Box::pin(self.agent.replica.wait_applied(changed_at)).await;
+        } else {
+            self.agent.acl.changed(&request.caller).await;
+        }
+    }
+
+    async fn has_changed(&self, caller: &Caller) -> bool {
+        let current = Box::pin(self.agent.acl.caller(caller.secret().clone())).await;
+        !current.is_ok_and(|current| current.permissions() == caller.permissions())
+    }
+}

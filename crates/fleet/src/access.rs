@@ -1,0 +1,105 @@
+//! Runs corediscover's commands on a machine with the permissions that its agent requires.
+//!
+//! On a secured machine, a command that root runs finds the machine's root token by itself. That token therefore
+//! never leaves the machine.
+
+use corediscover_host::hint::fault;
+use serde_json::Value;
+
+use super::look::with_variable;
+use super::{Answer, Machine};
+
+impl Answer {
+    /// Whether the command failed because the agent rejected its token, or the lack of one.
+    pub fn is_denied(&self) -> bool {
+        let errors = self.errors();
+        let is_forbidden = errors.contains("403")
+            && (errors.contains("Permission denied") || errors.contains("ACL not found"));
+        // `status` also fails if ACLs hide all members, which causes no 403.
+        self.code != 0 && (is_forbidden || errors.contains("a token is needed"))
+    }
+}
+
+impl Machine {
+    /// Whether the operator has given an ACL token.
+    pub fn has_token(&self) -> bool {
+        !self.connection.token.is_empty()
+    }
+
+    fn may_be_root(&self) -> bool {
+        *self.connection.may_be_root.get_or_init(|| self.check_root().is_ok())
+    }
+
+    /// Runs a program that uses the agent's API: as root if possible, and with the operator's token if there is one.
+    ///
+    /// # Errors
+    /// If the connection is lost or the program times out.
+    pub fn run_api_client(&self, words: &[&str], input: &[u8]) -> anyhow::Result<Answer> {
+        let (words, token) = self.connection.with_token(words);
+        let words = if self.may_be_root() { self.words_as_root(&words) } else { words };
+        self.connection.run_within(&words, &[&token[..], input].concat(), Some(self.connection.patience))
+    }
+
+    /// Runs a corediscover subcommand against the machine's agent.
+    pub(super) fn subcommand(&self, words: &[&str], input: &[u8]) -> anyhow::Result<Answer> {
+        let words = [&[self.program()], words].concat();
+        self.run_api_client(&with_variable(self.agent_variable().as_deref(), &words), input)
+    }
+
+    /// Runs a corediscover subcommand against the machine's agent, and returns its output. Secrets belong in `input`.
+    ///
+    /// # Errors
+    /// If the subcommand fails. Its output is left out of the error, because it may be a secret.
+    pub fn agent_output(&self, words: &[&str], input: &[u8]) -> anyhow::Result<String> {
+        let answer = self.subcommand(words, input)?;
+        self.check_allowed(&answer)?;
+        if answer.code == 0 {
+            return Ok(answer.text());
+        }
+        let errors = answer.errors();
+        let (error, advice) = super::down::refusal(&errors);
+        Err(fault(format!("`corediscover {}` failed: {error}", words.join(" ")), advice))
+    }
+
+    /// Like [`Machine::cluster_status`], but a missing or rejected token is an error.
+    ///
+    /// # Errors
+    /// If the agent denies the request, or the connection is lost.
+    pub fn permitted_status(&self) -> anyhow::Result<Value> {
+        let answer = self.subcommand(&["status", "--json"], &[])?;
+        self.check_allowed(&answer)?;
+        Ok(serde_json::from_slice(&answer.stdout).unwrap_or_default())
+    }
+
+    /// Checks that the agent lets us read the cluster's state. An agent that does not respond passes the check.
+    ///
+    /// # Errors
+    /// If a token is needed, or the given one is rejected.
+    pub fn check_access(&self) -> anyhow::Result<()> {
+        self.subcommand(&["status", "--json"], &[]).map_or(Ok(()), |answer| self.check_allowed(&answer))
+    }
+
+    fn check_allowed(&self, answer: &Answer) -> anyhow::Result<()> {
+        if !answer.is_denied() {
+            return Ok(());
+        }
+        let errors = answer.errors();
+        let (cause, _) = super::down::refusal(&errors);
+        if self.has_token() {
+            return Err(fault(
+                format!("the agent rejected the ACL token: {cause}"),
+                "pass a management token with --token-file. A cluster in secure mode needs no token: omit \
+                 --token-file, and unset CONSUL_HTTP_TOKEN and CONSUL_HTTP_TOKEN_FILE",
+            ));
+        }
+        let sudo = if self.may_be_root() {
+            ""
+        } else {
+            ". If the cluster is in secure mode, you can instead log in as a user who has sudo without a password"
+        };
+        Err(fault(
+            format!("an ACL token is needed: {cause}"),
+            format!("pass a management token with --token-file or CONSUL_HTTP_TOKEN{sudo}"),
+        ))
+    }
+}

@@ -1,0 +1,196 @@
+//! The state of a machine for `fleet secure`: the script that reads it, and the parser for its output.
+
+use std::collections::BTreeMap;
+
+use corediscover_model::acl::{SecurityMode, SecurityStatus, TAG_SECURE};
+use corediscover_model::key_ring::RingState;
+use corediscover_model::membership::TAG_KEYS;
+use corediscover_model::sync::servers::TAG_CLUSTER;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::{FILE, InForce, VARIABLE};
+use corediscover_provision::model::spec_file;
+use corediscover_resolver::model::version;
+use serde::Deserialize;
+
+use crate::doctor::command_line::{commands, variable};
+
+/// Shell script that runs as root on a machine. It contains no user input. The settings file comes last, so that
+/// its content is not searched for headings.
+pub const SCRIPT: &str = r#"export LC_ALL=C
+systemctl --version 2>/dev/null
+tokens=corediscover-tokens.service
+systemctl is-active --quiet $tokens && systemctl is-enabled --quiet $tokens && echo passes-tokens
+for unit in registrator proxy template reboot; do
+  unit=corediscover-$unit.service
+  pid=$(systemctl show --property=MainPID -- $unit | cut -d= -f2)
+  case $(readlink "/proc/${pid:-0}/exe") in
+    */corediscover*) grep -qF $tokens "/proc/$pid/exe" || echo "old $unit" ;;
+  esac
+done
+unit=corediscover-template.service
+pid=$(systemctl show --property=MainPID -- $unit | cut -d= -f2)
+if grep -qs '^Uid:[[:space:]]*[1-9]' "/proc/${pid:-0}/status" &&
+  ! grep -qsri token "/proc/$pid/environ" "/proc/$pid/cmdline" /etc/corediscover/templates; then
+  echo template-needs-token
+fi
+echo; echo '=== unit'; systemctl cat corediscover-agent.service 2>/dev/null
+echo; echo '=== settings'; cat /etc/corediscover/corediscover.yaml 2>/dev/null
+exit 0"#;
+
+/// A machine in the operator's list.
+#[derive(Debug, Clone, Default)]
+pub struct Member {
+    /// Its name in messages, as the user wrote it.
+    pub name: String,
+    /// Its name in the cluster.
+    pub node: String,
+    pub has_leader: bool,
+    /// `None` if its agent is too old to have a security mode.
+    pub security: Option<SecurityStatus>,
+    /// Its agent's member list, which includes the machine itself.
+    pub peers: Vec<Peer>,
+    pub installation: Installation,
+    /// The setting in its agent's configuration that cannot be combined with `secure`.
+    pub conflict: Option<String>,
+}
+
+/// A row of `members --json`.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Peer {
+    pub name: String,
+    /// The gossip status, such as `alive`.
+    pub status: String,
+    pub tags: BTreeMap<String, String>,
+}
+
+impl Peer {
+    /// The state of its keyring; `None` if it has no cluster key.
+    pub fn keys(&self) -> Option<RingState> {
+        self.tags.get(TAG_KEYS)?.parse().ok()
+    }
+
+    /// Whether its agent was started with `-secure`.
+    pub fn runs_secure(&self) -> bool {
+        self.tags.contains_key(TAG_SECURE)
+    }
+}
+
+impl Member {
+    /// The mode that its agent enforces.
+    pub fn mode(&self) -> SecurityMode {
+        self.security.unwrap_or_default().mode
+    }
+
+    fn own(&self) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.name == self.node)
+    }
+
+    pub(super) fn keys(&self) -> Option<RingState> {
+        self.own()?.keys()
+    }
+
+    pub(super) fn cluster(&self) -> Option<&String> {
+        self.own()?.tags.get(TAG_CLUSTER)
+    }
+
+    pub(super) fn runs_secure(&self) -> bool {
+        self.own().is_some_and(Peer::runs_secure)
+    }
+}
+
+/// A machine's units and settings file.
+#[derive(Debug, Clone, Default)]
+pub struct Installation {
+    /// Version of systemd.
+    pub systemd: Option<u32>,
+    /// Whether the tokens unit is running and enabled.
+    pub passes_tokens: bool,
+    /// Running units whose binary does not read machine tokens.
+    pub old_units: Vec<String>,
+    /// Whether the template unit has no token of its own, and runs as a user who cannot read its machine token.
+    pub template_needs_token: bool,
+    /// Whether the agent's unit or the settings file gives the agent `-secure` at its next start.
+    pub is_secure: bool,
+    /// Whether the agent bootstraps through etcd.
+    pub uses_etcd: bool,
+    /// The agent's unit with its drop-ins.
+    unit: String,
+    /// Content of the settings file.
+    settings: String,
+}
+
+impl Installation {
+    /// Parses the output of [`SCRIPT`].
+    pub fn read(output: &str) -> Self {
+        let (head, rest) = output.split_once("\n=== unit\n").unwrap_or((output, ""));
+        let (unit, settings) = rest.split_once("\n=== settings\n").unwrap_or((rest, ""));
+        let reads_file = variable(&[unit], VARIABLE).is_some_and(|path| path == FILE);
+        let file = spec_file::read(settings).ok().filter(|_| reads_file).unwrap_or_default();
+        Self {
+            systemd: version(head),
+            passes_tokens: head.lines().any(|line| line == "passes-tokens"),
+            old_units: head.lines().filter_map(|line| line.strip_prefix("old ")).map(str::to_owned).collect(),
+            template_needs_token: head.lines().any(|line| line == "template-needs-token"),
+            is_secure: InForce::of(unit).unwrap_or_default().under(&file).secure,
+            uses_etcd: commands(&[unit])
+                .iter()
+                .any(|command| command.words.iter().any(|word| word == "--etcd")),
+            unit: unit.to_owned(),
+            settings: settings.to_owned(),
+        }
+    }
+
+    /// Returns the values of a flag on the agent's command line, such as `config-dir`.
+    pub fn flag_values(&self, flag: &str) -> Vec<String> {
+        let starts = commands(&[&self.unit]).into_iter().filter(|command| command.option == "ExecStart");
+        let mut words = starts.flat_map(|command| command.words);
+        let mut values = Vec::new();
+        while let Some(word) = words.next() {
+            match word.strip_prefix("--").or(word.strip_prefix('-')).and_then(|name| name.strip_prefix(flag))
+            {
+                Some("") => values.extend(words.next()),
+                Some(rest) => values.extend(rest.strip_prefix('=').map(str::to_owned)),
+                None => {}
+            }
+        }
+        values
+    }
+
+    /// Returns the content of the settings file with `secure` set. No other setting is added, because it would
+    /// override the agent's own configuration files.
+    ///
+    /// # Errors
+    /// The reason why the file cannot be used, with the fix.
+    pub fn settings_with(&self, secure: bool) -> Result<String, String> {
+        if self.unit.trim().is_empty() {
+            return Err("its agent is not run by corediscover-agent.service; install that unit".to_owned());
+        }
+        let old = spec_file::read(&self.settings)
+            .map_err(|error| format!("{FILE} is invalid ({error}); correct that line"))?;
+        let new = Draft { secure: Some(secure), ..old };
+        match variable(&[&self.unit], VARIABLE) {
+            Some(path) if path != FILE => {
+                return Err(format!("its agent's unit sets {VARIABLE} to `{path}`; change that to {FILE}"));
+            }
+            // The new drop-in would put the file's other settings into effect.
+            None if new != (Draft { secure: Some(secure), ..Draft::default() }) => {
+                return Err(format!("it has a file {FILE} that its units do not use; move the file away"));
+            }
+            _ => {}
+        }
+        let sets_secure = |line: &str| {
+            let key = line.split(':').next().unwrap_or_default();
+            key.trim_matches([' ', '"', '\'', '\u{feff}']).eq_ignore_ascii_case("secure")
+        };
+        let kept: String =
+            self.settings.lines().filter(|line| !sets_secure(line)).flat_map(|line| [line, "\n"]).collect();
+        let text = format!("{kept}secure: {secure}\n");
+        if spec_file::read(&text) == Ok(new) {
+            Ok(text)
+        } else {
+            Err(format!(
+                "a line cannot be appended to {FILE}; rewrite the file with one `name: value` on each line"
+            ))
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The `Config` of an auth method of type `jwt`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::api::fields::{DecodeError, Fields, Table};
+
+/// Maximum number of signing keys of an auth method. A JWT without a key id is checked against each of them.
+pub const KEYS_MAX: usize = 128;
+/// Maximum size of the configuration as JSON.
+const BYTES_MAX: usize = 256 * 1024;
+/// Maximum number of entries in `ClaimMappings`, and in `ListClaimMappings`.
+const MAPPINGS_MAX: usize = 128;
+/// All of these are asymmetric. With HMAC, anybody who knows the public key could sign.
+const ALGORITHMS: [&str; 10] =
+    ["RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA"];
+/// Consul's defaults.
+const CLAIM_LEEWAY: Duration = Duration::from_secs(150);
+const CLOCK_SKEW_LEEWAY: Duration = Duration::from_mins(1);
+
+const CONFIG: Table = Table {
+    type_name: "ssoauth.Config",
+    names: &[
+        "JWTValidationPubKeys",
+        "JWKSURL",
+        "JWKSCACert",
+        "OIDCDiscoveryURL",
+        "OIDCDiscoveryCACert",
+        "JWTSupportedAlgs",
+        "BoundIssuer",
+        "BoundAudiences",
+        "ClaimMappings",
+        "ListClaimMappings",
+        "ExpirationLeeway",
+        "NotBeforeLeeway",
+        "ClockSkewLeeway",
+    ],
+    aliases: &[],
+};
+
+/// The source of the signing keys. `ca` holds PEM certificates; if it is empty, the machine's CAs are trusted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeySource {
+    /// Public keys or certificates in PEM format.
+    Static(Vec<String>),
+    Jwks {
+        url: String,
+        ca: String,
+    },
+    Discovery {
+        issuer: String,
+        ca: String,
+    },
+}
+
+/// A validated configuration, with defaults filled in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JwtConfig {
+    pub keys: KeySource,
+    algorithms: Vec<String>,
+    pub(super) issuer: String,
+    pub(super) audiences: Vec<String>,
+    /// Maps claim names and JSON pointers to the names below `value`.
+    pub(super) values: BTreeMap<String, String>,
+    /// Maps claim names and JSON pointers to the names below `list`.
+    pub(super) lists: BTreeMap<String, String>,
+    pub(super) expiration_leeway: Duration,
+    pub(super) not_before_leeway: Duration,
+    pub(super) clock_skew_leeway: Duration,
+}
+
+impl JwtConfig {
+    /// Parses the configuration from JSON.
+    ///
+    /// # Errors
+    /// The message names the invalid key.
+    pub fn parse(json: &str) -> Result<Self, String> {
+        if json.len() > BYTES_MAX {
+            return Err(format!(
+                "Config is limited to {BYTES_MAX} bytes; remove unused keys or certificates"
+            ));
+        }
+        let value: Value =
+            serde_json::from_str(json).map_err(|error| format!("Config is not JSON: {error}"))?;
+        let fields = CONFIG.take(&value).map_err(undecodable)?;
+        let algorithms = strings(&fields, "JWTSupportedAlgs")?;
+        if let Some(name) = algorithms.iter().find(|name| !ALGORITHMS.contains(&name.as_str())) {
+            return Err(format!("Invalid supported algorithm: {name}; use one of {}", ALGORITHMS.join(", ")));
+        }
+        Ok(Self {
+            keys: key_source(&fields)?,
+            algorithms,
+            issuer: fields.text("BoundIssuer").map_err(undecodable)?,
+            audiences: strings(&fields, "BoundAudiences")?,
+            values: mappings(&fields, "ClaimMappings")?,
+            lists: mappings(&fields, "ListClaimMappings")?,
+            expiration_leeway: leeway(&fields, "ExpirationLeeway", CLAIM_LEEWAY)?,
+            not_before_leeway: leeway(&fields, "NotBeforeLeeway", CLAIM_LEEWAY)?,
+            clock_skew_leeway: leeway(&fields, "ClockSkewLeeway", CLOCK_SKEW_LEEWAY)?,
+        })
+    }
+
+    /// Whether a JWT may be signed with this algorithm.
+    pub fn accepts(&self, algorithm: &str) -> bool {
+        ALGORITHMS.contains(&algorithm)
+            && (self.algorithms.is_empty() || self.algorithms.iter().any(|name| name == algorithm))
+    }
+}
+
+fn undecodable(error: DecodeError) -> String {
+    format!("error decoding config: {error}")
+}
+
+fn key_source(fields: &Fields<'_>) -> Result<KeySource, String> {
+    for (ca, url) in [("JWKSCACert", "JWKSURL"), ("OIDCDiscoveryCACert", "OIDCDiscoveryURL")] {
+        if fields.is_set(ca) && !fields.is_set(url) {
+            return Err(format!("'{ca}' should not be set unless '{url}' is set"));
+        }
+    }
+    let text = |name| fields.text(name).map_err(undecodable);
+    let keys = strings(fields, "JWTValidationPubKeys")?;
+    if keys.len() > KEYS_MAX {
+        return Err(format!("JWTValidationPubKeys is limited to {KEYS_MAX} keys; remove the unused ones"));
+    }
+    let (url, issuer) = (text("JWKSURL")?, text("OIDCDiscoveryURL")?);
+    match (keys.is_empty(), url.is_empty(), issuer.is_empty()) {
+        (false, true, true) => Ok(KeySource::Static(keys)),
+        (true, false, true) => Ok(KeySource::Jwks { url, ca: text("JWKSCACert")? }),
+        (true, true, false) => Ok(KeySource::Discovery { issuer, ca: text("OIDCDiscoveryCACert")? }),
+        _ => Err("exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for \
+                  type \"jwt\""
+            .to_owned()),
+    }
+}
+
+/// As in Consul, a single string is accepted in place of a list.
+fn strings(fields: &Fields<'_>, name: &'static str) -> Result<Vec<String>, String> {
+    match fields.get(name) {
+        Some(Value::String(text)) => Ok(vec![text.clone()]),
+        _ => fields.texts(name).map_err(undecodable),
+    }
+}
+
+fn mappings(fields: &Fields<'_>, name: &'static str) -> Result<BTreeMap<String, String>, String> {
+    let mappings = fields.text_map(name).map_err(undecodable)?.unwrap_or_default();
+    if mappings.len() > MAPPINGS_MAX {
+        return Err(format!(
+            "{name} is limited to {MAPPINGS_MAX} entries; map only the claims that rules use"
+        ));
+    }
+    if let Some((claim, _)) = mappings.iter().find(|(_, target)| target.is_empty()) {
+        return Err(format!("{name} has no name for the claim {claim:?}; give it one, or remove the entry"));
+    }
+    let mut targets = BTreeSet::new();
+    if let Some(target) = mappings.values().find(|target| !targets.insert((*target).clone())) {
+        return Err(format!("{name} contains multiple mappings for key {target:?}"));
+    }
+    Ok(mappings)
+}
+
+/// Zero selects the default, and a negative value disables the leeway.
+fn leeway(fields: &Fields<'_>, name: &'static str, default: Duration) -> Result<Duration, String> {
+    Ok(match fields.nanoseconds(name).map_err(|error| format!("invalid {name}: {error}"))? {
+        0 => default,
+        nanoseconds => Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0)),
+    })
+}

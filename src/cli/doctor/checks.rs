@@ -1,0 +1,217 @@
+//! Passes the collected facts to each check.
+
+use super::facts::Facts;
+use super::gaps::{is_root, unreadable};
+use super::settings::Settings;
+use crate::model::address::AddressSource;
+use crate::model::doctor::coverage::{Inputs, Reason};
+use crate::model::doctor::diagnosis::Diagnosis;
+use crate::model::doctor::docker::Engine;
+use crate::model::doctor::exposure::{self, OpenPort};
+use crate::model::doctor::ports::{Listener, Protocol};
+use crate::model::doctor::{
+    Check, Report, address, certificates, clock, cluster, docker, etcd, files, identity, keys, open_docker,
+    ports, resolver, security, tokens, units,
+};
+use crate::model::key_ring::PlainText;
+use crate::model::provision::units::AGENT;
+
+/// The name of the check that all settings could be read.
+const SETTINGS: &str = "settings";
+
+/// Runs all checks.
+pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
+    let mut all = Diagnosis::from(Report {
+        settings: settings.sources.clone(),
+        checks: Vec::new(),
+        notes: facts.notes.clone(),
+    });
+    all.run(units::NAME, |inputs| {
+        // An agent that was started by hand has no units.
+        inputs.otherwise(Reason::NotApplicable);
+        Some(units::judge(&units::Facts {
+            agent_answers: facts.agent_responds(),
+            ..inputs.get(&facts.units)?.clone()
+        }))
+    });
+    let should_answer =
+        settings.has_unit(AGENT) && all.report.checks.iter().all(|units| units.findings.is_empty());
+    all.run(ports::NAME, |inputs| check_ports(settings, facts, inputs));
+    all.run(cluster::NAME, |inputs| check_cluster(settings, facts, should_answer, inputs));
+    all.run(address::NAME, |inputs| check_address(settings, facts, inputs));
+    all.run(identity::NAME, |inputs| Some(check_identity(settings, facts, inputs)));
+    all.run(etcd::NAME, |inputs| Some(etcd::judge(&facts.store.facts(inputs)?)));
+    all.run(keys::NAME, |inputs| check_keys(facts, inputs));
+    all.run(resolver::NAME, |inputs| {
+        let found = inputs.get(&facts.resolver)?.clone();
+        let (library, inside) = (inputs.read(&facts.library).cloned(), inputs.read(&facts.inside).cloned());
+        Some(resolver::judge(&resolver::Facts { library, inside, ..found }))
+    });
+    all.run(docker::NAME, |inputs| {
+        let found = inputs.get(&facts.docker)?;
+        if found.is_absent() {
+            inputs.otherwise(Reason::NotApplicable);
+        } else if found.engine == Engine::Denied {
+            inputs.otherwise(Reason::Root);
+        }
+        Some(docker::judge(found))
+    });
+    all.run(open_docker::NAME, |inputs| {
+        let is_public = |one: &Listener| one.protocol == Protocol::Tcp && !one.address.is_loopback();
+        need_holders(inputs.get(&facts.listeners)?, is_public, inputs);
+        Some(open_docker::judge(inputs.get(&facts.open_docker)?))
+    });
+    all.run(clock::NAME, |inputs| {
+        let synchronised = inputs.read(&facts.synchronised).copied();
+        Some(clock::judge(&clock::Facts {
+            synchronised,
+            container: false,
+            others: facts.store.clocks(inputs),
+        }))
+    });
+    all.run(files::NAME, |inputs| {
+        inputs.otherwise(unreadable());
+        inputs.get(&facts.files).map(|found| files::judge(&found.entries, &found.unread))
+    });
+    all.run(SETTINGS, |inputs| {
+        settings.gaps.iter().for_each(|gap| inputs.lack(gap.clone()));
+        Some(Check::of(SETTINGS, Vec::new()))
+    });
+    run_security_checks(facts, &mut all);
+    all
+}
+
+fn run_security_checks(facts: &Facts, all: &mut Diagnosis) {
+    let mut tls = None;
+    all.run(certificates::NAME, |inputs| {
+        // Only the agent knows its loaded certificates and its failed connections.
+        let is_complete = inputs.get(&facts.protection).is_some();
+        tls = inputs.get(&facts.certificates);
+        if is_complete && tls?.certificates.is_empty() && tls?.rejections.is_empty() {
+            inputs.lack(
+                Reason::NotApplicable.gap("the agent uses neither HTTPS nor certificates between agents"),
+            );
+        }
+        tls.map(certificates::judge)
+    });
+    if let Some(tls) = tls {
+        let affected = all
+            .report
+            .checks
+            .iter_mut()
+            .filter(|check| [cluster::NAME, resolver::NAME].contains(&check.name));
+        affected.for_each(|check| certificates::correct_advice(check, tls));
+    }
+    all.run(tokens::NAME, |inputs| {
+        let findings = facts.tokens.iter().filter_map(|fact| inputs.get(fact)).flatten();
+        Some(Check::of(tokens::NAME, findings.cloned().collect()))
+    });
+    all.run(security::NAME, |inputs| {
+        let agent = inputs.get(&facts.agent)?;
+        // The visible members are compared even if others are hidden.
+        inputs.get(&facts.members);
+        if !agent.failed.is_empty() {
+            inputs.lack(
+                Reason::MemberDown.gap(format!("the settings of {} are unknown", agent.failed.join(", "))),
+            );
+        }
+        Some(security::judge(agent.cluster_mode, agent.policy, &agent.alive))
+    });
+    let mut open = Vec::new();
+    all.run(exposure::NAME, |inputs| {
+        open = agent_ports(facts, inputs).unwrap_or_default();
+        let others = exposure::of_others(inputs.get(&facts.listeners)?, &open);
+        open.extend(others);
+        Some(Check::of(exposure::NAME, Vec::new()))
+    });
+    all.open = open;
+}
+
+fn agent_ports(facts: &Facts, inputs: &mut Inputs) -> Option<Vec<OpenPort>> {
+    let (agent, protection) = (inputs.get(&facts.agent)?, inputs.get(&facts.protection)?);
+    if protection.anonymous.is_none() {
+        inputs.lack(Reason::Failure.gap("the agent cannot resolve its token for requests that have none"));
+    }
+    let requires_key = agent.gossip.ring.as_ref().is_some_and(|ring| ring.plain() == PlainText::Refused);
+    Some(exposure::of_agent(protection, agent.security, requires_key))
+}
+
+/// Records a gap if this user cannot see which program holds a relevant socket.
+fn need_holders(listeners: &[Listener], is_relevant: impl Fn(&Listener) -> bool, inputs: &mut Inputs) {
+    if !is_root() && listeners.iter().any(|one| one.holder.is_none() && is_relevant(one)) {
+        inputs.lack(Reason::Root.gap("only root can see which programs hold the ports"));
+    }
+}
+
+fn check_ports(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+    let (needed, listeners) = (settings.needed_ports(facts.needs_port_53), inputs.get(&facts.listeners)?);
+    need_holders(listeners, |one| needed.iter().any(|need| need.port == one.port), inputs);
+    inputs.otherwise(unreadable());
+    Some(ports::judge(&needed, listeners, facts.agent_responds()))
+}
+
+fn check_cluster(
+    settings: &Settings,
+    facts: &Facts,
+    should_answer: bool,
+    inputs: &mut Inputs,
+) -> Option<Check> {
+    let agent = inputs.get(&facts.agent);
+    agent.iter().flat_map(|agent| &agent.gaps).for_each(|gap| inputs.lack(gap.clone()));
+    Some(cluster::judge(&cluster::Facts {
+        agent: settings.http.to_string(),
+        told: match agent {
+            Some(agent) => Ok(agent.view.clone()),
+            None => Err(facts.agent_error.clone()?),
+        },
+        should_answer,
+        place: settings.place(),
+        here: agent.map(|agent| agent.here(facts.firewall.clone())).unwrap_or_default(),
+    }))
+}
+
+fn check_address(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+    let machine = inputs.get(&facts.addresses)?.clone();
+    let advertised = inputs.read(&facts.agent).map(|agent| agent.address);
+    // Without our units the intended address is unknown, so the one that the agent advertises is checked.
+    let advertise = settings.advertise.clone().unwrap_or(match advertised {
+        Ok(address) => address::Advertise::Fixed(address),
+        Err(_) => address::Advertise::Source(AddressSource::Auto),
+    });
+    let show = format!("{} address", settings.program);
+    let unit = settings.file_of(AGENT).map(|path| path.display().to_string());
+    Some(address::judge(&address::Facts { advertise, advertised, machine, unit, show }))
+}
+
+fn check_identity(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Check {
+    identity::judge(&identity::Facts {
+        path: settings.machine_id_file.display().to_string(),
+        file: facts.disk.machine_id.clone(),
+        program: settings.program.clone(),
+        data_dir: settings.data_dir.display().to_string(),
+        own_disk: inputs.get(&facts.disk.stored).and_then(|stored| stored.incarnation.clone()),
+        own_addresses: facts.disk.addresses.clone(),
+        claims: inputs.read(&facts.store.view()).map(|view| view.claims.clone()),
+        members: inputs.read(&facts.members).cloned(),
+    })
+}
+
+fn check_keys(facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+    let view = inputs.get(&facts.store.view())?.clone();
+    let of_agent = inputs.get(&facts.agent).and_then(|agent| agent.cluster.clone());
+    let members = if inputs.get(&facts.agent).is_some_and(|agent| agent.view.is_alone()) {
+        // The claims of all healthy machines would look stale.
+        let gap = Reason::NoLeader.gap("this agent has reached no other member");
+        inputs.lack(gap.clone());
+        Err(gap.detail)
+    } else {
+        inputs.read(&facts.members).cloned()
+    };
+    Some(keys::judge(&keys::Facts {
+        view: Ok(view),
+        members,
+        cluster: of_agent.or_else(|| inputs.get(&facts.disk.stored)?.cluster.clone()),
+        prefix: facts.store.prefix.clone(),
+        remove: facts.store.remove(),
+    }))
+}

@@ -1,0 +1,118 @@
+//! Finds or generates the cluster key for `--secure`.
+//!
+//! The key is kept in a file on the operator's machine, so that all documents for one cluster get the same key.
+
+use std::fs::OpenOptions;
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+
+use super::Output;
+use crate::hint::WithHint as _;
+use crate::host::files::{MODE_PRIVATE, read_at_most};
+use crate::host::new_key::new_key;
+use crate::model::key_ring::ClusterKey;
+use crate::model::provision::format::Format;
+use crate::model::provision::spec::KEY_FILE;
+use crate::model::text;
+
+/// The name of the default key file.
+const DEFAULT_NAME: &str = "corediscover.key";
+/// Maximum size of a key file.
+const FILE_BYTES_MAX: u64 = 1 << 10;
+const ADVICE: &str = "pass a file with the key to --key-file: `corediscover keygen` prints a key for a new cluster, and \
+                      `sudo corediscover keyring -print` prints that of a running cluster";
+
+/// The file with the key.
+pub(super) enum KeySource {
+    /// The value of `--key-file`. It must exist, so that a typing error does not result in a second key.
+    Given(PathBuf),
+    /// The file beside the spec file or in the current directory, which is created on first use.
+    Default(PathBuf),
+}
+
+impl KeySource {
+    pub(super) fn new(key_file: Option<PathBuf>, spec_file: Option<&Path>) -> Self {
+        // A spec from a pipe or from /dev/stdin has no directory in which a key would last.
+        let spec_file = spec_file.filter(|path| path.is_file() && !path.starts_with("/dev"));
+        let default =
+            || spec_file.map_or_else(|| DEFAULT_NAME.into(), |path| path.with_file_name(DEFAULT_NAME));
+        key_file.map_or_else(|| Self::Default(default()), Self::Given)
+    }
+
+    /// The path of the file, if the file is or would be created somewhere in `directory`.
+    pub(super) fn within(&self, directory: &Path) -> Option<PathBuf> {
+        let (Self::Given(path) | Self::Default(path)) = self;
+        let path = std::path::absolute(path).ok()?;
+        path.parent()?.canonicalize().ok()?.starts_with(directory.canonicalize().ok()?).then_some(path)
+    }
+
+    /// Returns the key, and prints where it is from and how it reaches the machines.
+    pub(super) fn load(&self, format: Format, output: &mut Output) -> anyhow::Result<ClusterKey> {
+        let (path, loaded) = match self {
+            Self::Given(path) => (path, read(path).map(|key| (key, false))),
+            Self::Default(path) => (path, read_or_create(path)),
+        };
+        let name = std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string();
+        let (key, is_new) =
+            loaded.with_context(|| format!("cannot use {name} for the cluster key")).hint(ADVICE)?;
+        output.note(&if is_new {
+            format!(
+                "note: generated the key of a NEW cluster in {name}. Keep that file for later runs, and out of version \
+                 control. For machines of an existing cluster, pass its key with --key-file"
+            )
+        } else {
+            format!("note: using the cluster key in {name}")
+        });
+        match format {
+            Format::CloudConfig | Format::CloudInit | Format::Ignition | Format::Butane => output.note(
+                "note: the output contains the cluster key, so keep it secret. Most clouds let every user and container \
+                 read user-data from their metadata service: block that, or deliver the key yourself with --encrypt-file",
+            ),
+            Format::Units | Format::Compose | Format::Sysext => output.note(&format!(
+                "note: the output does not contain the key, because every user can read it. Copy the key file to each \
+                 machine before the agent starts: `sudo install -DT -m 0600 FILE {KEY_FILE}`"
+            )),
+            Format::Vagrant => {}
+        }
+        Ok(key)
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<ClusterKey> {
+    parse(&read_at_most(path, FILE_BYTES_MAX)?.context("the file does not exist")?)
+}
+
+fn parse(bytes: &[u8]) -> anyhow::Result<ClusterKey> {
+    Ok(text::decode(bytes)?.trim().parse()?)
+}
+
+/// Also returns whether the key is new.
+fn read_or_create(path: &Path) -> anyhow::Result<(ClusterKey, bool)> {
+    let mut options = OpenOptions::new();
+    options.read(true).append(true).create(true).mode(MODE_PRIVATE).custom_flags(nix::libc::O_NOFOLLOW);
+    // An existing key may be in a read-only file.
+    let mut file = options
+        .open(path)
+        .or_else(|error| options.append(false).create(false).open(path).map_err(|_| error))?;
+    let metadata = file.metadata()?;
+    // In a shared directory such as /tmp, another user could have prepared the file.
+    ensure!(
+        metadata.is_file() && metadata.uid() == rustix::process::geteuid().as_raw(),
+        "it is not a regular file of this user"
+    );
+    ensure!(metadata.mode() & 0o066 == 0, "other users can read or change it; run `chmod 600` on it");
+    // Concurrent runs, as with `make -j`, must end up with the same key.
+    file.lock()?;
+    let mut bytes = Vec::new();
+    (&file).take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    if !bytes.is_empty() {
+        return Ok((parse(&bytes)?, false));
+    }
+    let key = new_key()?;
+    file.write_all(format!("{}\n", key.to_base64()).as_bytes())?;
+    file.sync_all()?;
+    Ok((key, true))
+}

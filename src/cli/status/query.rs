@@ -1,0 +1,268 @@
+//! Reads the status from an agent, and records the parts that the agent refuses or filters.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::{ALIVE, Status, assess};
+use crate::cli::doctor::reason_of;
+use crate::cli::reboot::REBOOT_LOCK;
+use crate::cli::{explain, operator};
+use crate::client::{Client, ClientError, Member};
+use crate::model::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
+use crate::model::doctor::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
+use crate::model::doctor::cluster::{Disagreement, IGNORED_PROTECTION, WAITS_FOR_ACLS};
+use crate::model::doctor::coverage::{Gap, Reason};
+use crate::model::doctor::gossip_port::CutOff;
+use crate::model::membership::OtherCluster;
+use crate::model::protection::{self, Protection};
+use crate::model::protocol;
+use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
+
+/// Milliseconds without contact to the leader after which a voter counts as unavailable. A healthy voter
+/// responds several times a second.
+const CONTACT_MILLIS_MAX: u64 = 10_000;
+
+/// Reads the whole status from one agent, using stale reads so that it works without a leader.
+pub(in crate::cli) async fn read(client: &Client) -> Result<Status, ClientError> {
+    // This request comes first because it fails without a token, whereas lists are silently empty.
+    read_with(client, &read_self(client).await?).await
+}
+
+/// Reads `/v1/agent/self`, including the report on listeners and certificates.
+pub(in crate::cli) async fn read_self(client: &Client) -> Result<Value, ClientError> {
+    client.get_json("/v1/agent/self", &[(protection::PARAMETER, "")]).await
+}
+
+/// Extracts the report from the result of [`read_self`].
+pub(in crate::cli) fn protection_of(own: &Value) -> Result<Protection, Gap> {
+    let report = own["DebugConfig"].get(protection::KEY);
+    let report = report
+        .ok_or_else(|| Reason::OldRelease.gap("the agent does not report its certificates and listeners"))?;
+    Protection::deserialize(report)
+        .map_err(|error| Reason::OldRelease.gap(format!("cannot parse the agent's report: {error}")))
+}
+
+/// Like [`read`], given the result of [`read_self`].
+pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<Status, ClientError> {
+    let mut gaps = Vec::new();
+    let leader = client.status_leader().await?.unwrap_or_default();
+    let voters = voters(client, &mut gaps).await?;
+    let (members, hides_members) = client.agent_members().await?;
+    let names = client.catalog_services(&[("stale", "")]).await?;
+    let mut services = BTreeMap::new();
+    let known = passing_instances(client).await?;
+    for name in names.into_keys() {
+        let passing = match &known {
+            Some(known) => known.get(&name).copied().unwrap_or(0),
+            None => client.health_service(&name, &[("stale", ""), ("passing", "")]).await?.len(),
+        };
+        services.insert(name, passing);
+    }
+    let mut status = assess(leader, voters, &members, services);
+    // For a request without a token, the agent does not report that ACLs filtered the list. An empty list
+    // implies filtering, because the agent is itself a member.
+    if hides_members || members.is_empty() {
+        // A server that is hidden from the token must not be reported as dead.
+        status.disagreements.retain(|found| !matches!(found, Disagreement::Voter { name: None, .. }));
+        status.disagreements.push(Disagreement::Hidden);
+    }
+    let (hidden, more) = optional(explain::hidden(client).await, "instances that are not in DNS", &mut gaps)?
+        .unwrap_or_default();
+    status.not_in_dns = hidden.iter().map(explain::in_short).collect();
+    status.not_in_dns_more = more;
+    // Names of servers that do not count towards the fault tolerance.
+    let mut unable = Vec::new();
+    if status.leader.is_empty() {
+        gaps.push(Reason::NoLeader.gap("the health of the servers, which only the leader knows"));
+        // A cluster that is still forming has no leader either, but all its servers are alive.
+        if status.disagreements.iter().any(|found| matches!(found, Disagreement::Voter { .. })) {
+            let way_back = "Run `corediscover doctor` to see what to start, or how to recover if a server is lost for good";
+            status.advice.push(way_back.to_owned());
+        }
+    } else {
+        // Only the leader has this report. If the request fails, the rest is still worth showing.
+        match client.get_json::<Value>("/v1/operator/servers", &[]).await {
+            Ok(report) => {
+                status.servers = operator::server_lines(&report);
+                status.advise_more_servers(&report, &members);
+                status.recognize_running_voters(&report);
+                unable.extend(unheard(&report, true));
+                let is_alive =
+                    |name: &String| members.iter().any(|one| one.name == *name && one.status == ALIVE);
+                status
+                    .disagreements
+                    .extend(unheard(&report, false).filter(is_alive).map(Disagreement::StuckLearner));
+            }
+            Err(error) => {
+                gaps.push(reason_of(&error).gap("the health of the servers"));
+                status.disagreements.push(Disagreement::NoReport(error.to_string()));
+            }
+        }
+    }
+    let others = client.get_json::<Vec<OtherCluster>>("/v1/agent/other-clusters", &[]).await;
+    let others = optional(others, "other clusters at the join addresses", &mut gaps)?.unwrap_or_default();
+    status.disagreements.extend(others.into_iter().map(Disagreement::OtherCluster));
+    status.node = own["Config"]["NodeName"].as_str().map(str::to_owned);
+    let full = full_disks(client, own).await?;
+    unable.extend(full.keys().cloned());
+    status.disagreements.extend(full.into_values().map(Disagreement::Disk));
+    let cut_off = cut_off(client).await?;
+    unable.extend(cut_off.iter().map(|found| found.node.clone()));
+    status.disagreements.extend(cut_off.into_iter().map(Disagreement::CutOff));
+    status.disagreements.extend(ignored_protection(own).map(Disagreement::Open));
+    if own["DebugConfig"][WAITS_FOR_ACLS] == true {
+        status.disagreements.push(Disagreement::WaitsForAcls);
+    }
+    status.disagreements.extend(acl_problems(&members, own).into_iter().map(Disagreement::Acls));
+    status.fault_tolerance = status.tolerance(&unable);
+    let lock = client.get_json::<Value>(REBOOT_LOCK, &[("stale", "")]).await;
+    let lock = optional(lock, "the reboot lock", &mut gaps)?.unwrap_or_default();
+    status.disagreements.extend(lock["Alarm"].as_str().map(str::to_owned).map(Disagreement::Reboot));
+    status.warnings = status.disagreements.iter().map(ToString::to_string).collect();
+    match protection_of(own) {
+        Ok(report) => status.warnings.extend(report.rejections.iter().map(ToString::to_string)),
+        Err(gap) => gaps.push(gap),
+    }
+    status.enforced = security(client, own).await?;
+    status.security = status.enforced.mode;
+    status.needs_token = members.is_empty() && !hides_members;
+    if client.may_be_filtered() || members.is_empty() {
+        gaps.push(Reason::Token.gap("machines, services and checks that ACLs may hide from this token"));
+    }
+    status.not_checked = gaps.iter().map(|gap| gap.detail.clone()).collect();
+    status.gaps = gaps;
+    Ok(status)
+}
+
+/// Counts the passing instances of all services with one request. Returns `None` if the agent is too old for
+/// that.
+async fn passing_instances(client: &Client) -> Result<Option<BTreeMap<String, usize>>, ClientError> {
+    let rows: Vec<Value> = match client.get_json("/v1/internal/ui/services", &[("stale", "")]).await {
+        Err(ClientError::Status { .. }) => return Ok(None),
+        found => found?,
+    };
+    let passing = |row: &Value| {
+        let count = usize::try_from(row["InstancesPassing"].as_u64()?).ok()?;
+        Some((row["Name"].as_str()?.to_owned(), count))
+    };
+    Ok(rows.iter().map(passing).collect())
+}
+
+/// Returns `None` and records a gap if the agent refuses the request for one `part` of the status.
+fn optional<T>(
+    result: Result<T, ClientError>,
+    part: &str,
+    gaps: &mut Vec<Gap>,
+) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error @ ClientError::Status { .. }) => {
+            gaps.push(reason_of(&error).gap(format!("{part}: {error}")));
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+/// Returns the RPC addresses of the voters. `/v1/status/peers` is only a fallback, because it includes learners.
+async fn voters(client: &Client, gaps: &mut Vec<Gap>) -> Result<Vec<String>, ClientError> {
+    let peers: Vec<String> = client.get_json("/v1/status/peers", &[]).await?;
+    let part = "whether all servers are voters";
+    if peers.is_empty() {
+        gaps.push(Reason::NoLeader.gap(format!("{part}: the agent knows the servers only from gossip")));
+        return Ok(peers);
+    }
+    let configuration = client.get_json::<Value>("/v1/operator/raft/configuration", &[("stale", "")]).await;
+    let Some(configuration) = optional(configuration, part, gaps)? else { return Ok(peers) };
+    let voters =
+        configuration["Servers"].as_array().into_iter().flatten().filter(|server| server["Voter"] == true);
+    Ok(voters.filter_map(|server| server["Address"].as_str().map(str::to_owned)).collect())
+}
+
+/// Returns the security mode and the default policy that the agent enforces.
+async fn security(client: &Client, own: &Value) -> Result<SecurityStatus, ClientError> {
+    let reply = client.get(SECURITY_PATH, &[]).await?;
+    if reply.status != 404 {
+        return reply.accepted()?.json(SECURITY_PATH);
+    }
+    // Older releases have ACLs, but no security mode.
+    let default_policy =
+        if own["DebugConfig"]["ACLsEnabled"] != true || own["DebugConfig"][WAITS_FOR_ACLS] == true {
+            Level::Off
+        } else if client.get("/v1/agent/self", &[]).await?.denies_by_default() {
+            Level::Deny
+        } else {
+            Level::Allow
+        };
+    Ok(SecurityStatus { default_policy, ..SecurityStatus::default() })
+}
+
+/// Returns the security settings that the agent's configuration contains but that have no effect.
+fn ignored_protection(own: &Value) -> Option<String> {
+    let keys = own["DebugConfig"][IGNORED_PROTECTION].as_array().into_iter().flatten();
+    let keys: Vec<&str> = keys.filter_map(Value::as_str).collect();
+    (!keys.is_empty()).then(|| keys.join(", "))
+}
+
+/// Returns problems with members that may not enforce the cluster's ACLs. `own` is the response of
+/// `/v1/agent/self`.
+fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
+    let config = &own["DebugConfig"];
+    let policy = Announcement::in_effect(config[CLUSTER_ACL_POLICY].as_str(), true).unwrap_or_default();
+    let uses_acls = config["ACLsEnabled"] == true && config[WAITS_FOR_ACLS] != true
+        || config[OLD_SERVERS_HAVE_TOKENS] == true;
+    let alive = members.iter().filter(|member| member.status == ALIVE);
+    let members: Vec<_> = alive
+        .map(|member| acl_policy::Member {
+            name: &member.name,
+            is_server: member.is_server(),
+            protocol: protocol::of_tags(&member.tags.clone().into()),
+            tag: member.tags.get(TAG_ACL_POLICY).map(String::as_str),
+        })
+        .collect();
+    let mut problems = acl_policy::problems(&members, policy, uses_acls);
+    // An older agent has no record of the cluster's policy, so its response proves nothing about newer members.
+    if members.iter().any(|member| own["Config"]["NodeName"] == member.name && member.is_old()) {
+        problems.retain(|problem| matches!(problem, acl_policy::Problem::OldMembers(_)));
+    }
+    problems
+}
+
+/// Returns the disk-full warnings from the catalog, by node name. The queried agent's own warning is added
+/// directly, because a full disk can prevent catalog writes.
+async fn full_disks(client: &Client, own: &Value) -> Result<BTreeMap<String, String>, ClientError> {
+    let checks: Vec<Value> = client.get_json("/v1/health/state/warning", &[("stale", "")]).await?;
+    let said = checks.iter().filter(|check| check["CheckID"] == STORAGE_CHECK);
+    let said = said.map(|check| (&check["Node"], &check["Output"]));
+    let texts = said.chain([(&own["Config"]["NodeName"], &own["Stats"]["raft"]["storage"])]);
+    Ok(texts
+        .filter_map(|(node, text)| Some((node.as_str()?.to_owned(), text.as_str()?.to_owned())))
+        .collect())
+}
+
+/// Returns the machines whose gossip port is blocked by a firewall, according to the catalog.
+async fn cut_off(client: &Client) -> Result<Vec<CutOff>, ClientError> {
+    let filter = format!("CheckID == {GOSSIP_PORT_CHECK}");
+    let query = [("stale", ""), ("filter", filter.as_str())];
+    let checks: Vec<Value> = client.get_json("/v1/health/state/passing", &query).await?;
+    let read = |check: &Value| {
+        Some(CutOff {
+            node: check["Node"].as_str()?.to_owned(),
+            blocked: Blocked::read(check["Notes"].as_str()?)?,
+            text: check["Output"].as_str()?.to_owned(),
+        })
+    };
+    Ok(checks.iter().filter(|check| check["CheckID"] == GOSSIP_PORT_CHECK).filter_map(read).collect())
+}
+
+/// Returns the names of the voters, or of the learners, that have had no recent contact with the leader.
+fn unheard(report: &Value, is_voter: bool) -> impl Iterator<Item = String> {
+    let servers =
+        report["Servers"].as_array().into_iter().flatten().filter(move |server| server["Voter"] == is_voter);
+    let silent = servers.filter(|server| {
+        let heard = server["LastContactMs"].as_u64().is_some_and(|millis| millis <= CONTACT_MILLIS_MAX);
+        server["Leader"] != true && !heard
+    });
+    silent.filter_map(|server| server["Node"].as_str().map(str::to_owned))
+}
