@@ -116,7 +116,16 @@ impl EncryptFragment {
 
 /// Reads a file that contains only a key.
 fn read_key(file: &Path, warnings: &mut Vec<String>) -> anyhow::Result<ClusterKey> {
-    let advice = format!("generate the file with `(umask 077; corediscover keygen > {})`", file.display());
+    let advice = if file.is_dir() {
+        "Docker creates a directory when a mounted file is missing. On the host, remove it with `rmdir`, copy the \
+         cluster's key file there, and create the container again".to_owned()
+    } else {
+        format!(
+            "copy the cluster's key there; `corediscover keyring -print` prints it on a member. Only for the first \
+             machine of a new cluster, run `(umask 077; corediscover keygen > {})`",
+            file.display()
+        )
+    };
     let text = std::fs::read_to_string(file)
         .with_context(|| format!("cannot read the cluster key in {}", file.display()))
         .hint(&advice)?;

@@ -103,8 +103,11 @@ impl KeyStore {
         let stored = path.as_deref().map(|path| read(&*disk, path)).transpose()?.flatten();
         let given = encrypt.key.as_ref().map(|key| key.id().to_string());
         let is_order = stored.as_ref().is_none_or(|stored| stored.given != given);
+        let secure = settings.acl.settings.secure;
         let own = match (stored.as_ref().and_then(|stored| stored.ring.as_ref()), &encrypt.key) {
-            (Some(ring), Some(key)) if is_order => Some(with_given(ring, key)),
+            (Some(ring), Some(key)) if is_order => {
+                Some(with_given(ring, key, !secure && was_in_a_cluster(&*disk, dir)))
+            }
             (Some(ring), _) => Some(ring.clone()),
             (None, Some(_)) if !is_order => None,
             (None, Some(key)) if was_in_a_cluster(&*disk, dir) => Some(KeyRing::for_moving(key.clone())),
@@ -113,7 +116,6 @@ impl KeyStore {
         };
         // A machine that joins a cluster adopts the cluster's keyring, whatever it had before.
         let ring = known.cloned().or(own);
-        let secure = settings.acl.settings.secure;
         if secure && ring.is_none() {
             return Err(fault(
                 "-secure needs a cluster key, because any machine could otherwise join and become a server",
@@ -189,8 +191,22 @@ impl KeyStore {
 }
 
 /// The keyring to use when the configured key has changed since the last start.
-fn with_given(ring: &KeyRing, key: &ClusterKey) -> KeyRing {
-    if ring.get(key.id()).is_some() { ring.clone() } else { ring.given(key.clone()) }
+///
+/// A keyring with both keys spreads to every machine that has either. If one of the two is a mistake, such as
+/// another cluster's key, it would become valid in the whole cluster.
+fn with_given(ring: &KeyRing, key: &ClusterKey, keep_others: bool) -> KeyRing {
+    if ring.get(key.id()).is_some() {
+        ring.clone()
+    } else if keep_others {
+        tracing::warn!(
+            "the configured cluster key has changed, and the previous keys stay valid; check them with \
+             `corediscover keyring -list`"
+        );
+        ring.given(key.clone())
+    } else {
+        tracing::warn!("the configured cluster key has changed, and replaces this machine's previous keys");
+        KeyRing::new(key.clone())
+    }
 }
 
 fn was_in_a_cluster(disk: &dyn Disk, dir: Option<&Path>) -> bool {
@@ -221,7 +237,7 @@ mod tests {
         ClusterKey::new(&[byte; 32]).unwrap()
     }
 
-    fn open(dir: &Path, encrypt: Option<&ClusterKey>, known: Option<&KeyRing>) -> anyhow::Result<KeyStore> {
+    fn settings(dir: &Path, encrypt: Option<&ClusterKey>) -> Settings {
         let encrypt = encrypt.map(|key| key.to_base64().parse().unwrap());
         let fragment = Fragment {
             data_dir: Some(dir.to_owned()),
@@ -229,7 +245,11 @@ mod tests {
             encrypt: EncryptFragment { encrypt, ..EncryptFragment::default() },
             ..Fragment::default()
         };
-        KeyStore::open(&Settings::check(fragment, "m1").unwrap(), Arc::new(HostDisk), known)
+        Settings::check(fragment, "m1").unwrap()
+    }
+
+    fn open(dir: &Path, encrypt: Option<&ClusterKey>, known: Option<&KeyRing>) -> anyhow::Result<KeyStore> {
+        KeyStore::open(&settings(dir, encrypt), Arc::new(HostDisk), known)
     }
 
     /// The ring that an agent has after a start.
@@ -258,8 +278,24 @@ mod tests {
     fn a_key_that_an_operator_changes_in_the_configuration_is_used() {
         let dir = tempfile::tempdir().unwrap();
         ring(dir.path(), Some(&key(1)), None);
+        write_atomic(&dir.path().join("peers.json"), b"[]", 0o600).unwrap();
         let found = ring(dir.path(), Some(&key(2)), None).unwrap();
         assert_eq!(found.keys().collect::<Vec<_>>(), [&key(2), &key(1)]);
+    }
+
+    #[test]
+    fn corrected_key_replaces_the_wrong_one_before_the_first_join_and_under_secure() {
+        for secure in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            ring(dir.path(), Some(&key(1)), None);
+            if secure {
+                write_atomic(&dir.path().join("peers.json"), b"[]", 0o600).unwrap();
+            }
+            let mut corrected = settings(dir.path(), Some(&key(2)));
+            corrected.acl.settings.secure = secure;
+            KeyStore::open(&corrected, Arc::new(HostDisk), None).unwrap();
+            assert_eq!(ring(dir.path(), None, None), Some(KeyRing::new(key(2))));
+        }
     }
 
     #[test]
