@@ -54,6 +54,8 @@ pub(super) async fn agent_address(client: &Client) -> anyhow::Result<Option<IpAd
             Ok(about.pointer("/Member/Addr").and_then(|address| address.as_str()?.parse::<IpAddr>().ok()))
         }
         Err(error) if error.is_unreachable() => Err(error.into()),
+        // The agent cannot check tokens until it has reached a server.
+        Err(error @ ClientError::Status { code: 503, .. }) => Err(error.into()),
         Err(error) => {
             // A token may only allow access to services; then the address is determined in another way.
             tracing::debug!("cannot read the agent's address: {error}");

@@ -121,6 +121,8 @@ impl Reconciler {
             tracing::info!("the ACL token was replaced; registering all services again");
             self.sent.clear();
             self.refusals.clear();
+            // If the previous token could not read the agent's address, this one came from the host name.
+            self.rules.machine_address = None;
         }
         if self.rules.forced_address.is_none() && (afresh || self.rules.machine_address.is_none()) {
             let found = machine_address(&*self.registry, &self.rules.hostname).await?;

@@ -24,6 +24,8 @@ struct State {
     is_refusing: bool,
     /// Requests that fail before the registry is reachable.
     silent_for: usize,
+    address: Option<&'static str>,
+    token_replacements: u64,
 }
 
 impl Memory {
@@ -58,7 +60,11 @@ impl Registry for Memory {
     }
 
     async fn machine_address(&self) -> anyhow::Result<Option<String>> {
-        Ok(Some("10.0.0.1".to_owned()))
+        Ok(Some(self.0.lock().address.unwrap_or("10.0.0.1").to_owned()))
+    }
+
+    fn token_replacements(&self) -> u64 {
+        self.0.lock().token_replacements
     }
 
     async fn registered(&self) -> anyhow::Result<Registered> {
@@ -127,6 +133,16 @@ async fn removes_dead_services_of_earlier_engine_id_but_not_foreign_ones() {
     registry.put("by-hand", "", "");
     assert!(reconciler.look().await);
     assert_eq!(registry.ids(), "by-hand other:web:80 vm:web:80");
+}
+
+#[tokio::test]
+async fn looks_up_the_address_again_when_its_token_arrives() {
+    let (engine, registry, mut reconciler) = start();
+    reconciler.look().await;
+    *registry.0.lock() = State { address: Some("10.0.0.2"), token_replacements: 1, ..State::default() };
+    engine.put(web(8000));
+    reconciler.look().await;
+    assert_eq!(registry.0.lock().registered.services["vm:web:80"].address, "10.0.0.2");
 }
 
 #[tokio::test]
