@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 
 use super::Output;
-use crate::hint::WithHint as _;
+use crate::hint::{WithHint as _, fault};
 use crate::host::files::{MODE_PRIVATE, read_at_most};
 use crate::host::new_key::new_key;
 use crate::model::key_ring::ClusterKey;
@@ -79,6 +79,17 @@ impl KeySource {
         }
         Ok(key)
     }
+}
+
+/// Fails if writing `key` to `path` would destroy anything else, which may be the only copy of a cluster's key.
+pub(super) fn refuse_other_key(path: &Path, key: &ClusterKey) -> anyhow::Result<()> {
+    if !path.exists() || read(path).is_ok_and(|found| found == *key) {
+        return Ok(());
+    }
+    Err(fault(
+        format!("{} exists and does not contain this cluster key", path.display()),
+        "pass that file to --key-file to keep its key, or remove it",
+    ))
 }
 
 fn read(path: &Path) -> anyhow::Result<ClusterKey> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::spec_args::{Request, SpecArgs, write_files};
-use super::{EXIT_FINE, Output, Usage};
+use super::{EXIT_FINE, Output, Usage, spec_key};
 use crate::hint::WithHint as _;
 use crate::host::files::{MODE_PRIVATE, write_atomic};
 use crate::model::provision::draft::Draft;
@@ -39,9 +39,12 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             .map_err(|error| error.context(Usage("these options conflict with each other")))?;
         let url = args.box_url.map(|url| url.to_string());
         let own_box = args.own_box.map(|name| OwnBox { name, url });
+        let path = out.join(KEY_COPY);
+        if let Some(key) = &made.spec.key {
+            spec_key::refuse_other_key(&path, key)?;
+        }
         write_files(&out, &made, vagrant_with(&made.spec, args.machines, own_box.as_ref())?, output)?;
         if let Some(key) = &made.spec.key {
-            let path = out.join(KEY_COPY);
             write_atomic(&path, key.to_base64().as_bytes(), MODE_PRIVATE)?;
             output.data(&format!("{}\n", path.display()))?;
         }

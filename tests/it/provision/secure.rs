@@ -38,6 +38,17 @@ fn all_documents_from_one_directory_carry_the_same_key() {
 }
 
 #[test]
+fn vagrant_does_not_overwrite_another_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |line: &str| run(dir.path(), line);
+    let key = run("corediscover keygen | tee cluster-key");
+    let message = run("! corediscover vagrant --secure --out . 2>&1 && test ! -e Vagrantfile");
+    assert!(message.contains("pass that file to --key-file"), "{message}");
+    run("corediscover vagrant --secure --out . --key-file cluster-key");
+    assert_eq!(run("cat cluster-key").trim(), key.trim());
+}
+
+#[test]
 fn output_that_every_user_can_read_names_the_key_file_but_has_no_key() {
     let dir = tempfile::tempdir().unwrap();
     for command in [
