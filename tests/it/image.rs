@@ -113,6 +113,17 @@ fn errors_and_exit_codes_are_the_same_with_backtraces() {
     }
 }
 
+#[test]
+fn doctor_in_a_container_skips_what_only_the_host_can_show() {
+    let arguments = ["agent", "-server", "-bootstrap", "-advertise", "10.9.8.7"];
+    let agent = start("doctor", &["--network", "none"], &arguments);
+    eventually(TIMEOUT, "the agent responds", || members(&agent.name).pop());
+    let output = Command::new("docker").args(["exec", &agent.name, "corediscover", "doctor"]).output();
+    let (_, report, _) = said(&output.unwrap());
+    assert!(report.contains("whether 10.9.8.7 is an address of the host"), "{report}");
+    assert!(report.contains("machine-id is not mounted") && !report.contains("rm -f"), "{report}");
+}
+
 /// Copies the binary from the image into a directory. Returns its path and the container that it came from.
 fn extract_binary(dir: &Path) -> (PathBuf, Container) {
     let name = unique_name("file");

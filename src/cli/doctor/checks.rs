@@ -3,6 +3,7 @@
 use super::facts::Facts;
 use super::gaps::{is_root, unreadable};
 use super::settings::Settings;
+use crate::agent::config::ConsulImage;
 use crate::model::address::AddressSource;
 use crate::model::doctor::coverage::{Inputs, Reason};
 use crate::model::doctor::diagnosis::Diagnosis;
@@ -39,7 +40,7 @@ pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
     all.run(ports::NAME, |inputs| check_ports(settings, facts, inputs));
     all.run(cluster::NAME, |inputs| check_cluster(settings, facts, should_answer, inputs));
     all.run(address::NAME, |inputs| check_address(settings, facts, inputs));
-    all.run(identity::NAME, |inputs| Some(check_identity(settings, facts, inputs)));
+    all.run(identity::NAME, |inputs| check_identity(settings, facts, inputs));
     all.run(etcd::NAME, |inputs| Some(etcd::judge(&facts.store.facts(inputs)?)));
     all.run(keys::NAME, |inputs| check_keys(facts, inputs));
     all.run(resolver::NAME, |inputs| {
@@ -71,6 +72,9 @@ pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
     });
     all.run(files::NAME, |inputs| {
         inputs.otherwise(unreadable());
+        if ConsulImage::is_active() {
+            inputs.lack(Reason::Container.gap("who can read mounted files, such as the cluster key"));
+        }
         inputs.get(&facts.files).map(|found| files::judge(&found.entries, &found.unread))
     });
     all.run(SETTINGS, |inputs| {
@@ -173,6 +177,14 @@ fn check_cluster(
 fn check_address(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
     let machine = inputs.get(&facts.addresses)?.clone();
     let advertised = inputs.read(&facts.agent).map(|agent| agent.address);
+    if let Ok(address) = advertised
+        && ConsulImage::is_active()
+        && machine.interface_of(address).is_none()
+    {
+        // An agent behind published ports advertises an address of its host.
+        inputs.lack(Reason::Container.gap(format!("whether {address} is an address of the host")));
+        return None;
+    }
     // Without our units the intended address is unknown, so the one that the agent advertises is checked.
     let advertise = settings.advertise.clone().unwrap_or(match advertised {
         Ok(address) => address::Advertise::Fixed(address),
@@ -183,8 +195,12 @@ fn check_address(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Opt
     Some(address::judge(&address::Facts { advertise, advertised, machine, unit, show }))
 }
 
-fn check_identity(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Check {
-    identity::judge(&identity::Facts {
+fn check_identity(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+    if facts.disk.machine_id == identity::File::Missing && ConsulImage::is_active() {
+        inputs.lack(Reason::Container.gap("the host's machine-id is not mounted"));
+        return None;
+    }
+    Some(identity::judge(&identity::Facts {
         path: settings.machine_id_file.display().to_string(),
         file: facts.disk.machine_id.clone(),
         program: settings.program.clone(),
@@ -193,7 +209,7 @@ fn check_identity(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Ch
         own_addresses: facts.disk.addresses.clone(),
         claims: inputs.read(&facts.store.view()).map(|view| view.claims.clone()),
         members: inputs.read(&facts.members).cloned(),
-    })
+    }))
 }
 
 fn check_keys(facts: &Facts, inputs: &mut Inputs) -> Option<Check> {

@@ -32,6 +32,11 @@ pub struct ConsulImage {
 }
 
 impl ConsulImage {
+    /// Whether this process runs in a container of the corediscover image.
+    pub fn is_active() -> bool {
+        matches!(variable(IN_IMAGE), Ok(Some(_)))
+    }
+
     /// Reads the variables and directories. Returns `None` outside the corediscover image.
     pub fn detect() -> anyhow::Result<Option<Self>> {
         if variable(IN_IMAGE)?.is_none() {

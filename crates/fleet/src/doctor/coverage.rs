@@ -15,6 +15,7 @@ pub enum Reason {
     Token,
     Tls,
     Root,
+    Container,
     AgentDown,
     NoLeader,
     MemberDown,
@@ -49,6 +50,7 @@ impl Reason {
                 ("TLS to the agent fails", "pass -ca-file, and if required -client-cert and -client-key")
             }
             Self::Root => ("root is needed", "run this command with sudo"),
+            Self::Container => ("a container cannot inspect its host", "check these on the host"),
             Self::AgentDown => {
                 ("the agent does not respond", "start the agent, or pass its address with --http-addr")
             }
