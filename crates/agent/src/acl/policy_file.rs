@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use corediscover_host::data_dir::has_cluster_state;
-use corediscover_host::disk::HostDisk;
-use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
+use corediscover_host::disk::{Disk, HostDisk};
+use corediscover_host::files::{MODE_PRIVATE, read_if_there, read_if_there_on, write_atomic};
 use corediscover_host::versioned::{Format, VersionedError};
 use corediscover_model::acl::{Enforcement, SecurityMode};
 use serde::{Deserialize, Serialize};
@@ -69,6 +69,13 @@ impl PolicyFile {
             }
         };
         Ok(Self { path: Some(path), at_start })
+    }
+
+    /// Whether the cluster was secured when this agent last ran.
+    pub(crate) fn was_secured(disk: &dyn Disk, data_dir: &Path) -> bool {
+        let bytes = read_if_there_on(disk, &data_dir.join(FILE)).ok().flatten();
+        let stored = bytes.and_then(|bytes| FORMAT.decode::<Remembered>(&bytes).ok());
+        stored.is_some_and(|stored| stored.mode == SecurityMode::On)
     }
 
     /// Writes the file; returns whether that succeeded. Blocks. A full disk must not stop the agent, so a failure is only logged.

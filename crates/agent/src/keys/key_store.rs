@@ -18,6 +18,7 @@ use corediscover_model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use crate::acl::PolicyFile;
 use crate::config::Settings;
 use crate::handle::{ClusterKeys, Keys};
 
@@ -25,6 +26,8 @@ use crate::handle::{ClusterKeys, Keys};
 pub const KEY_RING_FILE: &str = "keyring.json";
 /// Format of [`KEY_RING_FILE`].
 pub const KEY_RING_FORMAT: Format = Format::new(1);
+/// Number of removed keys whose ids are remembered.
+const REMOVED_MAX: usize = 256;
 
 /// Content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +39,10 @@ struct KeyringFile {
     /// the old key stays in the configuration after the cluster has rotated its keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     given: Option<String>,
+    /// The ids of the keys that the cluster has removed, the latest first. Outdated user-data can put such a key
+    /// back into the configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<String>,
 }
 
 /// The key for a machine that moves to another cluster. Its configuration may still contain the previous
@@ -70,7 +77,7 @@ impl NextKey {
             })?),
         };
         KEY_RING_FORMAT
-            .encode(&KeyringFile { ring: key.map(KeyRing::new), given })
+            .encode(&KeyringFile { ring: key.map(KeyRing::new), given, removed: Vec::new() })
             .context("cannot encode the keyring")
     }
 }
@@ -82,6 +89,7 @@ pub(crate) struct KeyStore {
     /// `None`: in memory only.
     path: Option<PathBuf>,
     given: Option<String>,
+    removed: Vec<String>,
     /// Whether the configuration requires peers to have a key, if it specifies that.
     demanded: Option<bool>,
     keys: ClusterKeys,
@@ -104,9 +112,15 @@ impl KeyStore {
         let given = encrypt.key.as_ref().map(|key| key.id().to_string());
         let is_order = stored.as_ref().is_none_or(|stored| stored.given != given);
         let secure = settings.acl.settings.secure;
+        let removed = stored.as_ref().map(|stored| stored.removed.clone()).unwrap_or_default();
         let own = match (stored.as_ref().and_then(|stored| stored.ring.as_ref()), &encrypt.key) {
             (Some(ring), Some(key)) if is_order => {
-                Some(with_given(ring, key, !secure && was_in_a_cluster(&*disk, dir)))
+                let is_secured = secure || dir.is_some_and(|dir| PolicyFile::was_secured(&*disk, dir));
+                if is_secured && removed.contains(&key.id().to_string()) {
+                    Some(ring.clone())
+                } else {
+                    Some(with_given(ring, key, !is_secured && was_in_a_cluster(&*disk, dir)))
+                }
             }
             (Some(ring), _) => Some(ring.clone()),
             (None, Some(_)) if !is_order => None,
@@ -124,15 +138,14 @@ impl KeyStore {
             ));
         }
         let demanded = if secure { Some(true) } else { encrypt.demanded };
-        let store = Self { disk, path, given, demanded, keys: ClusterKeys::default() };
+        let store = Self { disk, path, given, removed, demanded, keys: ClusterKeys::default() };
         if let Some(ring) = ring {
             if let Some(key) = &encrypt.key
                 && ring.get(key.id()).is_none()
             {
                 tracing::warn!("ignoring the key in `encrypt`: it is not in the cluster's keyring");
             }
-            let now = KeyringFile { ring: Some(ring.clone()), given: store.given.clone() };
-            if stored.as_ref() != Some(&now) {
+            if stored != Some(store.file(&ring)) {
                 store.save(&ring);
             }
             store.take(ring);
@@ -147,7 +160,7 @@ impl KeyStore {
 
     /// Saves and applies each newer keyring that is offered.
     pub(crate) async fn keep(
-        self,
+        mut self,
         platform: Arc<dyn Platform>,
         stop: CancellationToken,
     ) -> anyhow::Result<()> {
@@ -157,6 +170,7 @@ impl KeyStore {
             if let Some(ring) = offered
                 && self.keys.current().ring.is_none_or(|current| ring.is_later_than(&current))
             {
+                self.note_removed(&ring);
                 let (store, saved) = (self.clone(), ring.clone());
                 platform.blocking(move || store.save(&saved)).await?;
                 tracing::info!(keys = ring.keys().count(), "the cluster's keyring has changed");
@@ -170,6 +184,18 @@ impl KeyStore {
         }
     }
 
+    fn note_removed(&mut self, next: &KeyRing) {
+        let Some(current) = self.keys.current().ring else { return };
+        for id in current.keys().map(ClusterKey::id).filter(|id| next.get(*id).is_none()) {
+            self.removed.insert(0, id.to_string());
+        }
+        self.removed.truncate(REMOVED_MAX);
+    }
+
+    fn file(&self, ring: &KeyRing) -> KeyringFile {
+        KeyringFile { ring: Some(ring.clone()), given: self.given.clone(), removed: self.removed.clone() }
+    }
+
     fn take(&self, ring: KeyRing) {
         let demanded = self.demanded.unwrap_or(ring.plain() == PlainText::Refused);
         self.keys.set(Keys { ring: Some(Arc::new(ring)), demanded });
@@ -177,9 +203,8 @@ impl KeyStore {
 
     fn save(&self, ring: &KeyRing) {
         let Some(path) = &self.path else { return };
-        let stored = KeyringFile { ring: Some(ring.clone()), given: self.given.clone() };
         let written = KEY_RING_FORMAT
-            .encode(&stored)
+            .encode(&self.file(ring))
             .map_err(anyhow::Error::from)
             .and_then(|bytes| write_atomic_on(&*self.disk, path, &bytes, MODE_PRIVATE));
         // The agent must keep running, and other agents have the keys too. But this machine may lack them
@@ -358,6 +383,23 @@ mod tests {
                 "{report}"
             );
             assert!(!report.contains("c2Vj"), "{report}");
+        }
+    }
+
+    #[tokio::test]
+    async fn member_of_a_secured_cluster_ignores_a_removed_key_in_its_configuration() {
+        let dir = tempfile::tempdir().unwrap();
+        write_atomic(&dir.path().join("acl-policy.json"), br#"{"policy": null, "mode": "on"}"#, 0o600)
+            .unwrap();
+        let store = open(dir.path(), Some(&key(1)), None).unwrap();
+        let mut rotated = KeyRing::new(key(2));
+        rotated.settle();
+        store.keys().offer(rotated.clone());
+        let stop = tokio_util::sync::CancellationToken::new();
+        stop.cancel();
+        store.keep(Arc::new(HostPlatform), stop).await.unwrap();
+        for configured in [key(2), key(1)] {
+            assert_eq!(ring(dir.path(), Some(&configured), None).as_ref(), Some(&rotated));
         }
     }
 
