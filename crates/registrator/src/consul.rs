@@ -54,8 +54,8 @@ pub(super) async fn agent_address(client: &Client) -> anyhow::Result<Option<IpAd
             Ok(about.pointer("/Member/Addr").and_then(|address| address.as_str()?.parse::<IpAddr>().ok()))
         }
         Err(error) if error.is_unreachable() => Err(error.into()),
-        // The agent cannot check tokens until it has reached a server.
-        Err(error @ ClientError::Status { code: 503, .. }) => Err(error.into()),
+        // These failures are temporary, as when the agent reaches no server to check the token.
+        Err(error @ ClientError::Status { code: 429 | 500..=599, .. }) => Err(error.into()),
         Err(error) => {
             // A token may only allow access to services; then the address is determined in another way.
             tracing::debug!("cannot read the agent's address: {error}");

@@ -40,6 +40,10 @@ impl KeyStore for ConsulKeys {
         Ok(format!("consulkv: current leader  {}", leader.unwrap_or_default()))
     }
 
+    fn token_replacements(&self) -> u64 {
+        self.client.token_replacements()
+    }
+
     async fn machine_address(&self) -> anyhow::Result<Option<String>> {
         let address = agent_address(&self.client).await?;
         let own = interfaces::addresses()?;

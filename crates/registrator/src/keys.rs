@@ -26,6 +26,11 @@ pub trait KeyStore: Send + Sync {
         Ok(None)
     }
 
+    /// See [`Registry::token_replacements`].
+    fn token_replacements(&self) -> u64 {
+        0
+    }
+
     /// Lists the entries whose key starts with `root`, which ends with a slash.
     async fn below(&self, root: &str) -> anyhow::Result<Vec<(String, String)>>;
 
@@ -162,6 +167,10 @@ impl Registry for KeyRegistry {
 
     async fn machine_address(&self) -> anyhow::Result<Option<String>> {
         self.store.machine_address().await
+    }
+
+    fn token_replacements(&self) -> u64 {
+        self.store.token_replacements()
     }
 
     async fn registered(&self) -> anyhow::Result<Registered> {

@@ -187,7 +187,8 @@ impl Reconciler {
         if refresh && is_equal {
             self.last_repeat = Some(now);
         }
-        Ok(is_equal)
+        // A token that arrived during this round may reveal another address.
+        Ok(is_equal && self.registry.token_replacements() == replacements)
     }
 
     fn ownership(&self, listing: &Listing) -> Ownership {
