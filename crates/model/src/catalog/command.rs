@@ -85,16 +85,21 @@ impl Command {
 
     /// The protocol version that an agent must support to apply the command.
     pub fn protocol(&self) -> u32 {
-        match self {
+        // Rust 1.95 miscompiles the recursive form, `inner.protocol().max(CONSTANT)`: optimised callers assume that
+        // every result is at least that constant. `make test-upgrade` detects this.
+        let (mut command, mut lowest) = (self, protocol::FIRST);
+        while let Self::Authorized(_, inner) = command {
+            (command, lowest) = (inner, AclRevisions::PROTOCOL);
+        }
+        lowest.max(match command {
             Self::Protocol { number } => *number,
             Self::Table(command) => command.protocol(),
             Self::Batch(commands) => commands.iter().map(Self::protocol).max().unwrap_or(protocol::FIRST),
             Self::KvWrite(write) if write.condition.is_lock() => Sessions::PROTOCOL,
             Self::Txn(ops) if ops.iter().any(TxnOp::is_lookup_by_id) => txn::PROTOCOL_WITH_NODE_IDS,
             Self::Txn(_) => Sessions::PROTOCOL,
-            Self::Authorized(_, command) => command.protocol().max(AclRevisions::PROTOCOL),
             _ => protocol::FIRST,
-        }
+        })
     }
 
     pub(super) fn raises_protocol(&self) -> bool {
