@@ -45,6 +45,9 @@ const HOLD: Duration = Duration::from_secs(7);
 const WRITE_WAIT: Duration = Duration::from_secs(20);
 /// Timeout of a status request.
 const STATUS_WAIT: Duration = Duration::from_secs(2);
+/// How long a write waits for its response after the replica stream has ended. The server may be alive, because
+/// a change of the cluster key ends streams too.
+const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(1);
 /// Delay before the same server is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -202,12 +205,17 @@ impl Inner {
             let server = servers.borrow_and_update().clone();
             let known = server.is_some();
             if let Some(server) = server {
+                let left = async {
+                    if servers.changed().await.is_ok() && request.method == Method::Propose {
+                        tokio::time::sleep(LAST_RESPONSE_WAIT).await;
+                    }
+                };
                 let asked = tokio::select! {
                     biased;
                     asked = server.call_speaking(protocol, request.method, request.body.clone(), wait) => asked,
                     // A dead machine does not close its connections, but the replica stream times out and
                     // switches servers.
-                    _ = servers.changed() => Err(RpcError::Lost("this client stopped following the server".to_owned())),
+                    () = left => Err(RpcError::Lost("this client stopped following the server".to_owned())),
                     () = stop.cancelled() => return Err(RpcError::Lost("this agent is stopping or has become a server".to_owned())),
                 };
                 match asked {

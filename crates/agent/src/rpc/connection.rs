@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE, RESPONSE_BYTES_MAX,
-    read, write_all,
+    CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR,
+    KIND_MORE, RESPONSE_BYTES_MAX, read, write_all,
 };
 use super::handshake::{Established, connect};
 use super::{FRAME_BYTES_MAX, Hello, Identity, Method, RemoteError, RpcError, decode};
@@ -36,6 +36,8 @@ struct Shared {
     waiting: Mutex<BTreeMap<u64, Waiter>>,
     next: AtomicU64,
     closed: CancellationToken,
+    /// Cancelled once no more requests may be sent. Responses arrive until `closed` is cancelled too.
+    draining: CancellationToken,
 }
 
 /// A connection to one agent; clones share it. Closes after an error or when the last clone is dropped.
@@ -114,6 +116,7 @@ impl Connection {
             waiting: Mutex::default(),
             next: AtomicU64::new(1),
             closed: closed.clone(),
+            draining: closed.child_token(),
         });
         let theirs = Arc::downgrade(&shared);
         let closing = CloseGuard { shared: theirs.clone(), reason: "closed by this agent".to_owned() };
@@ -131,6 +134,13 @@ impl Connection {
                 }
             };
             let has_others = || theirs.upgrade().is_some_and(|shared| shared.waiting.lock().len() > 1);
+            let drained = async {
+                encryption.until_void(ground).await;
+                if let Some(shared) = theirs.upgrade() {
+                    shared.drain();
+                }
+                tokio::time::sleep(DRAIN_TIME_MAX).await;
+            };
             let reason = tokio::select! {
                 biased;
                 reason = reading => reason,
@@ -139,7 +149,7 @@ impl Connection {
                     Err(error) => error.to_string(),
                 },
                 () = closed.cancelled() => "closed by this agent".to_owned(),
-                () = encryption.until_void(ground) => "the cluster's key has changed".to_owned(),
+                () = drained => "the cluster's key has changed".to_owned(),
             };
             closing.because(reason);
         });
@@ -152,7 +162,7 @@ impl Connection {
     }
 
     pub fn is_closed(&self) -> bool {
-        self.shared.closed.is_cancelled()
+        self.shared.draining.is_cancelled()
     }
 
     /// Sends a request and waits for its single response. The timeout `wait` starts again if parts of a
@@ -215,7 +225,7 @@ impl Connection {
         {
             let mut waiting = shared.waiting.lock();
             // This lock ensures that either `fail_all` sees the new request, or we see that the connection is closed.
-            if shared.closed.is_cancelled() {
+            if shared.draining.is_cancelled() {
                 return Err(gone());
             }
             waiting.insert(id, waiter);
@@ -226,7 +236,16 @@ impl Connection {
 }
 
 impl Shared {
+    /// Refuses new requests and ends all streams, so that their users open another connection.
+    fn drain(&self) {
+        self.draining.cancel();
+        self.waiting.lock().retain(|_, waiter| matches!(waiter, Waiter::One(..)));
+    }
+
     async fn deliver(&self, frame: Frame) {
+        if (frame.id, frame.kind) == (CLOSING_ID, KIND_END) {
+            return self.drain();
+        }
         let stream = match self.waiting.lock().get_mut(&frame.id).filter(|_| frame.kind == KIND_MORE) {
             Some(Waiter::Many(sender)) => Some(sender.clone()),
             Some(Waiter::One(_, parts)) if parts.len() + frame.body.len() <= RESPONSE_BYTES_MAX => {

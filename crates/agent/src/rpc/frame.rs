@@ -39,6 +39,11 @@ pub(super) const KIND_ANSWER: u8 = 0;
 pub(super) const KIND_ERROR: u8 = 0x81;
 pub(super) const KIND_MORE: u8 = 0x82;
 pub(super) const KIND_END: u8 = 0x83;
+/// No request has this id. An end frame with it announces that the server accepts no more requests on the
+/// connection. Earlier releases ignore that frame.
+pub(super) const CLOSING_ID: u64 = 0;
+/// How long a connection whose key is no longer valid stays open for the responses to writes.
+pub(super) const DRAIN_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 /// The requester has cancelled the request.
 pub(super) const KIND_CANCEL: u8 = 0x84;
 

@@ -10,11 +10,15 @@ use corediscover_host::tasks::Tasks;
 use corediscover_host::tls::{self, Authorities, Trust};
 use corediscover_model::key_ring::{ClusterKey, KeyRing};
 use corediscover_model::names::ClusterId;
+use tokio::sync::Barrier;
 
 use super::encryption::{RequiredCredential, Side, TrustBasis};
 use super::handshake::{accept, connect};
 use super::tests::{Echo, WAIT};
-use super::{Certificates, Channel, Encryption, Identity, Link, Listener, Method, Router, RpcError};
+use super::{
+    Answer, Certificates, Channel, Encryption, Handler, Hello, Identity, Link, Listener, Method, Request,
+    Router, RpcError,
+};
 use crate::handle::{ClusterKeys, Keys};
 
 const SERVER: u64 = 7;
@@ -294,4 +298,45 @@ async fn requests_work_over_an_encrypted_connection() {
     for answer in futures_util::future::join_all(calls).await {
         assert!(answer.unwrap() == long);
     }
+}
+
+/// Responds once the test has passed the barrier twice: at the request's arrival, and to release it.
+struct Gated(Arc<Barrier>);
+
+#[async_trait::async_trait]
+impl Handler for Gated {
+    async fn call(&self, _peer: &Hello, request: Request) -> Answer {
+        if request.method != Method::Propose {
+            return std::future::pending().await;
+        }
+        self.0.wait().await;
+        self.0.wait().await;
+        Answer::One(Ok(request.body))
+    }
+}
+
+#[tokio::test]
+async fn refusing_plaintext_ends_reads_but_completes_the_writes_in_flight() {
+    let (tasks, keys, barrier) = (Tasks::default(), ClusterKeys::default(), Arc::new(Barrier::new(2)));
+    let router = Arc::new(Router::default());
+    router.set_consensus(Gated(barrier.clone()));
+    let link = Link { encryption: Encryption::new(keys.clone(), false), ..Link::default() };
+    let server = Identity::on(link, SERVER, "seven", None);
+    let listener = Listener::bind("127.81.0.8:0".parse().unwrap(), server, router).await.unwrap();
+    let channel =
+        Channel::new(listener.address().unwrap(), None, Identity::new(2, "two", None), tasks.spawner());
+    tasks.start("listener", listener.run(tasks.spawner()));
+    channel.connection().await.unwrap();
+    let call = |method| channel.call(method, Bytes::from("x"), WAIT);
+    let refuse = async {
+        barrier.wait().await;
+        keys.set(Keys { ring: Some(Arc::new(KeyRing::new(key(1)))), demanded: true });
+    };
+    let read = async {
+        assert!(call(Method::Read).await.unwrap_err().nothing_done());
+        barrier.wait().await;
+    };
+    let ((), written, ()) = tokio::join!(read, call(Method::Propose), refuse);
+    assert_eq!(written.unwrap(), "x");
+    assert!(call(Method::Propose).await.unwrap_err().is_about_trust());
 }

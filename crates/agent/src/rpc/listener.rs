@@ -1,7 +1,8 @@
 //! The server side: accepts connections, exchanges the handshake, and passes requests to their handlers.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -15,10 +16,11 @@ use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    BODY_BYTES_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE,
-    PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, read, write_all,
+    BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL,
+    KIND_END, KIND_ERROR, KIND_MORE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, read, write_all,
 };
 use super::handshake::{Established, accept};
 use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode};
@@ -40,6 +42,7 @@ const CONNECTIONS_PER_ADDRESS_MAX: usize = 100;
 const REQUESTS_MAX: usize = 4096;
 /// Delay after a failed accept, for example for lack of file descriptors.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
+const KEY_CHANGED: &str = "the cluster's key has changed";
 
 /// Selects the handler of a request. Handlers are added while the agent starts, before or after it listens.
 #[derive(Default)]
@@ -211,12 +214,24 @@ async fn serve(stream: Stream, identity: &Identity, router: &Router, slot: &Slot
     let met = Box::pin(accept(stream, identity, || router.formed())).await?;
     let Established { peer, ground, mut reader, writer } = met;
     let (out, frames) = mpsc::channel(FRAMES_WAITING_MAX);
+    let draining = CancellationToken::new();
     let answering = async {
         let mut under_way = FuturesUnordered::new();
-        let mut aborts: HashMap<u64, AbortHandle> = HashMap::new();
+        let mut aborts: BTreeMap<u64, (AbortHandle, bool)> = BTreeMap::new();
+        let mut voided = pin!(draining.cancelled());
+        let mut refusal = None;
         loop {
             tokio::select! {
                 biased;
+                () = &mut voided, if refusal.is_none() => {
+                    let reason = refusal.insert(RemoteError::Unavailable(KEY_CHANGED.to_owned()));
+                    send(&out, Frame { id: CLOSING_ID, kind: KIND_END, body: Bytes::new() }).await;
+                    // The peer is no longer trusted, so it receives only the results of its writes.
+                    for (id, (abort, _)) in aborts.iter().filter(|(_, (_, is_write))| !is_write) {
+                        abort.abort();
+                        send(&out, error(*id, reason)).await;
+                    }
+                }
                 Some((id, _)) = under_way.next() => {
                     aborts.remove(&id);
                     if under_way.is_empty() { slot.end(); }
@@ -224,7 +239,11 @@ async fn serve(stream: Stream, identity: &Identity, router: &Router, slot: &Slot
                 frame = read(&mut reader) => {
                     let Some(frame) = frame.map_err(lost)? else { return Ok(()) };
                     if frame.kind == KIND_CANCEL {
-                        if let Some(abort) = aborts.remove(&frame.id) { abort.abort(); }
+                        if let Some((abort, _)) = aborts.remove(&frame.id) { abort.abort(); }
+                        continue;
+                    }
+                    if let Some(reason) = &refusal {
+                        send(&out, error(frame.id, reason)).await;
                         continue;
                     }
                     if under_way.len() >= REQUESTS_MAX {
@@ -233,7 +252,7 @@ async fn serve(stream: Stream, identity: &Identity, router: &Router, slot: &Slot
                     }
                     if under_way.is_empty() { slot.begin(); }
                     let (abort, registration) = AbortHandle::new_pair();
-                    aborts.insert(frame.id, abort);
+                    aborts.insert(frame.id, (abort, Method::from_byte(frame.kind).is_some_and(Method::is_write)));
                     let id = frame.id;
                     let work = Abortable::new(answer(router, &peer, frame, &out), registration);
                     under_way.push(async move { (id, work.await) });
@@ -241,13 +260,16 @@ async fn serve(stream: Stream, identity: &Identity, router: &Router, slot: &Slot
             }
         }
     };
+    let drained = async {
+        identity.encryption().until_void(ground).await;
+        draining.cancel();
+        tokio::time::sleep(DRAIN_TIME_MAX).await;
+    };
     tokio::select! {
         biased;
+        () = drained => Err(RpcError::Lost(KEY_CHANGED.to_owned())),
         ended = answering => ended,
         written = write_all(frames, writer, || slot.is_busy()) => written.map_err(lost),
-        () = identity.encryption().until_void(ground) => {
-            Err(RpcError::Lost("the cluster's key has changed".to_owned()))
-        }
     }
 }
 

@@ -140,6 +140,11 @@ impl Method {
         matches!(self, Self::ReadIndex | Self::ReadIndexHere | Self::KvRead | Self::Read)
     }
 
+    /// Whether a request must not be repeated while its outcome is unknown.
+    fn is_write(self) -> bool {
+        matches!(self, Self::Propose | Self::ProposeHere | Self::Order | Self::OrderHere)
+    }
+
     /// Whether the method is part of the Raft protocol, which is restricted to members of the same cluster.
     pub fn is_raft(self) -> bool {
         matches!(
