@@ -13,7 +13,7 @@ pub use {
     corediscover_fleet as fleet, corediscover_host as host, corediscover_host::hint,
     corediscover_host::tasks, corediscover_provision as provision_server, corediscover_proxy as proxy,
     corediscover_registrator as registrator, corediscover_resolver as resolved,
-    corediscover_template as render,
+    corediscover_scheduler as scheduler, corediscover_template as render,
 };
 
 /// The pure logic of all crates: decisions and computations, without I/O.

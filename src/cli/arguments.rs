@@ -46,6 +46,7 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "logout",
     "maint",
     "monitor",
+    "scheduler",
     "services",
     "tls",
     "ui-token",
@@ -53,7 +54,8 @@ const ONE_DASH_COMMANDS: &[&str] = &[
 ];
 
 /// Binary names that select a command, as pairs of binary name and command.
-const NAMED_COMMANDS: [(&str, &str); 2] = [("registrator", "registrator"), ("consul-template", "template")];
+const NAMED_COMMANDS: [(&str, &str); 3] =
+    [("fleetctl", "fleet"), ("registrator", "registrator"), ("consul-template", "template")];
 
 /// Commands whose trailing arguments are a child command, which must be passed on unchanged. Each entry lists
 /// the command's flags that take no value, which are needed to find where the child command starts.
@@ -70,7 +72,7 @@ pub(super) fn is_consul(args: &[OsString]) -> bool {
 
 /// Rewrites the arguments into the form that clap expects.
 ///
-/// * When the binary is invoked as `registrator` or `consul-template`, it runs that command.
+/// * When the binary is invoked as `fleetctl`, `registrator` or `consul-template`, it runs that command.
 /// * When the first argument is a flag, the command is `agent`: `docker run IMAGE -server -bootstrap`.
 /// * In Consul-compatible commands, `-flag` means `--flag`, and a switch may have a value: `-stale=true`.
 ///
@@ -111,6 +113,9 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
             }
         }
     }
+    if program.as_deref() == Some("fleetctl") {
+        as_fleetctl(&mut args);
+    }
     let running = args.get(1).and_then(|own| RUNNING_COMMANDS.iter().find(|(command, _)| own == command));
     if let Some((_, switches)) = running {
         separate_command(&mut args, switches);
@@ -119,6 +124,20 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
         settle_switches(&mut args);
     }
     Ok(args)
+}
+
+/// Accepts Go's spellings of flags. The arguments of `ssh` stay unchanged, because they contain a command.
+fn as_fleetctl(args: &mut Vec<String>) {
+    if args.get(2).is_some_and(|first| first.trim_start_matches('-') == "version") {
+        args.splice(1..3, ["version".to_owned()]);
+    }
+    let command =
+        args.split_off(args.iter().position(|arg| arg == "ssh" || arg == "--").unwrap_or(args.len()));
+    for arg in args.iter_mut().filter(|arg| is_one_dash_flag(arg)) {
+        arg.insert(0, '-');
+    }
+    settle_switches(args);
+    args.extend(command);
 }
 
 /// Rewrites `--stale=true` to `--stale` and drops `--stale=false`, because clap's switches take no value. For

@@ -56,6 +56,15 @@ fn given_address() -> ValueParser {
 }
 
 impl ConnectionArgs {
+    /// The settings in the environment, for a command without these flags. The arguments take precedence.
+    pub(super) fn of_environment(address: Option<&str>, token_file: Option<PathBuf>) -> anyhow::Result<Self> {
+        let matches = <Self as clap::Args>::augment_args(clap::Command::new(super::NAME))
+            .try_get_matches_from([super::NAME])?;
+        let found: Self = clap::FromArgMatches::from_arg_matches(&matches)?;
+        let http_addr = address.map_or(found.http_addr, str::to_owned);
+        Ok(Self { http_addr, token_file: token_file.or(found.token_file), ..found })
+    }
+
     /// A client with the given token, or else with root's machine token.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         token::or_root(self.client_with_given_token()?)

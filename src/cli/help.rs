@@ -20,7 +20,10 @@ const GROUPS: &[(&str, &[&str])] = &[
             "diff",
         ],
     ),
-    ("Run a component", &["agent", "bootstrap", "registrator", "template", "proxy", "pass-tokens"]),
+    (
+        "Run a component",
+        &["agent", "bootstrap", "registrator", "template", "proxy", "scheduler", "pass-tokens"],
+    ),
     (
         "Operate a cluster",
         &["join", "leave", "force-leave", "operator", "snapshot", "reboot", "reload", "validate", "config"],

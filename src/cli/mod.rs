@@ -55,6 +55,7 @@ mod registrator;
 mod reload;
 mod resolved;
 mod rtt;
+mod scheduler;
 mod serve_provision;
 mod services;
 mod settings_file;
@@ -141,7 +142,7 @@ enum Command {
     CmdRun(cmd_run::Args),
     /// Show which address this machine advertises, and why.
     Address(address::Args),
-    /// Set up machines and manage their units over SSH.
+    /// Set up machines and manage their units.
     Fleet(Box<fleet::Args>),
     /// Find the other machines through etcd, then run the agent.
     Bootstrap(bootstrap::Args),
@@ -159,6 +160,8 @@ enum Command {
     Resolved(resolved::Args),
     /// Reboot machines one at a time after updates.
     Reboot(reboot::Args),
+    /// Run the units that the cluster assigns to this machine.
+    Scheduler(scheduler::Args),
     /// Run a local cluster on this machine, for trying things out.
     Up(up::Args),
     /// List the members of the cluster.
@@ -303,6 +306,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Proxy(args) => proxy::run(*args),
         Command::Resolved(args) => resolved::run(args, output),
         Command::Reboot(args) => reboot::run(args, output),
+        Command::Scheduler(args) => scheduler::run(args, output),
         Command::Up(args) => up::run(args, output),
         Command::Members(args) => members::run(args, output),
         Command::Join(args) => join::run(args, output),

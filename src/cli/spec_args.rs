@@ -20,6 +20,7 @@ use crate::model::provision::render::RenderError;
 use crate::model::provision::spec::{AddressSource, DnsPort, Domain, NodeSource, Servers};
 use crate::model::provision::system::Systemd;
 use crate::model::provision::{Spec, SpecError, spec_file};
+use crate::model::scheduler::signer::Signer;
 
 /// The settings that all machines of a cluster share, and options for the output.
 #[derive(clap::Args)]
@@ -63,6 +64,12 @@ pub(super) struct SpecArgs {
     /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
     #[arg(long)]
     proxy: bool,
+    /// Keep the units of `corediscover fleet` running when machines fail; needs --signer.
+    #[arg(long)]
+    scheduler: bool,
+    /// Public SSH key that may sign the scheduler's units, or its file on this machine; may be repeated.
+    #[arg(long, value_name = "FILE|KEY", value_parser = super::scheduler::parse_signer)]
+    signer: Vec<Signer>,
     /// How machines get the binary: `url=URL,sha512=DIGEST`, `image=NAME` or `path=/PATH`
     /// [default: path=/opt/bin/corediscover, for Fedora CoreOS path=/usr/local/bin/corediscover, for compose
     /// image=corediscover:latest]. For several architectures, repeat the flag as
@@ -211,6 +218,8 @@ impl SpecArgs {
             encrypt_file: self.encrypt_file,
             secure: self.secure.then_some(true),
             proxy: self.proxy.then_some(true),
+            scheduler: self.scheduler.then_some(true),
+            signers: self.signer,
             binary: combine(self.binary)?,
             datacenter: self.datacenter,
             domain: self.domain,

@@ -26,9 +26,11 @@ use crate::model::fleet::formation::flag_in_unit;
 use crate::model::fleet::shell::quote;
 use crate::model::fleet::survey as fleet;
 use crate::model::provision::binary::{BINARY_PATH, LINK_PATH};
-use crate::model::provision::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READERS, VARIABLE};
+use crate::model::provision::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READING_UNITS, VARIABLE};
+use crate::model::provision::scheduler::SCHEDULER;
 use crate::model::provision::units::{AGENT, KNOWN, REGISTRATOR};
 use crate::model::resolved::LINK_ADDRESS;
+use crate::model::scheduler::{MACHINE_PATH, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use crate::resolved::withdraw;
 
 /// Directory of locally installed (not packaged) units.
@@ -94,6 +96,9 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
              restart docker` first)"
         ));
     }
+    if Path::new(STATE_DIRECTORY).exists() {
+        leave_scheduler(leaving.as_ref().map(|leaving| &leaving.client), &units, output)?;
+    }
     let (mut purge, has_stopped) = (args.purge, leaving.is_none());
     if let Some(Leaving { client, is_only }) = leaving {
         // Stop the registrator first, or it would register the containers again.
@@ -136,6 +141,25 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     remove_program(output)?;
     Ok(EXIT_FINE)
+}
+
+/// Stops the scheduler's units here, so that they can start elsewhere without a grace period.
+fn leave_scheduler(client: Option<&Client>, units: &[&str], output: &mut Output) -> anyhow::Result<()> {
+    if units.contains(&SCHEDULER) {
+        systemctl(&["stop", SCHEDULER])?;
+    }
+    for name in block_on(crate::scheduler::remove_units())? {
+        output.data(&format!("stopped {name}\n"))?;
+    }
+    let leave = |client: &Client| block_on(async { Ok(client.delete(MACHINE_PATH, &[]).await?.accepted()?) });
+    if client.is_none_or(|client| leave(client).is_err()) {
+        output.note(&format!(
+            "the scheduler could not be notified. If the cluster remains, run `corediscover fleet drain {}` to start \
+             this machine's units elsewhere",
+            quote(&node_name())
+        ));
+    }
+    [SIGNERS_FILE, METADATA_FILE, STATE_DIRECTORY].iter().try_for_each(|path| remove(Path::new(path), output))
 }
 
 /// An agent that can leave its cluster.
@@ -223,7 +247,7 @@ fn check_sight(found: &[Disagreement]) -> anyhow::Result<()> {
 }
 
 /// Returns the local agent's HTTP address, according to its unit and the settings file.
-fn agent_address() -> Option<String> {
+pub(super) fn agent_address() -> Option<String> {
     let unit = unit_files::find(AGENT)?;
     let file = variable(&unit.texts(), VARIABLE).and_then(|path| settings_file::read(Path::new(&path)).ok());
     let settings = InForce::of(&unit.text).ok()?.under(&file.unwrap_or_default());
@@ -286,7 +310,8 @@ fn remove_units(units: &[&str], purge: bool, output: &mut Output) -> anyhow::Res
 /// Removes the settings that `fleet` wrote, which would otherwise override the flags of units that are
 /// installed later.
 fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
-    let dirs = READERS.map(|unit| Path::new(UNITS).join(format!("{unit}.d")));
+    let dirs: Vec<PathBuf> =
+        READING_UNITS.iter().map(|unit| Path::new(UNITS).join(format!("{unit}.d"))).collect();
     remove(Path::new(NEW_FILE), output)?;
     // If no drop-in refers to the file, it belongs to the user.
     if dirs.iter().any(|dir| dir.join(DROP_IN).exists()) {

@@ -8,7 +8,7 @@ use crate::hint::fault;
 use crate::model::provision::draft::Draft;
 use crate::model::provision::format::{Format, OutputFile};
 use crate::model::provision::units::{Manager, UnitFile, unit_files};
-use crate::model::provision::{proxy, reboot, template, tokens};
+use crate::model::provision::{proxy, reboot, scheduler, template, tokens};
 
 /// Arguments of `units`.
 #[derive(clap::Args)]
@@ -24,7 +24,8 @@ pub(crate) struct Args {
     out: Option<PathBuf>,
     /// Write only this unit, for example `--only corediscover-registrator.service`; may be repeated [default:
     /// all units except corediscover-reboot.service (reboots after updates), corediscover-template.service
-    /// (renders templates), corediscover-tokens.service (part of --secure) and corediscover-proxy.service].
+    /// (renders templates), corediscover-tokens.service (part of --secure), corediscover-proxy.service and
+    /// corediscover-scheduler.service].
     #[arg(long, value_name = "UNIT")]
     only: Vec<String>,
     #[command(flatten)]
@@ -42,6 +43,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             files.push(template::unit_file(&made.spec, manager)?);
             if !made.spec.secure {
                 files.push(tokens::unit_file(&made.spec, manager)?);
+            }
+            if !made.spec.scheduler {
+                files.push(scheduler::unit_file(&made.spec, manager)?);
             }
             if !made.spec.proxy {
                 files.push(proxy::unit_file(&made.spec, manager)?);

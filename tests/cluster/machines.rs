@@ -212,6 +212,11 @@ impl Machine {
         docker(&["kill", &self.container]);
     }
 
+    /// Suspends or resumes all processes of the machine.
+    pub(crate) fn set_frozen(&self, is_frozen: bool) {
+        docker(&[if is_frozen { "pause" } else { "unpause" }, &self.container]);
+    }
+
     /// Runs `systemctl reboot` and waits until the machine is off; [`Machine::power_on`] starts it again.
     pub(crate) fn shut_down(&self) {
         // The connection ends with the machine, so the result does not matter.

@@ -11,6 +11,7 @@ mod by_manual;
 #[path = "../it/support/chance.rs"]
 mod chance;
 mod debian_13;
+mod deployments;
 #[allow(dead_code, reason = "the other tests use the rest of it")]
 #[path = "../it/support/docker.rs"]
 mod docker;

@@ -19,6 +19,7 @@ mod offers;
 mod parallel;
 mod passphrase;
 mod remote;
+mod scheduler;
 mod secure;
 mod session;
 pub mod settings;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corediscover_host::hint::{WithHint as _, advise, fault};
-use corediscover_provision::model::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READERS, drop_in};
+use corediscover_provision::model::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READING_UNITS, drop_in};
 use corediscover_provision::model::units::AGENT;
 
 use super::Machine;
@@ -75,7 +75,7 @@ impl Machine {
 
     fn put_drop_ins(&self) -> anyhow::Result<bool> {
         let mut changed = false;
-        for unit in READERS {
+        for unit in READING_UNITS {
             changed |= self.put_drop_in(unit)?;
         }
         Ok(changed)

@@ -11,6 +11,7 @@ use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::reboot::REBOOT;
+use corediscover_provision::model::scheduler::SCHEDULER;
 use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::units::{AGENT, REGISTRATOR, UnitFile};
@@ -38,7 +39,7 @@ if [ -e "$2" ] || [ -L "$2" ] || ! [ -w "${2%/*}" ]; then exit 0; fi
 ln -s -- "$1" "$2""#;
 
 /// Our long-running units other than the agent's. The resolver's unit restarts with the agent's automatically.
-const OTHERS: [&str; 5] = [TOKENS, REGISTRATOR, PROXY, TEMPLATE, REBOOT];
+const OTHERS: [&str; 6] = [TOKENS, REGISTRATOR, PROXY, TEMPLATE, REBOOT, SCHEDULER];
 /// Restarts the agent $1 and, once it is ready, the other units that are running. It does not wait for those,
 /// because a template may block forever on a KV entry. Restarting a unit that is not installed would be an
 /// error. systemctl's `--value` is avoided because it only exists since systemd 230.

@@ -58,6 +58,10 @@ pub enum Mutant {
     HolderIgnored,
     /// The simulation itself erases so many disks that the blank servers can form a second cluster.
     TooManyDisksErased,
+    /// The leader moves an exclusive unit before the lease of its machine has expired.
+    FenceSkipped,
+    /// An executor keeps exclusive units running after its lease has expired.
+    LeaseIgnored,
 }
 
 thread_local! {

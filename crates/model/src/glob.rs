@@ -27,6 +27,11 @@ impl Part {
 
 /// Matches a pattern as Go's `path.Match`: `*`, `?`, `[a-z]`, `[^a]`, `\x`. An invalid pattern matches nothing.
 pub fn glob(pattern: &str, name: &str) -> bool {
+    // The scheduler compares many names, and most of them differ from the pattern's literal prefix.
+    let literal = pattern.bytes().take_while(|byte| !b"*?[\\".contains(byte));
+    if literal.zip(name.bytes()).any(|(wanted, found)| wanted != found) {
+        return false;
+    }
     let Some(parts) = parse_pattern(pattern) else { return false };
     let name: Vec<char> = name.chars().collect();
     let (mut part, mut at) = (0, 0);

@@ -21,6 +21,7 @@ pub mod shell;
 pub mod shuffle;
 pub mod text;
 pub mod unit_file;
+pub mod unit_name;
 pub mod url;
 
 pub mod acl;
@@ -43,6 +44,7 @@ pub mod regexp;
 pub mod registration;
 pub mod remote_exec;
 pub mod reserved;
+pub mod scheduler;
 pub mod snapshot_file;
 pub mod sync;
 pub mod version;

@@ -1,5 +1,7 @@
 //! Reads unit files and unit names as systemd does.
 
+use ring::digest;
+
 /// fleet and Ignition reject lines of this many bytes or more (go-systemd's unit parser).
 pub const LINE_BYTES_LIMIT: usize = 2048;
 
@@ -125,6 +127,25 @@ fn is_continued(line: &str) -> bool {
 /// The part of a value that is in this line.
 fn part(line: &str) -> &str {
     if is_continued(line) { line.strip_suffix('\\').unwrap_or(line).trim() } else { line.trim() }
+}
+
+/// Returns the hex-encoded SHA-1 of a unit file's options. Comments and blank lines do not affect it.
+pub fn hash(text: &str) -> String {
+    let mut said: Vec<String> = Vec::new();
+    let mut section = None;
+    for option in unit_options(text) {
+        if section.as_ref() != Some(&option.section) {
+            said.extend(section.is_some().then(String::new));
+            said.push(format!("[{}]", option.section));
+            section = Some(option.section);
+        }
+        said.push(format!("{}={}", option.key, option.value));
+    }
+    // Adds a trailing newline.
+    said.push(String::new());
+    let said = said.join("\n");
+    let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, said.as_bytes());
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The name without its suffix: `web@1` for `web@1.service`.

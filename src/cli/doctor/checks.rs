@@ -12,7 +12,7 @@ use crate::model::doctor::exposure::{self, OpenPort};
 use crate::model::doctor::ports::{Listener, Protocol};
 use crate::model::doctor::{
     Check, Report, address, certificates, clock, cluster, docker, etcd, files, identity, keys, open_docker,
-    ports, resolver, security, tokens, units,
+    ports, resolver, scheduler, security, tokens, units,
 };
 use crate::model::key_ring::PlainText;
 use crate::model::provision::units::AGENT;
@@ -81,6 +81,9 @@ pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
         settings.gaps.iter().for_each(|gap| inputs.lack(gap.clone()));
         Some(Check::of(SETTINGS, Vec::new()))
     });
+    if let Some(overview) = &facts.scheduler {
+        all.run(scheduler::NAME, |_| Some(scheduler::judge(overview)));
+    }
     run_security_checks(facts, &mut all);
     all
 }

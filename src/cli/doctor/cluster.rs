@@ -22,6 +22,7 @@ use crate::model::membership::TAG_KEYS;
 use crate::model::names::ClusterId;
 use crate::model::protection::Protection;
 use crate::model::resolved::firewall::Firewall;
+use crate::model::scheduler::overview::Overview;
 use crate::model::sync::servers::{TAG_CLUSTER, TAG_NODE_ID, TAG_NOMINATION, TAG_SPARE};
 
 /// Total timeout for all requests to the agent. A hung agent may never accept the connection or never respond.
@@ -62,6 +63,7 @@ pub(super) struct Agent {
     /// The names of the members that are down.
     pub(super) failed: Vec<String>,
     pub(super) protection: Result<Protection, Gap>,
+    pub(super) scheduler: Option<Overview>,
 }
 
 impl Agent {
@@ -137,6 +139,7 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
     };
     let cluster = own["Member"]["Tags"][TAG_CLUSTER].as_str().map(str::to_owned);
     Ok(Agent {
+        scheduler: status.scheduler,
         cluster: cluster.as_deref().and_then(|cluster| cluster.parse().ok()),
         role,
         security: status.enforced,

@@ -18,6 +18,7 @@ use crate::model::doctor::resolver::{Answer, ContainerLookup};
 use crate::model::doctor::{Finding, cluster_key, docker, identity, open_docker, resolver, units};
 use crate::model::protection::{DefectKind, Protection};
 use crate::model::resolved::firewall::Firewall;
+use crate::model::scheduler::overview::Overview;
 
 /// The state of this machine and its cluster.
 pub(super) struct Facts {
@@ -48,6 +49,8 @@ pub(super) struct Facts {
     /// Affects only the suggested commands.
     pub(super) firewall: Firewall,
     pub(super) notes: Vec<String>,
+    /// `None` if the cluster has no scheduler, or `agent` has a gap for it.
+    pub(super) scheduler: Option<Overview>,
 }
 
 impl Facts {
@@ -87,6 +90,7 @@ impl Facts {
             }),
             members: known().and_then(Agent::all_members).into(),
             protection: known().and_then(|agent| agent.protection.clone()).into(),
+            scheduler: agent.as_ref().ok().and_then(|agent| agent.scheduler.clone()),
             agent: agent.into(),
             agent_error,
             certificates: certificates.into(),

@@ -2,12 +2,17 @@
 
 mod containers;
 mod text;
+mod units;
+
+use std::collections::BTreeMap;
 
 use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
 use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
 use crate::client::{Client, ClientError, escape};
 use crate::hint::{advise, causes};
 use crate::model::explain::{Chain, Explanation, Kind, Link, State, Step};
+use crate::model::fleet::schedule::whole_name;
+use crate::model::scheduler::overview::{Overview, UnitView};
 
 /// API path, to which the name is appended.
 const PATH: &str = "/v1/agent/explain/";
@@ -34,9 +39,17 @@ pub(crate) struct Args {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// Service, node, prepared query, container, or full DNS name such as `web.service.consul` [default:
+    /// Service, node, prepared query, container, unit, or full DNS name such as `web.service.consul` [default:
     /// everything that is missing from DNS].
     name: Option<String>,
+}
+
+#[derive(serde::Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    explanation: &'a Explanation,
+    #[serde(rename = "Units", skip_serializing_if = "BTreeMap::is_empty")]
+    units: &'a BTreeMap<String, UnitView>,
 }
 
 /// Prints the explanation. Exits with status 1 if anything is missing from DNS.
@@ -51,9 +64,25 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         let added = containers::add(&mut explanation, &client, args.docker_host.as_deref()).await;
         Ok((explanation, added.err()))
     })?;
-    let text =
-        if args.json { serde_json::to_string_pretty(&explanation)? + "\n" } else { text::text(&explanation) };
-    output.data(&text)?;
+    let related = block_on(async { Ok(units::related(&client, name, &explanation.subject).await) })?;
+    let related = related.unwrap_or_else(|error| {
+        output.note(&format!("could not read the scheduler's units: {error}"));
+        Overview::default()
+    });
+    // A name such as `web@1` or `backup.timer` is not meant to be in DNS.
+    let is_unit = explanation.kind == Kind::Nothing
+        && name.contains(['@', '.'])
+        && related.units.contains_key(&whole_name(name));
+    output.data(&if args.json {
+        serde_json::to_string_pretty(&Document { explanation: &explanation, units: &related.units })? + "\n"
+    } else if is_unit {
+        units::text(&related).trim_start().to_owned()
+    } else {
+        text::text(&explanation) + &units::text(&related)
+    })?;
+    if is_unit {
+        return Ok(if related.units.values().any(units::has_problem) { EXIT_FAILED } else { EXIT_FINE });
+    }
     // An instance of this agent seems to be missing from the catalog if the token may not read its node.
     let is_unlisted = |link: &Link| link.step == Step::Catalog && link.state == State::Missing;
     let is_absent = explanation.kind == Kind::Nothing

@@ -6,7 +6,7 @@ use super::Fleet;
 use super::machines::MachineArgs;
 use crate::cli::{EXIT_FAILED, Output};
 use crate::model::fleet::coverage::Coverage;
-use crate::model::fleet::examination::{has_error, text, together};
+use crate::model::fleet::examination::{duplicates, has_error, text, together};
 
 /// Arguments of `doctor`.
 #[derive(clap::Args)]
@@ -30,7 +30,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     let name = |number: usize| fleet.machines[number].target.name.clone();
     let clocks: Vec<_> = examined.iter().map(|(number, (_, clock))| (name(*number), *clock)).collect();
     let reports: Vec<_> = examined.into_iter().map(|(number, (report, _))| (name(number), report)).collect();
-    let findings = together(&reports, &clocks);
+    let findings = [together(&reports, &clocks), duplicates(&fleet.known())].concat();
     let coverage = Coverage::of(&reports, &clocks, &fleet.failed);
     let summary = if findings.is_empty() && coverage.is_complete() {
         let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::binaries::Binaries;
-use super::machines::MachineArgs;
+use super::machines::{MachineArgs, time};
+use super::scheduled::setup;
 use super::{Fleet, last_copy, report_failure};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
@@ -29,16 +30,21 @@ pub(super) struct Args {
     /// Let --purge delete the last copy of a cluster's data without saving a snapshot.
     #[arg(long, requires = "purge")]
     no_snapshot: bool,
-    /// Continue even if an agent does not respond or the remaining servers would lose quorum.
+    /// Continue even if an agent does not respond or the remaining servers would lose quorum, and stop
+    /// the scheduler's units that cannot move.
     #[arg(long)]
     force: bool,
     /// corediscover binary to run on machines of its architecture that have no binary with `uninstall`; repeat
     /// it for each architecture. By default this binary is used.
     #[arg(long, value_name = "FILE")]
     binary: Vec<PathBuf>,
+    /// How long to wait for the scheduler's units to move.
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
+    wait: String,
 }
 
 pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
+    let wait = time("--wait", &args.wait, "invalid value of --wait")?;
     let chosen = machines.named(&args.hosts)?;
     let binaries = Binaries::read(&args.binary)?;
     let mut fleet = Fleet::reach_these(&chosen, machines, output)?;
@@ -69,6 +75,9 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
         names.iter().zip(&statuses).map(|(name, status)| Leaving { name, status }).collect();
     if args.purge && !args.no_snapshot {
         last_copy::save(&fleet.machines, &leaving, &args.snapshot_dir, output)?;
+    }
+    if fleet.has_scheduler() {
+        setup::before_removal(&fleet, args.force, wait, output)?;
     }
     let order = order(&leaving);
     for (at, (number, is_whole)) in order.iter().enumerate() {

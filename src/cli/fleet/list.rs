@@ -4,11 +4,14 @@ use std::io::IsTerminal as _;
 
 use super::Fleet;
 use super::machines::MachineArgs;
-use crate::cli::{Output, Usage};
+use super::scheduled::{Backend, Mode, note_alarms};
+use crate::cli::{EXIT_FINE, Output, Usage};
 use crate::fleet::Machine;
 use crate::model::fleet::requirements::Requirements;
+use crate::model::fleet::scheduled::{machine_rows, unit_file_rows, unit_rows};
 use crate::model::fleet::survey::{Desired, UnitRecord};
 use crate::model::fleet::tables::{self, MachineRow, NamedUnitRow, NoColumn, UnitFileRow, UnitRow, View};
+use crate::model::scheduler::overview::Overview;
 
 /// Arguments of the list commands.
 #[derive(clap::Args)]
@@ -48,20 +51,37 @@ impl Args {
     }
 }
 
+/// Returns the rows of a table from the scheduler or from the machines, and the exit code.
+fn collect<Row>(
+    machines: &MachineArgs,
+    scheduled: fn(&Overview) -> Vec<Row>,
+    over_ssh: impl Fn(&Fleet) -> Vec<Row>,
+    output: &mut Output,
+) -> anyhow::Result<(Vec<Row>, u8)> {
+    match Backend::open(machines, output)?.mode() {
+        Mode::Scheduler(cluster) => {
+            let overview = cluster.overview()?;
+            note_alarms(&overview, output);
+            Ok((scheduled(&overview), EXIT_FINE))
+        }
+        Mode::Ssh(fleet) => Ok((over_ssh(fleet), fleet.code())),
+    }
+}
+
 pub(super) fn machines(machines: &MachineArgs, mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let fleet = Fleet::reach(machines, output)?;
     let row = |machine: &Machine| MachineRow {
         place: machine.place(),
         hostname: machine.survey.hostname.clone(),
         metadata: machine.target.metadata.clone(),
     };
-    let mut rows: Vec<MachineRow> = fleet.machines.iter().map(row).collect();
+    let (mut rows, code) =
+        collect(machines, machine_rows, |fleet| fleet.machines.iter().map(row).collect(), output)?;
     rows.sort_by(|one, other| (&one.place.id, &one.place.name).cmp(&(&other.place.id, &other.place.name)));
     if args.is_interactive() {
         args.fields = ["machine", "ip", "metadata", "hostname"].map(str::to_owned).into();
     }
     args.print(&rows, tables::machines, output)?;
-    Ok(fleet.code())
+    Ok(code)
 }
 
 /// Collects the units that `of` returns for each machine, paired with that machine and sorted by unit name.
@@ -76,17 +96,25 @@ fn sorted<'a, Units: Iterator<Item = &'a UnitRecord>>(
     units
 }
 
-/// Runs `list-units`, which shows both the units submitted with `fleet` and corediscover's own units.
 pub(super) fn units(machines: &MachineArgs, mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let fleet = Fleet::reach(machines, output)?;
-    let units = if args.is_interactive() {
+    let is_interactive = args.is_interactive();
+    let (rows, code) = collect(machines, unit_rows, |fleet| units_over_ssh(fleet, is_interactive), output)?;
+    if is_interactive {
         args.fields = ["unit", "machine", "active", "sub", "hostname"].map(str::to_owned).into();
-        let submitted = sorted(&fleet, |machine| machine.survey.units.iter());
-        [submitted, sorted(&fleet, |machine| machine.survey.own.iter())].concat()
+    }
+    args.print(&rows, tables::named_units, output)?;
+    Ok(code)
+}
+
+/// Lists both the units submitted with `fleet` and corediscover's own units.
+fn units_over_ssh(fleet: &Fleet, is_interactive: bool) -> Vec<NamedUnitRow> {
+    let units = if is_interactive {
+        let submitted = sorted(fleet, |machine| machine.survey.units.iter());
+        [submitted, sorted(fleet, |machine| machine.survey.own.iter())].concat()
     } else {
-        sorted(&fleet, |machine| machine.survey.all_units())
+        sorted(fleet, |machine| machine.survey.units.iter().chain(&machine.survey.own))
     };
-    let rows: Vec<NamedUnitRow> = units
+    units
         .into_iter()
         .filter(|(unit, _)| unit.desired > Desired::Inactive)
         .map(|(unit, machine)| NamedUnitRow {
@@ -100,15 +128,18 @@ pub(super) fn units(machines: &MachineArgs, mut args: Args, output: &mut Output)
             },
             hostname: machine.survey.hostname.clone(),
         })
-        .collect();
-    args.print(&rows, tables::named_units, output)?;
-    Ok(fleet.code())
+        .collect()
 }
 
 pub(super) fn unit_files(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let fleet = Fleet::reach(machines, output)?;
+    let (rows, code) = collect(machines, unit_file_rows, unit_files_over_ssh, output)?;
+    args.print(&rows, tables::unit_files, output)?;
+    Ok(code)
+}
+
+fn unit_files_over_ssh(fleet: &Fleet) -> Vec<UnitFileRow> {
     let mut rows: Vec<UnitFileRow> = Vec::new();
-    for (unit, machine) in sorted(&fleet, |machine| machine.survey.units.iter()) {
+    for (unit, machine) in sorted(fleet, |machine| machine.survey.units.iter()) {
         let global = Requirements::read(&unit.name, &unit.text).is_ok_and(|asks| asks.global);
         // A global unit gets one line, however many machines have it.
         if global && rows.last().is_some_and(|last| last.unit == unit.name && last.hash == unit.hash()) {
@@ -123,6 +154,5 @@ pub(super) fn unit_files(machines: &MachineArgs, args: Args, output: &mut Output
             global,
         });
     }
-    args.print(&rows, tables::unit_files, output)?;
-    Ok(fleet.code())
+    rows
 }

@@ -7,13 +7,16 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use crate::cli::arguments::path_or_nothing;
-use crate::cli::{Usage, token};
+use crate::cli::connection::{ConnectionArgs, USUAL_ADDRESS};
+use crate::cli::{Usage, token, uninstall};
+use crate::client::Client;
 use crate::fleet::{Config, Keys, Settings};
 use crate::hint::{WithHint as _, advise, fault};
 use crate::host::files::read_text;
 use crate::model::duration;
 use crate::model::fleet::machines::{Target, parse_file, parse_list, vagrant_names};
 use crate::model::fleet::shell::command_line;
+use crate::model::scheduler::STATE_DIRECTORY;
 
 /// OpenSSH's default private keys, tried in this order when no key is named.
 const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
@@ -47,7 +50,7 @@ pub(super) struct MachineArgs {
     #[arg(long, short, value_name = "FILE", global = true)]
     identity: Vec<PathBuf>,
     /// Known hosts file to use in addition to the system-wide one [default: `~/.ssh/known_hosts`].
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, alias = "known-hosts-file", value_name = "FILE", global = true)]
     known_hosts: Option<PathBuf>,
     /// Add the keys of unknown hosts to the `known_hosts` file; a changed key is still rejected.
     #[arg(long, global = true)]
@@ -58,6 +61,26 @@ pub(super) struct MachineArgs {
     /// File that contains the ACL token for the machines' agents; alternatively, set `CONSUL_HTTP_TOKEN`.
     #[arg(long, value_name = "FILE", global = true, env = TOKEN_VARIABLE, value_parser = path_or_nothing())]
     token_file: Option<PathBuf>,
+    /// SSH key that signs the scheduler's units [default: the first allowed one of --identity, ~/.ssh/id_* and
+    /// the SSH agent's keys].
+    #[arg(long, value_name = "FILE", global = true, env = "COREDISCOVER_SIGNING_KEY")]
+    pub(super) signing_key: Option<PathBuf>,
+    /// Use the scheduler through the HTTP API of this agent instead of SSH [default without machines: the local
+    /// agent].
+    #[arg(long, value_name = "URL", global = true, env = "FLEETCTL_ENDPOINT")]
+    endpoint: Option<String>,
+    /// Work on the units that were started over SSH, even if the cluster has the scheduler.
+    #[arg(long, global = true)]
+    pub(super) no_scheduler: bool,
+    /// fleetctl's form of --machines, whose default user is `core`.
+    #[arg(long, hide = true, global = true, env = "FLEETCTL_TUNNEL")]
+    tunnel: Option<String>,
+    /// fleetctl's form of --user.
+    #[arg(long, hide = true, global = true, env = "FLEETCTL_SSH_USERNAME")]
+    ssh_username: Option<String>,
+    /// With `false`, fleetctl's form of --accept-new.
+    #[arg(long, hide = true, global = true, env = "FLEETCTL_STRICT_HOST_KEY_CHECKING", num_args = 0..=1, require_equals = true)]
+    strict_host_key_checking: Option<bool>,
 }
 
 /// The machines that the flags select.
@@ -69,6 +92,52 @@ pub(super) struct SelectedMachines {
 }
 
 impl MachineArgs {
+    /// Translates fleetctl's flags, which apply only if they select the machine.
+    pub(super) fn with_fleetctl_flags(mut self) -> Self {
+        if let Some(tunnel) = self.tunnel.take().filter(|tunnel| !tunnel.is_empty() && !self.has_list()) {
+            self.machines = Some(tunnel);
+            self.user = self.user.or(self.ssh_username.take()).or(Some("core".to_owned()));
+            self.accept_new |= self.strict_host_key_checking == Some(false);
+        }
+        self
+    }
+
+    fn has_list(&self) -> bool {
+        self.vagrant || self.list().is_some()
+    }
+
+    /// Whether the scheduler is reached without SSH.
+    fn uses_agent(&self) -> bool {
+        let is_default = !self.has_list() && Path::new(STATE_DIRECTORY).exists();
+        let is_given = self.endpoint.is_some() && !self.are_named();
+        (is_given || is_default) && !self.no_scheduler
+    }
+
+    /// A client for the agent at `--endpoint`, or for the local one if it has the scheduler and no machines are given.
+    pub(super) fn agent(&self) -> anyhow::Result<Option<Client>> {
+        if !self.uses_agent() {
+            return Ok(None);
+        }
+        let mut connection =
+            ConnectionArgs::of_environment(self.endpoint.as_deref(), self.token_file.clone())?;
+        if connection.http_addr == USUAL_ADDRESS {
+            connection.http_addr = uninstall::agent_address().unwrap_or(connection.http_addr);
+        }
+        connection.client().map(Some)
+    }
+
+    /// Selects `hosts` if there is no other way to reach the cluster.
+    pub(super) fn or_listed(&self, hosts: &[String]) -> Self {
+        let machines =
+            if self.has_list() || self.uses_agent() { self.machines.clone() } else { Some(hosts.join(",")) };
+        Self { machines, ..self.clone() }
+    }
+
+    /// The existing files of the operator's SSH keys, the given ones first.
+    pub(super) fn key_files(&self) -> Vec<PathBuf> {
+        self.identity.iter().cloned().chain(usual_keys()).filter(|path| path.is_file()).collect()
+    }
+
     /// Returns the machines that the flags select.
     pub(super) fn targets(&self) -> anyhow::Result<SelectedMachines> {
         if self.vagrant && self.listed() {
@@ -203,12 +272,10 @@ impl MachineArgs {
     /// Builds the SSH login settings.
     pub(super) fn settings(&self) -> anyhow::Result<Settings> {
         let home = std::env::var_os("HOME").map(PathBuf::from);
-        let usual = |home: &PathBuf| USUAL_KEYS.map(|name| home.join(".ssh").join(name)).to_vec();
-        let usual = home.as_ref().map(usual).unwrap_or_default();
         let has_agent = std::env::var_os("SSH_AUTH_SOCK").is_some_and(|path| !path.is_empty());
         let user = self.user.clone().filter(|user| !user.is_empty());
         Ok(Settings {
-            keys: Keys::new(self.identity.clone(), usual, has_agent),
+            keys: Keys::new(self.identity.clone(), usual_keys(), has_agent),
             known_hosts: self.known_hosts.clone(),
             accept_new: self.accept_new,
             timeout: time("--timeout", &self.timeout, "invalid value of --timeout")?,
@@ -217,6 +284,11 @@ impl MachineArgs {
             token: token::of_file(self.token_file.as_deref())?,
         })
     }
+}
+
+fn usual_keys() -> Vec<PathBuf> {
+    let in_home = |home| USUAL_KEYS.map(|name| Path::new(&home).join(".ssh").join(name)).to_vec();
+    std::env::var_os("HOME").map(in_home).unwrap_or_default()
 }
 
 /// Returns the local user name, which is the default login. Returns an empty string if neither the

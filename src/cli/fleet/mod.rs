@@ -1,4 +1,4 @@
-//! `corediscover fleet`: installs the binary and manages units on remote machines over SSH.
+//! `corediscover fleet`: installs the binary and manages units on remote machines, over SSH or through the scheduler.
 
 mod apply;
 mod binaries;
@@ -10,6 +10,7 @@ mod list;
 mod machines;
 mod protection;
 mod read;
+mod scheduled;
 mod secure;
 mod ssh;
 mod ui_token;
@@ -20,6 +21,8 @@ mod whole;
 use clap::Subcommand;
 
 use self::machines::{MachineArgs, SelectedMachines};
+use self::scheduled::control::Operation;
+use self::scheduled::{adopt, drain, signers};
 use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::fleet::{Machine, on_all, restore_at_signals};
 use crate::hint;
@@ -52,8 +55,10 @@ enum Command {
     ListUnits(list::Args),
     /// List all units, including those that were submitted but never started.
     ListUnitFiles(list::Args),
-    /// Copy units to the machines without starting them.
+    /// Store units without starting them.
     Submit(units::SubmitArgs),
+    /// Assign units to machines without starting them; needs the scheduler.
+    Load(units::StartArgs),
     /// Start units from files, submitted units or template instances.
     Start(units::StartArgs),
     /// Stop units now and keep them from starting at boot.
@@ -61,7 +66,20 @@ enum Command {
     /// Restart units.
     Restart(units::NamesArgs),
     /// Stop units and delete them from the machines.
-    Destroy(units::DestroyArgs),
+    Destroy(units::NamesArgs),
+    /// Stop units and remove them from their machines, but keep their files; needs the scheduler.
+    Unload(units::NamesArgs),
+    /// Hand units that were started over SSH to the scheduler, without restarting them.
+    Adopt(units::NamesArgs),
+    /// Move the scheduler's units away from machines.
+    Drain(drain::Args),
+    /// Let drained machines receive units again.
+    Undrain(drain::HostArgs),
+    /// Show or set how long a machine may be unreachable before its units move.
+    Grace(drain::GraceArgs),
+    /// Manage the SSH keys that may sign the scheduler's units.
+    #[command(subcommand)]
+    Signers(signers::Command),
     /// Show the cluster and its services, or the systemd status of units.
     Status(read::StatusArgs),
     /// Check all machines for common problems; exits with status 1 on errors.
@@ -80,7 +98,7 @@ enum Command {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let machines = args.machines;
+    let machines = args.machines.with_fleetctl_flags();
     match args.command {
         Command::Up(args) => up::run(machines, args, output),
         Command::Down(args) => down::run(&machines, &args, output),
@@ -91,10 +109,17 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::ListUnits(args) => list::units(&machines, args, output),
         Command::ListUnitFiles(args) => list::unit_files(&machines, args, output),
         Command::Submit(args) => units::submit(&machines, args, output),
-        Command::Start(args) => units::start(&machines, args, output),
-        Command::Stop(args) => units::stop(&machines, args, output),
-        Command::Restart(args) => units::restart(&machines, args, output),
-        Command::Destroy(args) => units::destroy(&machines, args, output),
+        Command::Load(args) => units::load(&machines, &args, output),
+        Command::Start(args) => units::start(&machines, &args, output),
+        Command::Stop(args) => units::control(&machines, &args, Operation::Stop, output),
+        Command::Restart(args) => units::control(&machines, &args, Operation::Restart, output),
+        Command::Destroy(args) => units::control(&machines, &args, Operation::Destroy, output),
+        Command::Unload(args) => units::control(&machines, &args, Operation::Unload, output),
+        Command::Adopt(args) => adopt::run(&machines, &args, output),
+        Command::Drain(args) => drain::drain(&machines, &args, output),
+        Command::Undrain(args) => drain::undrain(&machines, &args, output),
+        Command::Grace(args) => drain::grace(&machines, &args, output),
+        Command::Signers(command) => signers::run(&machines, &command, output),
         Command::Status(args) => read::status(&machines, args, output),
         Command::Doctor(args) => doctor::run(&machines, &args, output),
         Command::Cat(args) => read::cat(&machines, args, output),
@@ -182,7 +207,11 @@ impl Fleet {
         worked
     }
 
-    /// Returns the machine facts that the scheduler needs.
+    fn has_scheduler(&self) -> bool {
+        self.machines.iter().any(|machine| machine.survey.has_scheduler)
+    }
+
+    /// Returns the machine facts that placement needs.
     fn known(&self) -> Vec<Candidate<'_>> {
         let known = self.machines.iter();
         known

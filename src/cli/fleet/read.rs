@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use super::machines::MachineArgs;
+use super::scheduled::{Backend, Mode, control};
 use super::{Fleet, report_failure, whole};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
@@ -121,8 +122,12 @@ fn find(fleet: &Fleet, units: &[String], output: &mut Output) -> (Vec<(String, u
 }
 
 pub(super) fn cat(machines: &MachineArgs, args: CatArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let fleet = Fleet::reach(machines, output)?;
-    let (_, fine) = find(&fleet, &args.units, output);
+    let mut backend = Backend::open(machines, output)?;
+    let fleet = match backend.mode() {
+        Mode::Scheduler(cluster) => return control::cat(&cluster, &args.units, output),
+        Mode::Ssh(fleet) => fleet,
+    };
+    let (_, fine) = find(fleet, &args.units, output);
     for unit in &args.units {
         if let Some(text) = text_to_read(&fleet.known(), &whole_name(unit)) {
             output.data(&text)?;

@@ -1,11 +1,15 @@
-//! `fleet submit`, `start`, `stop`, `restart` and `destroy`: the commands that change units.
+//! The commands that change units: their arguments, and their implementation over SSH.
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::machines::MachineArgs;
+use super::machines::{MachineArgs, time};
+use super::scheduled::control::{self, Operation};
+use super::scheduled::deploy::{self, Options};
+use super::scheduled::{Backend, Mode, no_scheduler};
 use super::{Fleet, report_failure};
 use crate::cli::{EXIT_FAILED, Output, Usage};
 use crate::fleet::units::Step;
@@ -18,6 +22,7 @@ use crate::model::fleet::schedule::{
 use crate::model::fleet::survey::{Desired, UnitRecord};
 use crate::model::fleet::tables::{self, View};
 use crate::model::provision::lint::{Finding, Language, Rule, lint, unit_name_fault};
+use crate::model::scheduler::rows::Phase;
 
 /// Maximum size of a unit file in bytes; anything larger is assumed not to be a unit.
 const UNIT_BYTES_MAX: u64 = 1 << 20;
@@ -33,44 +38,62 @@ pub(super) struct SubmitArgs {
     replace: bool,
 }
 
-/// Arguments of `start`.
+/// Arguments of `load` and `start`.
 #[derive(clap::Args)]
 pub(super) struct StartArgs {
     /// Unit files, names of submitted units, or instances of templates.
     #[arg(required = true, value_name = "FILE|UNIT")]
     units: Vec<String>,
-    /// Replace a submitted unit if its file differs.
+    /// Replace a submitted unit if its file differs. With the scheduler, `start` replaces running units one at a
+    /// time, and restores them if one fails.
     #[arg(long)]
     replace: bool,
-    /// Do not wait for the units to start.
-    #[arg(long)]
-    no_block: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
 }
 
-/// Arguments of `stop` and `restart`.
+/// Arguments of the commands for existing units.
 #[derive(clap::Args)]
 pub(super) struct NamesArgs {
-    /// Names of units.
+    /// Names or files of units.
     #[arg(required = true, value_name = "UNIT")]
-    units: Vec<String>,
+    pub(super) units: Vec<String>,
+    #[command(flatten)]
+    pub(super) wait: WaitArgs,
+}
+
+#[derive(clap::Args)]
+pub(super) struct WaitArgs {
     /// Do not wait until the units have stopped or started.
     #[arg(long)]
     no_block: bool,
+    /// How long to wait for the scheduler's units; in a rolling update, for each of them.
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
+    wait: String,
+    /// fleetctl's form of --wait, in half seconds. 0 waits forever, and a negative number does not wait.
+    #[arg(long, hide = true, allow_negative_numbers = true)]
+    block_attempts: Option<i32>,
 }
 
-/// Arguments of `destroy`.
-#[derive(clap::Args)]
-pub(super) struct DestroyArgs {
-    /// Names of units.
-    #[arg(required = true, value_name = "UNIT")]
-    units: Vec<String>,
+impl WaitArgs {
+    /// `None` if the command must not wait.
+    pub(super) fn duration(&self) -> anyhow::Result<Option<Duration>> {
+        let wait = match self.block_attempts.map(u32::try_from) {
+            None => Some(time("--wait", &self.wait, "invalid value of --wait")?),
+            Some(Ok(0)) => Some(Duration::MAX),
+            Some(attempts) => attempts.ok().map(|attempts| Duration::from_millis(500) * attempts),
+        };
+        Ok(wait.filter(|_| !self.no_block))
+    }
 }
 
 /// A unit that the user named.
-struct RequestedUnit {
-    name: String,
+pub(super) struct RequestedUnit {
+    pub(super) name: String,
     /// The file's content, if the argument was a file.
-    file: Option<String>,
+    pub(super) file: Option<String>,
+    /// Whether that file is the unit's template.
+    pub(super) is_from_template: bool,
 }
 
 /// The steps to run, by machine index. Each step has the unit's name and the message to print on success.
@@ -78,10 +101,15 @@ type StepsByMachine = BTreeMap<usize, Vec<(String, Step, Option<String>)>>;
 
 pub(super) fn submit(machines: &MachineArgs, args: SubmitArgs, output: &mut Output) -> anyhow::Result<u8> {
     let asked = args.units.iter().map(|unit| read(unit, true)).collect::<anyhow::Result<Vec<_>>>()?;
-    let mut fleet = Fleet::reach(machines, output)?;
+    let options = Options { desired: Phase::Inactive, replace: args.replace, wait: None };
+    let mut backend = Backend::open(machines, output)?;
+    let fleet = match backend.mode() {
+        Mode::Scheduler(cluster) => return deploy::run(&cluster, machines, asked, &options, output),
+        Mode::Ssh(fleet) => fleet,
+    };
     let (wanted, mut fine) = wanted(&fleet.known(), asked, args.replace, output);
     let mut work = StepsByMachine::new();
-    fine &= place(&fleet, &wanted, &mut work, output, |unit, _| {
+    fine &= place(fleet, &wanted, &mut work, output, |unit, _| {
         let said = if unit.asks.global {
             format!("Triggered global unit {} submit", unit.name)
         } else {
@@ -89,10 +117,11 @@ pub(super) fn submit(machines: &MachineArgs, args: SubmitArgs, output: &mut Outp
         };
         (Step::Submit { text: unit.text.clone() }, said)
     });
-    finish(&mut fleet, &work, fine, output)
+    finish(fleet, &work, fine, output)
 }
 
-pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output) -> anyhow::Result<u8> {
+/// Reads the units of `load` and `start`, which cannot be templates.
+fn read_startable(args: &StartArgs, desired: Phase) -> anyhow::Result<(Vec<RequestedUnit>, Options)> {
     let asked = args.units.iter().map(|unit| read(unit, false)).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(template) = asked.iter().find(|asked| is_template(&asked.name)) {
         let (name, instance) = (&template.name, template.name.replace("@.", "@1."));
@@ -100,7 +129,21 @@ pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output
             fault(format!("{name} is a template"), format!("submit it, then start an instance: {instance}"));
         return Err(error.context(Usage("a template cannot be started")));
     }
-    let mut fleet = Fleet::reach(machines, output)?;
+    Ok((asked, Options { desired, replace: args.replace, wait: args.wait.duration()? }))
+}
+
+pub(super) fn load(machines: &MachineArgs, args: &StartArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let (asked, options) = read_startable(args, Phase::Loaded)?;
+    deploy::run(&Backend::open(machines, output)?.cluster()?, machines, asked, &options, output)
+}
+
+pub(super) fn start(machines: &MachineArgs, args: &StartArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let (asked, options) = read_startable(args, Phase::Launched)?;
+    let mut backend = Backend::open(machines, output)?;
+    let fleet = match backend.mode() {
+        Mode::Scheduler(cluster) => return deploy::run(&cluster, machines, asked, &options, output),
+        Mode::Ssh(fleet) => fleet,
+    };
     let (wanted, mut fine) = wanted(&fleet.known(), asked, args.replace, output);
     for unit in wanted.iter().filter(|unit| !unit.asks.replaces.is_empty()) {
         let (name, others) = (&unit.name, unit.asks.replaces.join(" "));
@@ -110,6 +153,12 @@ pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output
         ));
     }
     for unit in &wanted {
+        if unit.asks.exclusive {
+            output.note(&format!(
+                "WARNING: {}: Exclusive= has no effect without `corediscover fleet up --scheduler`",
+                unit.name
+            ));
+        }
         for (machine, why) in misfits(&fleet.known(), unit) {
             let name = &unit.name;
             output.note(&format!(
@@ -119,7 +168,7 @@ pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output
         }
     }
     let mut work = StepsByMachine::new();
-    fine &= place(&fleet, &wanted, &mut work, output, |unit, number| {
+    fine &= place(fleet, &wanted, &mut work, output, |unit, number| {
         let machine = &fleet.machines[number];
         let on = tables::place(&machine.place(), &View::default());
         let said = if unit.asks.global {
@@ -127,32 +176,38 @@ pub(super) fn start(machines: &MachineArgs, args: StartArgs, output: &mut Output
         } else {
             format!("Unit {} launched on {on}", unit.name)
         };
-        (Step::Start { text: unit.text.clone(), no_block: args.no_block }, said)
+        (Step::Start { text: unit.text.clone(), no_block: options.wait.is_none() }, said)
     });
-    finish(&mut fleet, &work, fine, output)
+    finish(fleet, &work, fine, output)
 }
 
-pub(super) fn stop(machines: &MachineArgs, args: NamesArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let no_block = args.no_block;
-    change(machines, &args.units, output, Step::Stop { no_block }, "stop", |unit, on| {
-        format!("Unit {unit} loaded on {on}")
-    })
-}
-
-pub(super) fn restart(machines: &MachineArgs, args: NamesArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let no_block = args.no_block;
-    change(machines, &args.units, output, Step::Restart { no_block }, "restart", |unit, on| {
-        format!("Unit {unit} launched on {on}")
-    })
-}
-
-pub(super) fn destroy(machines: &MachineArgs, args: DestroyArgs, output: &mut Output) -> anyhow::Result<u8> {
-    change(machines, &args.units, output, Step::Destroy, "destroy", |unit, _| format!("Destroyed {unit}"))
+pub(super) fn control(
+    machines: &MachineArgs,
+    args: &NamesArgs,
+    operation: Operation,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let wait = args.wait.duration()?;
+    let mut backend = Backend::open(machines, output)?;
+    let fleet = match backend.mode() {
+        Mode::Scheduler(cluster) => return control::run(&cluster, &args.units, operation, wait, output),
+        Mode::Ssh(fleet) => fleet,
+    };
+    let no_block = wait.is_none();
+    let (step, said): (Step, fn(&str, &str) -> String) = match operation {
+        Operation::Stop => (Step::Stop { no_block }, |unit, on| format!("Unit {unit} loaded on {on}")),
+        Operation::Restart => {
+            (Step::Restart { no_block }, |unit, on| format!("Unit {unit} launched on {on}"))
+        }
+        Operation::Destroy => (Step::Destroy, |unit, _| format!("Destroyed {unit}")),
+        Operation::Unload => return Err(no_scheduler()),
+    };
+    change(fleet, &args.units, output, step, operation.verb(), said)
 }
 
 /// Interprets an argument as a unit file or a unit name, and reads the file if there is one. A missing suffix
 /// such as `.service` is added, unless the path exists without it.
-fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
+pub(super) fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
     let mut path = Path::new(unit).to_owned();
     if !path.exists()
         && let Some(name) = path.file_name().and_then(|name| name.to_str()).map(whole_name)
@@ -181,7 +236,7 @@ fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
         if must_be_file || unit.contains('/') {
             return Err(fault(format!("there is no file {unit}"), "give the path of a unit file"));
         }
-        return Ok(RequestedUnit { name, file: None });
+        return Ok(RequestedUnit { name, file: None, is_from_template: false });
     };
     let read = || -> anyhow::Result<String> {
         if std::fs::metadata(&file)?.len() > UNIT_BYTES_MAX {
@@ -195,7 +250,7 @@ fn read(unit: &str, must_be_file: bool) -> anyhow::Result<RequestedUnit> {
     let text = read()
         .with_context(|| format!("cannot read {}", file.display()))
         .hint("a unit file must be a text file")?;
-    Ok(RequestedUnit { name, file: Some(text) })
+    Ok(RequestedUnit { name, file: Some(text), is_from_template: file != path })
 }
 
 /// Determines each unit's content, from its local file or from the copy that was already submitted. The
@@ -208,7 +263,7 @@ fn wanted(
 ) -> (Vec<UnitToPlace>, bool) {
     let mut wanted = Vec::new();
     let mut fine = true;
-    for RequestedUnit { name, file } in asked {
+    for RequestedUnit { name, file, .. } in asked {
         let mut there = text_of(known, &name);
         if let (Some(text), Some(file)) = (&there, &file)
             && text != file
@@ -292,14 +347,13 @@ fn place(
 
 /// Applies one step to units that the machines already have.
 fn change(
-    machines: &MachineArgs,
+    fleet: &mut Fleet,
     units: &[String],
     output: &mut Output,
     step: Step,
     verb: &str,
     said: impl Fn(&str, &str) -> String,
 ) -> anyhow::Result<u8> {
-    let mut fleet = Fleet::reach(machines, output)?;
     let mut work = StepsByMachine::new();
     let mut fine = true;
     for unit in units.iter().map(|unit| whole_name(unit)) {
@@ -336,7 +390,7 @@ fn change(
             work.entry(number).or_default().push((unit.clone(), step.clone(), line));
         }
     }
-    finish(&mut fleet, &work, fine, output)
+    finish(fleet, &work, fine, output)
 }
 
 /// Runs the steps on all machines in parallel and reports the results.

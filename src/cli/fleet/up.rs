@@ -10,6 +10,7 @@ use super::binaries::{Binaries, Binary};
 use super::formed::{tell_members, until_formed, until_units_have_tokens, until_units_run};
 use super::machines::{MachineArgs, SelectedMachines, time};
 use super::protection::{Protection, cluster_key};
+use super::scheduled::setup;
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
 use crate::fleet::cluster_key::KEY_FILE;
@@ -75,6 +76,10 @@ pub(super) struct Args {
     /// added later are secured without this flag.
     #[arg(long, conflicts_with = "no_encrypt")]
     secure: bool,
+    /// Keep units running when machines fail. Units are then signed with your SSH key. Machines that are added
+    /// later get the scheduler without this flag.
+    #[arg(long)]
+    scheduler: bool,
     /// How long to wait for the cluster to form.
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     wait: String,
@@ -87,6 +92,8 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     let mut fleet = Fleet::reach_these(&targets, &machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let (facts, rings) = look(&mut fleet, &all, output)?;
+    let has_scheduler = args.scheduler || (fleet.has_scheduler() && !machines.no_scheduler);
+    let signers = has_scheduler.then(|| setup::first_signers(&fleet, &machines)).transpose()?;
     let asked = RequestedSettings {
         servers: args.servers,
         datacenter: args.datacenter,
@@ -101,15 +108,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
             return Err(refused(refusal, &machines, &targets));
         }
     };
-    for note in plan.settings.notes.iter().cloned().chain(facts.iter().flat_map(Facts::left_out)) {
-        output.note(&note);
-    }
-    for facts in facts.iter().filter(|facts| args.proxy && !facts.can_proxy()) {
-        output.note(&format!(
-            "{}: skipping the proxy because neither HAProxy nor Docker is installed; install haproxy and run this again",
-            facts.name
-        ));
-    }
+    note_omissions(&plan, &facts, args.proxy, output);
     let keeps_own = |(number, machine): (usize, &Machine)| {
         let is_named = binaries.of(machine).is_some_and(|binary| binary.named.is_some());
         keeps_program(&plan, number, &facts[number], is_named, VERSION)
@@ -173,11 +172,26 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     if protection.mode != SecurityMode::Off {
         until_units_have_tokens(&mut fleet, wait, output);
     }
+    if let Some(signers) = signers {
+        setup::start(&mut fleet, &facts, &signers, wait, output)?;
+    }
     tell_members(&fleet, &machines.command_for(&args.hosts, &["status"]), output)?;
     if let Some(line) = protection.summary(&facts) {
         output.note(&line);
     }
     Ok(fleet.code())
+}
+
+fn note_omissions(plan: &Plan, facts: &[Facts], proxy: bool, output: &mut Output) {
+    for note in plan.settings.notes.iter().cloned().chain(facts.iter().flat_map(Facts::left_out)) {
+        output.note(&note);
+    }
+    for facts in facts.iter().filter(|facts| proxy && !facts.can_proxy()) {
+        output.note(&format!(
+            "{}: skipping the proxy because neither HAProxy nor Docker is installed; install haproxy and run this again",
+            facts.name
+        ));
+    }
 }
 
 /// Restarts one agent at a time, each after the previous one is back, so that the cluster keeps its quorum.

@@ -92,6 +92,9 @@ fn overview(cluster: &Value, instances: &[Instance]) -> Result<String, std::fmt:
         [one.service, one.machine, or_none(port), or_none(one.container), or_none(one.since), state]
     }));
     text.push_str(&lay_out(&rows));
+    if let Ok(scheduler) = serde_json::from_value(cluster["scheduler"].clone()) {
+        text.push_str(&crate::cli::status::units::table(&scheduler)?);
+    }
     for warning in lines("warnings") {
         writeln!(text, "\nwarning: {warning}")?;
     }

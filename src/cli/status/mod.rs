@@ -1,6 +1,7 @@
 //! `corediscover status`: prints an overview of the cluster's leader, members, services and problems.
 
 mod query;
+pub(super) mod units;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,7 +9,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 use serde_json::Value;
 
-pub(super) use self::query::{protection_of, read, read_self, read_with};
+pub(super) use self::query::{protection_of, read, read_scheduler, read_self, read_with};
 use super::connection::{self, ConnectionArgs};
 use super::doctor::reason_of;
 use super::members::status_text;
@@ -19,6 +20,7 @@ use crate::model::acl::{Level, SecurityMode, SecurityStatus};
 use crate::model::count::counted;
 use crate::model::doctor::cluster::{Disagreement, Peer, disagreements};
 use crate::model::doctor::coverage::{Gap, Reason};
+use crate::model::scheduler::overview::Overview;
 use crate::model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
 
 /// Milliseconds within which a voter must have responded to the leader to be certainly running. Gossip needs
@@ -65,6 +67,9 @@ pub(super) struct Status {
     pub(super) advice: Vec<String>,
     /// Messages about inconsistencies in the cluster.
     pub(super) warnings: Vec<String>,
+    /// The scheduler's units and machines, if the cluster uses it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) scheduler: Option<Overview>,
     /// The security mode of the queried agent.
     security: SecurityMode,
     /// The parts of the status that could not be read.
@@ -160,6 +165,7 @@ fn assess(
         servers: Vec::new(),
         advice: Vec::new(),
         warnings: Vec::new(),
+        scheduler: None,
         security: SecurityMode::Off,
         not_checked: Vec::new(),
         gaps: Vec::new(),
@@ -293,6 +299,9 @@ impl Status {
         let mut rows = vec![["Service", "Passing"].map(str::to_owned)];
         rows.extend(self.services.iter().map(|(name, passing)| [name.clone(), passing.to_string()]));
         writeln!(text, "\n{}", table::lay_out(&rows).trim_end())?;
+        if let Some(overview) = &self.scheduler {
+            text.push_str(&units::table(overview)?);
+        }
         if !self.not_in_dns.is_empty() {
             writeln!(text, "\nNot in DNS (run `corediscover explain` for fixes):")?;
         }

@@ -1,6 +1,7 @@
 //! Reads the status from an agent, and records the parts that the agent refuses or filters.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -18,6 +19,8 @@ use crate::model::doctor::gossip_port::CutOff;
 use crate::model::membership::OtherCluster;
 use crate::model::protection::{self, Protection};
 use crate::model::protocol;
+use crate::model::scheduler::overview::Overview;
+use crate::model::scheduler::{STATE_DIRECTORY, STATE_PATH};
 use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 
 /// Milliseconds without contact to the leader after which a voter counts as unavailable. A healthy voter
@@ -125,6 +128,7 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
         Ok(report) => status.warnings.extend(report.rejections.iter().map(ToString::to_string)),
         Err(gap) => gaps.push(gap),
     }
+    add_scheduler(client, &mut status, &mut gaps).await?;
     status.enforced = security(client, own).await?;
     status.security = status.enforced.mode;
     status.needs_token = members.is_empty() && !hides_members;
@@ -134,6 +138,27 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
     status.not_checked = gaps.iter().map(|gap| gap.detail.clone()).collect();
     status.gaps = gaps;
     Ok(status)
+}
+
+/// Reads the scheduler's state; `None` if the cluster does not use it. A refusal is an error only on a machine that
+/// has the scheduler, because elsewhere nothing suggests that there are units.
+pub(in crate::cli) async fn read_scheduler(client: &Client) -> Result<Option<Overview>, ClientError> {
+    match client.get_json::<Overview>(STATE_PATH, &[("stale", "")]).await {
+        Err(ClientError::Status { code: 403 | 404, .. }) if !Path::new(STATE_DIRECTORY).exists() => Ok(None),
+        found => Ok(Some(found?).filter(|overview| !overview.cluster.is_empty())),
+    }
+}
+
+async fn add_scheduler(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -> Result<(), ClientError> {
+    // Without a leader, the states of the units are outdated, and a client would wait for a server.
+    if !status.leader.is_empty() {
+        status.scheduler = optional(read_scheduler(client).await, "the scheduler's units", gaps)?.flatten();
+    } else if Path::new(STATE_DIRECTORY).exists() {
+        gaps.push(Reason::NoLeader.gap("the scheduler's units, which do not move without a leader"));
+    }
+    let alarms = status.scheduler.iter().flat_map(|overview| &overview.alarms);
+    status.warnings.extend(alarms.map(|alarm| format!("{}: {}", alarm.message, alarm.cause)));
+    Ok(())
 }
 
 /// Counts the passing instances of all services with one request. Returns `None` if the agent is too old for

@@ -336,7 +336,7 @@ fn node_lookup_by_id_keeps_the_format_of_protocol_4() {
 #[test]
 fn heartbeat_election_and_lease_times_are_fixed_by_the_protocol() {
     let times = match protocol::CURRENT {
-        1..=5 => [130, 160, 400],
+        1..=6 => [130, 160, 400],
         later => {
             panic!("protocol {later}: check that its timeouts suit protocol {}, then add it here", later - 1)
         }

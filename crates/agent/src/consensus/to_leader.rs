@@ -78,8 +78,8 @@ impl ServerState {
 
     /// Executes an operator command if this server is the leader. A majority has to confirm that first: a
     /// leader that was deposed without noticing must not respond to queries about the servers. For session
-    /// renewals, which are frequent, the lease is enough: while it lasts, no other leader can invalidate a
-    /// session. It is also enough for logins, whose auth method is checked again when the token is written.
+    /// renewals and heartbeats, which are frequent, the lease is enough: while it lasts, no other leader can
+    /// expire them. It is also enough for logins, whose auth method is checked again when the token is written.
     pub(super) async fn order_here(&self, order: Order) -> Result<OrderReply, OrderError> {
         if !self.leader.borrow().as_ref().is_some_and(|leader| leader.here) {
             return Err(NoLeader.into());
@@ -87,7 +87,9 @@ impl ServerState {
         let index = match &order {
             #[cfg(test)]
             Order::Renew(_) if mutants::is(Mutant::RenewedWithoutLease) => self.replica.load().index(),
-            Order::Renew(_) | Order::VerifyLogin { .. } => self.read_index_here(ReadMode::Default).await?,
+            Order::Renew(_) | Order::Heartbeat { .. } | Order::VerifyLogin { .. } => {
+                self.read_index_here(ReadMode::Default).await?
+            }
             _ => self.read_index_here(ReadMode::Consistent).await?,
         };
         self.replica.wait_applied(index).await;

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use corediscover_model::acl::Secret;
 use corediscover_model::acl::login::{Bindings, LoginError};
 use corediscover_model::catalog::tables::sessions::Session;
+use corediscover_model::scheduler::messages::{Heartbeat, Plan};
 use corediscover_model::sync::servers::{MembershipStatus, Report};
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,8 @@ pub enum Order {
     VerifyLogin { method: String, bearer: Secret, datacenter: String },
     /// Check that the keys in an auth method's configuration can be loaded. Requires protocol 5.
     CheckSigningKeys { config: String },
+    /// Renew the lease of a machine's executor. Requires protocol 6.
+    Heartbeat { node: String, heartbeat: Box<Heartbeat> },
 }
 
 impl Order {
@@ -58,6 +61,7 @@ impl Order {
             Self::Report
                 | Self::Standing { .. }
                 | Self::Renew(_)
+                | Self::Heartbeat { .. }
                 | Self::VerifyLogin { .. }
                 | Self::CheckSigningKeys { .. }
         )
@@ -92,6 +96,8 @@ pub enum OrderReply {
     Renewed(Option<Arc<Session>>),
     /// Reply to [`Order::VerifyLogin`].
     Verified(Result<Box<Bindings>, LoginError>),
+    /// Reply to [`Order::Heartbeat`]; `None` if the executor has the current plan.
+    Plan(Option<Plan>),
 }
 
 /// Why a request failed.

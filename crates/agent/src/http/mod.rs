@@ -53,6 +53,7 @@ mod request;
 mod request_log;
 mod response;
 mod router;
+mod scheduler;
 mod security;
 mod sending;
 mod server;

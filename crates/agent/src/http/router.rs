@@ -295,6 +295,11 @@ routes! {
     PUT    "/v1/operator/recover"               Plain   OperatorWrite operator::recover.await;
     GET    "/v1/operator/reboot-lock"           Plain   OperatorRead  reboot::show.await;
     DELETE "/v1/operator/reboot-lock"           Plain   OperatorWrite reboot::free.await;
+    GET    "/v1/scheduler/state"                Indexed OperatorRead  scheduler::state.await;
+    GET    "/v1/scheduler/units"                Indexed OperatorWrite scheduler::units.await;
+    PUT    "/v1/scheduler/changes"              Plain   OperatorWrite scheduler::change.await;
+    PUT    "/v1/agent/scheduler"                Plain   AgentWrite    scheduler::heartbeat.await;
+    DELETE "/v1/agent/scheduler"                Plain   AgentWrite    scheduler::leave.await;
     POST   "/v1/pre-reboot"                     Plain   PerItem       reboot::pre_reboot.await;
     POST   "/v1/steady-state"                   Plain   PerItem       reboot::steady_state.await;
 }

@@ -59,7 +59,7 @@ pub struct Settings {
 }
 
 /// Starts `task` whenever this server becomes the leader, and cancels it when the server loses leadership.
-async fn while_leading<F: Future<Output = Infallible>>(
+pub(crate) async fn while_leading<F: Future<Output = Infallible>>(
     mut leading: watch::Receiver<bool>,
     task: impl Fn() -> F,
 ) -> Infallible {

@@ -1,7 +1,8 @@
-//! Server tasks besides replication: autopilot, session expiry, disk monitoring and ACL maintenance.
+//! Server tasks besides replication: autopilot, session expiry, the scheduler, disk monitoring and ACL maintenance.
 
 pub(crate) mod acl_tasks;
 pub(crate) mod cluster_report;
+pub(crate) mod scheduler;
 pub(crate) mod servers;
 #[cfg(test)]
 mod servers_tests;

@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::scheduler::Scheduler;
 use super::sessions::SessionClock;
 use crate::consensus::{Peer, Server};
 use crate::handle::{
@@ -48,6 +49,7 @@ pub(crate) struct Context {
     pub(crate) platform: Arc<dyn Platform>,
     /// Renews sessions.
     pub(crate) sessions: Arc<SessionClock>,
+    pub(crate) scheduler: Arc<Scheduler>,
 }
 
 /// One server's autopilot. It acts only while that server is the leader.
@@ -372,6 +374,9 @@ impl CommandHandler for AutopilotTask {
                 Ok(OrderReply::Done)
             }
             Order::Renew(session) => Ok(OrderReply::Renewed(self.context.sessions.renew(&session)?)),
+            Order::Heartbeat { node, heartbeat } => {
+                Ok(OrderReply::Plan(self.context.scheduler.heartbeat(&node, *heartbeat).await?))
+            }
             Order::VerifyLogin { .. } | Order::CheckSigningKeys { .. } => {
                 Err(OrderError::Refused("autopilot does not verify logins".to_owned()))
             }
@@ -394,6 +399,7 @@ fn decides(order: &Order) -> bool {
         | Order::Standing { .. }
         | Order::Transfer(_)
         | Order::Renew(_)
+        | Order::Heartbeat { .. }
         | Order::VerifyLogin { .. }
         | Order::CheckSigningKeys { .. } => false,
         Order::Depart { .. } | Order::Retire(_) | Order::Replace { .. } | Order::Want(_) => true,

@@ -55,6 +55,7 @@ async fn server_commands_are_rejected_until_the_whole_log_is_applied() {
         policy: Policy { mode: Mode::Auto, replace_after: PATIENCE },
         begun: None,
         platform: Arc::new(HostPlatform),
+        scheduler: super::scheduler::Scheduler::new(server.clone(), lagging.clone()),
         sessions: SessionClock::new(server.clone(), lagging.clone(), Arc::new(HostPlatform)),
     });
     server.propose(Command::Servers(ServersCommand::Want { servers: 3 })).await.unwrap();

@@ -14,6 +14,7 @@ use crate::consensus::{self, Peer, Server};
 use crate::formation::members;
 use crate::handle::Replica;
 use crate::leader;
+use crate::management::scheduler::{self, Scheduler};
 use crate::management::servers::{self, AutopilotTask};
 use crate::management::sessions::SessionClock;
 use crate::management::storage_check;
@@ -92,6 +93,7 @@ impl RunningServer {
         let told = storage_check::run(name, full, replica.clone(), consensus.clone(), group.stop_token());
         group.start("storage check", told);
         let sessions = SessionClock::new(server.clone(), replica.clone(), platform.clone());
+        let scheduler = Scheduler::new(server.clone(), replica.clone());
         let policy = Policy { mode: settings.replace, replace_after: settings.replace_after };
         let stewardship = AutopilotTask::new(servers::Context {
             server: server.clone(),
@@ -101,6 +103,7 @@ impl RunningServer {
             begun: settings.data_dir.as_deref().and_then(assembly::begun),
             platform: platform.clone(),
             sessions: sessions.clone(),
+            scheduler: scheduler.clone(),
         });
         server.set_steward(&stewardship);
         group.start("servers", stewardship.run(group.stop_token()));
@@ -111,6 +114,12 @@ impl RunningServer {
         };
         let leading = assembly::leading(&server, group);
         group.start("sessions", sessions.run(leading.clone(), group.stop_token()));
+        let context = scheduler::Context {
+            members: gossip.changes(),
+            link: machine.link.clone(),
+            platform: platform.clone(),
+        };
+        group.start("scheduler", scheduler.run(context, leading.clone(), group.stop_token()));
         let prober = gossip.clone();
         let unanswered_for = move || prober.unanswered_for();
         leader::start_with(

@@ -12,6 +12,7 @@ mod operators;
 mod oracle;
 mod plan;
 mod ruin;
+mod scheduling;
 mod slow_disks;
 mod tests;
 mod workload;
@@ -73,6 +74,14 @@ fn in_world(seed: u64, happens: impl AsyncFnOnce(&mut World)) -> u64 {
 /// Runs `happens` in a new world, removes all faults and checks the result. Returns a hash of everything that
 /// happened.
 fn in_world_with(key: Option<&ClusterKey>, seed: u64, happens: impl AsyncFnOnce(&mut World)) -> u64 {
+    simulate(key, seed, async |world| {
+        happens(world).await;
+        world.check_at_the_end().await;
+    })
+}
+
+/// Like [`in_world_with`], without the final checks.
+fn simulate(key: Option<&ClusterKey>, seed: u64, happens: impl AsyncFnOnce(&mut World)) -> u64 {
     let guard = running::begin(seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_time().start_paused(true);
@@ -87,7 +96,6 @@ fn in_world_with(key: Option<&ClusterKey>, seed: u64, happens: impl AsyncFnOnce(
         }
         world.begin().await;
         happens(&mut world).await;
-        world.check_at_the_end().await;
     });
     drop(runtime);
     let hash = running::hash();

@@ -136,6 +136,10 @@ impl Users {
         self.inner.lock().access = access;
     }
 
+    pub(super) fn access(&self, machine: usize) -> Option<Access> {
+        self.inner.lock().access.get(machine)?.clone()
+    }
+
     /// Stops the users from starting new requests.
     pub(super) fn stop(&self) {
         self.inner.lock().stop = true;

@@ -93,6 +93,7 @@ metrics! { Counter, COUNTERS:
     RAFT_APPLY          "raft.apply"              "Writes that this leader applied.";
     RAFT_CANDIDATE      "raft.state.candidate"    "Elections in which this server was a candidate.";
     RAFT_LEADER         "raft.state.leader"       "Elections that this server won.";
+    SCHEDULER_MOVES     "scheduler.moves"         "Units that this leader moved to another machine.";
     RPC_ACCEPT          "rpc.accept_conn"         "RPC connections that other agents opened.";
     RPC_REQUEST         "rpc.request"             "RPC requests from other agents.";
     RPC_QUERY           "rpc.query"               "Read RPC requests from other agents.";

@@ -5,6 +5,9 @@ use corediscover_model::catalog::Catalog;
 use corediscover_model::catalog::tables::config_entries::ConfigEntries;
 use corediscover_model::catalog::tables::sessions::Sessions;
 use corediscover_model::membership::{Member, MemberStatus};
+use corediscover_model::scheduler::Schedule;
+use corediscover_model::scheduler::messages;
+use corediscover_model::scheduler::rows::Presence;
 use corediscover_model::sync::servers::Health;
 use corediscover_model::version::CONSUL_VERSION;
 
@@ -62,6 +65,7 @@ pub(super) async fn gauges(agent: &AgentHandle) -> Vec<Gauge> {
         }
         add_catalog(&mut all, &catalog, &agent.identity.datacenter);
         add_members(&mut all, agent);
+        add_scheduler(&mut all, catalog.table());
     }
     add_states(&mut all, agent);
     all.add("rpc.queries_blocking", "Blocking queries waiting at this agent.", BLOCKING_QUERIES.now());
@@ -91,6 +95,44 @@ fn add_catalog(all: &mut Gauges, catalog: &Catalog, datacenter: &str) {
         all.with("datacenter", datacenter);
     }
     all.add("session_ttl.active", "Sessions with a TTL.", number(sessions));
+}
+
+fn add_scheduler(all: &mut Gauges, table: &Schedule) {
+    use messages::Health::{Failed, Pending, Ready, Refused};
+    if table.machines.is_empty() {
+        return;
+    }
+    let overview = table.overview();
+    let units = || overview.units.values();
+    all.add("scheduler.units", "Units in the scheduler's table.", number(units().count()));
+    let unplaced = units().filter(|unit| unit.excluded.is_some() && unit.current().next().is_none()).count();
+    all.add("scheduler.unplaced", "Units that fit on no machine.", number(unplaced));
+    all.add("scheduler.outage", "1 while more than half of the machines are silent.", overview.outage.into());
+    for (node, machine) in &overview.machines {
+        all.add(
+            "scheduler.online",
+            "1 if the machine sends heartbeats.",
+            (machine.presence == Presence::Online).into(),
+        );
+        all.with("node", node);
+    }
+    let mut counts = std::collections::BTreeMap::new();
+    for (node, copy) in units().flat_map(|unit| &unit.copies) {
+        *counts.entry((node, copy.state.health)).or_default() += 1;
+    }
+    for node in overview.machines.keys() {
+        for (label, health) in
+            [("ready", Ready), ("pending", Pending), ("failed", Failed), ("refused", Refused)]
+        {
+            all.add(
+                "scheduler.copies",
+                "Units by machine and health.",
+                counts.get(&(node, health)).copied().unwrap_or(0),
+            );
+            all.with("node", node);
+            all.with("health", label);
+        }
+    }
 }
 
 fn add_members(all: &mut Gauges, agent: &AgentHandle) {

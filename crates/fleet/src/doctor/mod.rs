@@ -25,6 +25,7 @@ pub mod open_docker;
 pub mod other_cluster;
 pub mod ports;
 pub mod resolver;
+pub mod scheduler;
 pub mod security;
 pub mod token_source;
 pub mod tokens;

@@ -1,35 +1,22 @@
 //! Parses and verifies OpenSSH certificates (see OpenSSH's PROTOCOL.certkeys). A certificate is a key that an
 //! authority has signed for a set of principals and a validity period.
 //!
-//! `ssh_key` decodes the fields, keys and signatures, and `ring` verifies the signatures, except that OpenSSL verifies those
-//! of P-521, which `ring` lacks. `ssh_key::Certificate` is not used, because it rejects certificates that OpenSSH accepts:
+//! `ssh_key::Certificate` is not used, because it rejects certificates that OpenSSH accepts:
 //! those with a key id that is not UTF-8, or with extensions that are unsorted or repeated. We need neither field, so we skip
 //! both.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use openssl::bn::{BigNum, BigNumContext};
-use openssl::ec::{EcGroup, EcKey, EcPoint};
-use openssl::ecdsa::EcdsaSig;
-use openssl::error::ErrorStack;
-use openssl::nid::Nid;
-use ring::digest::{SHA512, digest};
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
-    RSA_PKCS1_2048_8192_SHA512, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
-};
 use ssh_key::certificate::CertType;
 use ssh_key::encoding::{Decode as _, Decoder, Encode as _};
 use ssh_key::public::KeyData;
-use ssh_key::{Algorithm, EcdsaCurve, HashAlg, Signature};
+use ssh_key::{Algorithm, Signature};
 
 use super::patterns::wildcard;
 use super::wire;
 
 /// Suffix that turns a key type into the corresponding certificate type.
 pub const SUFFIX: &str = "-cert-v01@openssh.com";
-/// Length of each of the two integers of a P-521 signature.
-const P521_BYTES: usize = 66;
 
 /// A parsed OpenSSH host or user certificate.
 #[derive(Debug)]
@@ -133,58 +120,8 @@ impl<'a> Certificate<'a> {
     fn is_signed(&self) -> Option<bool> {
         let key = KeyData::decode(&mut Decoder::from_bytes(self.authority).ok()?).ok()?;
         let signature = Signature::decode(&mut Decoder::from_bytes(self.signature).ok()?).ok()?;
-        let made = signature.as_bytes();
-        let verify = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8], made: &[u8]| {
-            UnparsedPublicKey::new(algorithm, key).verify(self.signed, made).is_ok()
-        };
-        match (key, signature.algorithm()) {
-            (KeyData::Ed25519(key), Algorithm::Ed25519) => Some(verify(&ED25519, &key.0, made)),
-            // Without a hash the algorithm is `ssh-rsa`, which uses SHA-1.
-            (KeyData::Rsa(key), Algorithm::Rsa { hash: Some(hash) }) => {
-                let parameters = match hash {
-                    HashAlg::Sha256 => &RSA_PKCS1_2048_8192_SHA256,
-                    HashAlg::Sha512 => &RSA_PKCS1_2048_8192_SHA512,
-                    _ => return None,
-                };
-                let key = RsaPublicKeyComponents { n: key.n().as_bytes(), e: key.e().as_bytes() };
-                Some(key.verify(parameters, self.signed, made).is_ok())
-            }
-            (KeyData::Ecdsa(key), Algorithm::Ecdsa { curve }) if key.curve() == curve => {
-                let (algorithm, length) = match curve {
-                    EcdsaCurve::NistP256 => (&ECDSA_P256_SHA256_FIXED, 32),
-                    EcdsaCurve::NistP384 => (&ECDSA_P384_SHA384_FIXED, 48),
-                    EcdsaCurve::NistP521 => {
-                        return verify_p521(key.as_sec1_bytes(), self.signed, &pair(made, P521_BYTES)?).ok();
-                    }
-                };
-                Some(verify(algorithm, key.as_sec1_bytes(), &pair(made, length)?))
-            }
-            _ => None,
-        }
+        super::signature::verify(&key, &signature, self.signed)
     }
-}
-
-/// Verifies an ECDSA signature with P-521 and SHA-512 (RFC 5656 section 6.2.1). `integers` comes from [`pair`].
-fn verify_p521(point: &[u8], message: &[u8], integers: &[u8]) -> Result<bool, ErrorStack> {
-    let group = EcGroup::from_curve_name(Nid::SECP521R1)?;
-    let mut context = BigNumContext::new()?;
-    let point = EcPoint::from_bytes(&group, point, &mut context)?;
-    let key = EcKey::from_public_key(&group, &point)?;
-    key.check_key()?;
-    let (r, s) = integers.split_at(P521_BYTES);
-    let signature = EcdsaSig::from_private_components(BigNum::from_slice(r)?, BigNum::from_slice(s)?)?;
-    signature.verify(digest(&SHA512, message).as_ref(), &key)
-}
-
-/// Converts an ECDSA signature to its two integers, each padded to `length` bytes.
-fn pair(made: &[u8], length: usize) -> Option<Vec<u8>> {
-    let mut decoder = Decoder::from_bytes(made).ok()?;
-    let mut bytes = vec![0; 2 * length];
-    for number in bytes.chunks_mut(length) {
-        // This pads the number with leading zeros.
-        decoder.read_mpint_bytes(number).ok()?;
-    }
-    Some(bytes)
 }
 
 /// Decodes the key or certificate in a `.pub` file.

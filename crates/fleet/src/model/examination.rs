@@ -1,10 +1,14 @@
 //! Merges the reports of all machines for `fleet doctor`, and compares their clocks.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde::Serialize;
 use serde_json::Value;
 
+use super::requirements::Requirements;
+use super::schedule::Candidate;
+use super::shell::command_line;
 use crate::doctor::{Finding, Level};
 
 /// Maximum tolerated clock skew, in seconds. Clocks are read in whole seconds, and responses take time.
@@ -83,6 +87,35 @@ fn different_clocks(clocks: &[(String, Clock)]) -> Vec<Common> {
         }
     };
     differs.map(finding).collect()
+}
+
+/// Reports the units that were started over SSH on several machines although they are not global.
+pub fn duplicates(machines: &[Candidate<'_>]) -> Vec<Common> {
+    let mut holders: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for machine in machines {
+        for unit in machine.survey.units.iter().filter(|unit| unit.state() == "launched") {
+            if !Requirements::read(&unit.name, &unit.text).is_ok_and(|rules| rules.global) {
+                holders.entry(&unit.name).or_default().push(machine.name.to_owned());
+            }
+        }
+    }
+    let finding = |(unit, machines): (&str, Vec<String>)| Common {
+        finding: Finding::warning(
+            format!("{unit} runs on {} machines", machines.len()),
+            "it was started again while its first machine was not in the list; `fleet up --scheduler` prevents this",
+            command_line(&[
+                "corediscover",
+                "fleet",
+                "--no-scheduler",
+                "--machines",
+                &machines[1..].join(","),
+                "destroy",
+                unit,
+            ]),
+        ),
+        machines,
+    };
+    holders.into_iter().filter(|(_, machines)| machines.len() > 1).map(finding).collect()
 }
 
 /// Formats the findings for the terminal, each with the names of its machines.

@@ -15,14 +15,16 @@ pub mod overview;
 pub mod patterns;
 pub mod placement;
 pub mod purge;
-pub mod requirements;
 pub mod route;
 pub mod schedule;
+pub mod scheduled;
 pub mod securing;
 pub mod settings;
+pub mod signature;
 pub mod ssh_config;
 pub mod survey;
 pub mod tables;
 mod wire;
 
+pub use corediscover_model::scheduler::requirements;
 pub use corediscover_model::shell;

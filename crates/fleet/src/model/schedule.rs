@@ -1,5 +1,6 @@
 //! Chooses machines for several units that are started together.
 
+pub use corediscover_model::unit_name::is_template;
 use corediscover_provision::model::lint::unit_name_fault;
 
 use super::machines::Metadata;
@@ -127,11 +128,6 @@ impl Schedule<'_> {
         }
         place(&unit.name, &unit.asks, &hosts).map(|number| vec![number]).map_err(|error| error.to_string())
     }
-}
-
-/// Whether the unit is a template, which cannot run itself.
-pub fn is_template(name: &str) -> bool {
-    name.contains("@.")
 }
 
 /// Returns the full name of a unit. As in fleetctl, a name without a type is a service, and only the last

@@ -4,6 +4,7 @@ use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{InForce, VARIABLE};
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::reboot::REBOOT;
+use corediscover_provision::model::scheduler::SCHEDULER;
 use corediscover_provision::model::spec_file;
 use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::units::RESOLVED;
@@ -18,7 +19,7 @@ echo '=== unit'; systemctl cat corediscover-agent.service 2>/dev/null
 echo; echo '=== settings'; cat /etc/corediscover/corediscover.yaml 2>/dev/null
 echo; echo '=== systemd'; systemctl --version 2>/dev/null
 echo '=== running'
-for unit in registrator resolved proxy template reboot; do
+for unit in registrator resolved proxy template reboot scheduler; do
   unit=corediscover-$unit.service
   case $(systemctl show --property=ActiveState -- $unit) in
     *ActiveState=active* | *ActiveState=activating* | *ActiveState=failed*) echo $unit ;;
@@ -27,7 +28,7 @@ done
 exit 0";
 
 /// Units that are only API clients of the agent.
-const ASKING: [&str; 3] = [PROXY, TEMPLATE, REBOOT];
+const ASKING: [&str; 4] = [PROXY, TEMPLATE, REBOOT, SCHEDULER];
 
 /// Flags that show that an agent has its own configuration files.
 const OWN_FILES: [&str; 3] = ["config-dir", "config-file", "hcl"];

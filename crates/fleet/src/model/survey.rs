@@ -7,11 +7,10 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use corediscover_model::text;
-use corediscover_model::unit_file::unit_options;
+pub use corediscover_model::unit_file::hash;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::spec_file;
 use corediscover_provision::model::units::AGENT;
-use ring::digest;
 
 use super::formation::flag_in_unit;
 
@@ -41,7 +40,7 @@ describe() {
   systemctl show --property=LoadState,ActiveState,SubState -- "$2"
   echo end
 }
-for unit in packages install agent registrator containers resolved proxy template reboot tokens; do
+for unit in packages install agent registrator containers resolved proxy template reboot tokens scheduler; do
   unit=corediscover-$unit.service
   [ -e "/var/lib/corediscover-fleet/units/$unit" ] && continue
   for folder in /etc /run /usr/lib /lib; do
@@ -49,6 +48,12 @@ for unit in packages install agent registrator containers resolved proxy templat
     describe own "$unit" launched "$folder/systemd/system/$unit"
     break
   done
+done
+[ -d /var/lib/corediscover-scheduler ] && echo 'scheduler yes'
+for marker in /run/systemd/system/*.d/corediscover-scheduler.conf; do
+  file=${marker%.d/*}
+  # The content is left out, because the executor may replace the file while it is read.
+  [ -e "$file" ] && describe scheduled "${file##*/}" launched /dev/null
 done
 settings=/etc/corediscover/corediscover.yaml
 if [ -r $settings ] && grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf; then
@@ -140,25 +145,6 @@ impl UnitRecord {
     }
 }
 
-/// Returns the hex-encoded SHA-1 of a unit file's options. Comments and blank lines do not affect it.
-pub fn hash(text: &str) -> String {
-    let mut said: Vec<String> = Vec::new();
-    let mut section = None;
-    for option in unit_options(text) {
-        if section.as_ref() != Some(&option.section) {
-            said.extend(section.is_some().then(String::new));
-            said.push(format!("[{}]", option.section));
-            section = Some(option.section);
-        }
-        said.push(format!("{}={}", option.key, option.value));
-    }
-    // Adds a trailing newline.
-    said.push(String::new());
-    let said = said.join("\n");
-    let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, said.as_bytes());
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The state of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
@@ -177,6 +163,10 @@ pub struct Survey {
     /// corediscover's own units, in start order. fleet lists and reads them, but does not schedule or change
     /// them.
     pub own: Vec<UnitRecord>,
+    /// Whether the scheduler's executor has run on the machine.
+    pub has_scheduler: bool,
+    /// The units that the scheduler has installed.
+    pub scheduled: Vec<UnitRecord>,
     /// The settings file that the agent's unit names. It takes precedence over the unit's flags.
     pub settings: Draft,
 }
@@ -184,7 +174,7 @@ pub struct Survey {
 impl Survey {
     /// All units that can be listed and read.
     pub fn all_units(&self) -> impl Iterator<Item = &UnitRecord> {
-        self.units.iter().chain(&self.own)
+        self.units.iter().chain(&self.own).chain(&self.scheduled)
     }
 
     /// The name of the machine's agent in its cluster, according to its unit.
@@ -226,9 +216,14 @@ pub fn parse(answer: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
                 survey.reached_at = address.and_then(|word| word.parse().ok());
             }
             "systemd" => survey.systemd = true,
-            "unit" | "own" => {
+            "scheduler" => survey.has_scheduler = true,
+            "unit" | "own" | "scheduled" => {
                 let (unit, after) = parse_unit(value, rest).ok_or_else(|| SurveyError(line.clone()))?;
-                let units = if key == "own" { &mut survey.own } else { &mut survey.units };
+                let units = match key {
+                    "own" => &mut survey.own,
+                    "scheduled" => &mut survey.scheduled,
+                    _ => &mut survey.units,
+                };
                 units.push(unit);
                 rest = after;
             }

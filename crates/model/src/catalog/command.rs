@@ -235,4 +235,7 @@ pub enum CatalogError {
     /// A token, policy or role command was rejected.
     #[error(transparent)]
     Acl(#[from] AclError),
+    /// A change to the scheduler's table was rejected.
+    #[error(transparent)]
+    Schedule(#[from] crate::scheduler::change::ChangeError),
 }

@@ -11,6 +11,8 @@ use super::tables::acl::{AclQuery, AclRow, AclTokens, Authorization, TokenChange
 use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, ResolveToken};
+use crate::scheduler::Schedule;
+use crate::scheduler::overview::{ScheduleQuery, ScheduleRows};
 
 /// Size limit for the response to [`ServerQuery::Together`]. No more results are added once their values
 /// reach this many bytes.
@@ -42,6 +44,8 @@ pub enum ServerQuery {
     Acl(AclQuery),
     /// A read for API requests, which is served only if the tokens of all of them are unchanged.
     Authorized(Vec<Authorization>, Box<ServerQuery>),
+    /// The scheduler's table. Requires protocol 6.
+    Schedule(ScheduleQuery),
 }
 
 /// The data that a blocking read waits for.
@@ -80,6 +84,8 @@ pub enum ServerRows {
     Acl(Vec<AclRow>),
     /// The refusal of a [`ServerQuery::Authorized`].
     TokenChanged(TokenChanged),
+    /// Response to [`ServerQuery::Schedule`].
+    Schedule(ScheduleRows),
 }
 
 /// The rows that a read found, and the index that a blocking query waits on.
@@ -98,6 +104,7 @@ impl ServerQuery {
             Self::Keys(KvQuery::List { prefix } | KvQuery::Keys { prefix, .. }) => Awaited::KeyPrefix(prefix),
             Self::Readable { query, .. } | Self::Authorized(_, query) => query.awaited(),
             Self::Acl(query) => Awaited::Table(query.table()),
+            Self::Schedule(_) => Awaited::Table(Schedule::NAME),
             // These queries never block.
             Self::WhoIs(_) => Awaited::Table(AclTokens::NAME),
             Self::Locks | Self::Txn(_) | Self::Snapshot | Self::Together(_) => Awaited::KeyPrefix(""),
@@ -188,6 +195,10 @@ impl Catalog {
             ServerQuery::WhoIs(asked) => {
                 let identity = self.who_is(asked).map(Box::new);
                 ServerAnswer { index: self.acl_index(), rows: ServerRows::Identity(identity) }
+            }
+            ServerQuery::Schedule(query) => {
+                let rows = ServerRows::Schedule(self.table::<Schedule>().query(query));
+                ServerAnswer { index: self.table_index::<Schedule>(), rows }
             }
             ServerQuery::Acl(query) => {
                 let (index, rows) = self.acl_query(query);

@@ -247,6 +247,7 @@ impl Catalog {
         table.nomination = None;
         let mut successor = Self { cluster: Some(cluster), servers: Arc::new(table), ..self.clone() };
         successor.end_all_sessions();
+        successor.recover_schedule();
         successor
     }
 

@@ -113,6 +113,7 @@ mod tests {
         "RestrictAddressFamilies=",
         "RuntimeDirectory=",
         "RuntimeDirectoryMode=",
+        "WatchdogSec=",
         "StartLimitInterval=",
         "SuccessExitStatus=",
         "SupplementaryGroups=",

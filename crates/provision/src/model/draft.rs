@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use corediscover_model::names::Datacenter;
+use corediscover_model::scheduler::signer::Signer;
 
 use super::binary::Binary;
 use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
@@ -33,6 +34,10 @@ pub struct Draft {
     pub fleet: Option<bool>,
     /// Whether the machines run the reverse proxy.
     pub proxy: Option<bool>,
+    /// Whether the machines run the units that the scheduler assigns to them.
+    pub scheduler: Option<bool>,
+    /// The keys that may sign those units at first.
+    pub signers: Vec<Signer>,
     /// How the machines get the binary.
     pub binary: Option<Binary>,
     pub datacenter: Option<Datacenter>,
@@ -75,6 +80,8 @@ impl Draft {
             join,
             fleet: self.fleet.or(below.fleet),
             proxy: self.proxy.or(below.proxy),
+            scheduler: self.scheduler.or(below.scheduler),
+            signers: if self.signers.is_empty() { below.signers } else { self.signers },
             binary: self.binary.or(below.binary),
             datacenter: self.datacenter.or(below.datacenter),
             domain: self.domain.or(below.domain),
@@ -94,7 +101,15 @@ impl Draft {
     pub fn into_spec(self, format: Format) -> Result<Spec, SpecError> {
         let etcd = Etcd::new(self.etcd, self.discovery, self.join, self.etcd_files)?;
         let secure = self.secure.unwrap_or_default();
-        let is_usual = !secure && format == Format::CloudConfig && matches!(etcd, Etcd::Local { .. });
+        let scheduler = self.scheduler.unwrap_or_default();
+        if scheduler && format == Format::Compose {
+            return Err(SpecError::SchedulerInContainer);
+        }
+        if scheduler == self.signers.is_empty() && self.scheduler != Some(false) {
+            return Err(SpecError::SchedulerSigners);
+        }
+        let is_usual =
+            !secure && !scheduler && format == Format::CloudConfig && matches!(etcd, Etcd::Local { .. });
         let fleet = format.has_fleet() && self.fleet.unwrap_or(is_usual);
         if matches!(etcd, Etcd::Absent { .. }) {
             if fleet {
@@ -137,6 +152,8 @@ impl Draft {
             key: None,
             fleet,
             proxy,
+            scheduler,
+            signers: self.signers,
             binary,
             datacenter: self.datacenter.unwrap_or_default(),
             domain: self.domain.unwrap_or_default(),

@@ -115,6 +115,7 @@ const REASONS: &[(&str, &str)] = &[
     ),
     ("Environment=COREDISCOVER_USER=", "the process switches to this user before it does anything else"),
     ("SystemCallFilter=~a", "system calls that the program does not need"),
+    ("WatchdogSec=", "if the executor hangs, systemd kills it and stops the exclusive units"),
     ("RuntimeDirectory=", "a directory that only this unit can read, removed when the unit stops"),
     ("ExecStartPre=+", "runs as root, because the unit's own user is not allowed to read the etcd files"),
     (

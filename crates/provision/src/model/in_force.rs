@@ -12,6 +12,7 @@ use super::draft::Draft;
 use super::proxy::PROXY;
 use super::reboot::REBOOT;
 use super::resolved::serves_containers;
+use super::scheduler::SCHEDULER;
 use super::spec::{DnsPort, Domain, Spec};
 use super::template::TEMPLATE;
 use super::units::{AGENT, REGISTRATOR, RESOLVED};
@@ -26,7 +27,11 @@ pub const VARIABLE: &str = "COREDISCOVER_SETTINGS";
 /// Name of the drop-in that sets the variable for a unit.
 pub const DROP_IN: &str = "corediscover-settings.conf";
 /// The units that read the file.
-pub const READERS: [&str; 6] = [AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, REBOOT];
+pub const READING_UNITS: &[&str] = &[AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, REBOOT, SCHEDULER];
+
+// The units of release 0.2, for compatibility. The length is part of the type.
+#[doc(hidden)]
+pub const READERS: [&str; 6] = *READING_UNITS.first_chunk().expect("no unit is ever removed from the list");
 
 /// The settings that can be changed by restarting the units. All other settings of a spec only apply during
 /// provisioning.
@@ -129,6 +134,8 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("secure", draft.secure.is_some()),
         ("fleet", draft.fleet.is_some()),
         ("proxy", draft.proxy.is_some()),
+        ("scheduler", draft.scheduler.is_some()),
+        ("signers", !draft.signers.is_empty()),
         ("binary", draft.binary.is_some()),
         ("datacenter", draft.datacenter.is_some()),
         ("advertise", draft.advertise.is_some()),

@@ -24,6 +24,7 @@ pub mod proxy;
 pub mod reboot;
 pub mod render;
 pub mod resolved;
+pub mod scheduler;
 pub mod served;
 pub mod shell;
 pub mod spec;

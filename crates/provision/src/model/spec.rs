@@ -11,6 +11,7 @@ use corediscover_model::architecture::{Architecture, UnknownArchitecture};
 use corediscover_model::key_ring::ClusterKey;
 pub use corediscover_model::names::DOMAIN_BYTES_MAX;
 use corediscover_model::names::{DNS_LABEL_BYTES_MAX, Datacenter, NameError};
+use corediscover_model::scheduler::signer::Signer;
 use corediscover_model::sync::servers::SERVERS_MAX;
 use corediscover_resolver::model::STANDARD_PORT;
 
@@ -113,6 +114,15 @@ pub enum SpecError {
          /usr/local/bin/ && corediscover proxy`"
     )]
     ProxyInContainer,
+    #[error(
+        "the scheduler needs systemd, so it cannot run in a container: omit --scheduler (or `scheduler` in the spec file)"
+    )]
+    SchedulerInContainer,
+    #[error(
+        "the scheduler runs only signed units: pass both --scheduler and --signer ~/.ssh/id_ed25519.pub, or set both \
+         `scheduler` and `signers` in the spec file"
+    )]
+    SchedulerSigners,
     /// The binary is part of this output.
     #[error("a system extension already contains the binary at {0}: do not specify a source for the binary")]
     HoldsBinary(&'static str),
@@ -347,6 +357,10 @@ pub struct Spec {
     pub fleet: bool,
     /// Whether the machines run the reverse proxy.
     pub proxy: bool,
+    /// Whether the machines run the units that the scheduler assigns to them.
+    pub scheduler: bool,
+    /// The keys that may sign those units at first.
+    pub signers: Vec<Signer>,
     /// How the machines get the binary.
     pub binary: Binary,
     pub datacenter: Datacenter,
@@ -419,6 +433,8 @@ impl Default for Spec {
             key: None,
             fleet: true,
             proxy: false,
+            scheduler: false,
+            signers: Vec::new(),
             binary: Binary::default(),
             datacenter: Datacenter::default(),
             domain: Domain::default(),

@@ -18,7 +18,7 @@ use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 /// Maximum size of a spec file in bytes. Valid files are far smaller.
 pub const SPEC_FILE_BYTES_MAX: usize = 64 << 10;
 /// All keys, in the order in which [`print`] writes them.
-const NAMES: [&str; 20] = [
+const NAMES: [&str; 22] = [
     "servers",
     "etcd",
     "etcd_ca",
@@ -31,6 +31,8 @@ const NAMES: [&str; 20] = [
     "secure",
     "fleet",
     "proxy",
+    "scheduler",
+    "signers",
     "binary",
     "datacenter",
     "domain",
@@ -141,6 +143,8 @@ fn set(draft: &mut Draft, name: &str, value: &Node) -> Option<Result<(), SpecFil
         "secure" => truth(value, &mut draft.secure),
         "fleet" => truth(value, &mut draft.fleet),
         "proxy" => truth(value, &mut draft.proxy),
+        "scheduler" => truth(value, &mut draft.scheduler),
+        "signers" => many(value, &mut draft.signers),
         "binary" => binary(value, &mut draft.binary),
         "datacenter" => one(value, &mut draft.datacenter),
         "domain" => one(value, &mut draft.domain),
@@ -235,6 +239,8 @@ struct Values {
     secure: bool,
     fleet: bool,
     proxy: bool,
+    scheduler: bool,
+    signers: Vec<String>,
     binary: Vec<String>,
     /// Whether to write `binary` as a list.
     per_architecture: bool,
@@ -282,6 +288,8 @@ pub fn print(spec: &Spec, format: Format) -> Result<String, RenderError> {
             secure: spec.secure,
             fleet: spec.fleet,
             proxy: spec.proxy,
+            scheduler: spec.scheduler,
+            signers: spec.signers.iter().map(ToString::to_string).collect(),
             binary: spec.binary.entries(),
             per_architecture: matches!(spec.binary, Binary::PerArchitecture(_)),
             datacenter: spec.datacenter.to_string(),

@@ -67,7 +67,7 @@ CONSUL_HTTP_TOKEN='' CONSUL_HTTP_TOKEN_FILE='' /opt/bin/corediscover info 2>&1 |
 pid=$(systemctl show --property=MainPID corediscover-agent.service | cut -d= -f2)
 [ "${pid:-0}" -gt 0 ] && ! [ "/proc/$pid/exe" -ef /opt/bin/corediscover ] && echo stale
 # The other units may run a binary from another package, which we must not replace.
-for unit in registrator proxy template reboot tokens; do
+for unit in registrator proxy template reboot tokens scheduler; do
   pid=$(systemctl show --property=MainPID "corediscover-$unit.service" | cut -d= -f2)
   case $(readlink "/proc/${pid:-0}/exe") in */opt/bin/corediscover' (deleted)') echo stale ;; esac
 done

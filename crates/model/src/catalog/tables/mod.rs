@@ -10,6 +10,7 @@ pub mod coordinates;
 pub mod prepared_queries;
 pub mod reboot_lock;
 pub mod restoring;
+pub mod schedule;
 pub mod sessions;
 
 use std::fmt;
@@ -25,6 +26,7 @@ use self::coordinates::Coordinates;
 use self::prepared_queries::PreparedQueries;
 use self::reboot_lock::RebootLock;
 use self::restoring::Restoring;
+use self::schedule::Schedule;
 use self::sessions::Sessions;
 use super::change::Changes;
 use super::command::{CatalogError, Reply};
@@ -310,4 +312,5 @@ tables! {
     acl_security: AclSecurity,
     acl_machines: AclMachines,
     acl_revisions: AclRevisions,
+    schedule: Schedule,
 }

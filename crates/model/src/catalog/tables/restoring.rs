@@ -120,6 +120,8 @@ impl Catalog {
         saved.tables.reboot_lock = self.tables.reboot_lock.clone();
         saved.tables.acl_enforcement = self.tables.acl_enforcement.clone();
         saved.tables.acl_security = self.tables.acl_security.clone();
+        let rows = self.tables.schedule.rows.restored(std::mem::take(&mut saved.tables.schedule.rows));
+        saved.tables.schedule = Indexed { index: if rows.epoch == 0 { 0 } else { self.index }, rows };
         saved.tables.sessions.rows.count_anew();
         let (cluster, servers) = (self.cluster.clone(), self.servers.clone());
         *self = Self { index: self.index, protocol: self.protocol, cluster, servers, ..saved };

@@ -6,7 +6,9 @@ use super::{Finding, OPEN_DOCKER, OPEN_DOCKER_FIX, Rule, is_temporary, opens_doc
 /// The keys that fleet accepts in `[X-Fleet]`.
 const FLEET_KEYS: [&str; 6] =
     ["MachineID", "MachineOf", "MachineMetadata", "Conflicts", "Global", "Replaces"];
-/// Names that these keys had in early versions. fleet still reads them.
+/// The key that only corediscover's scheduler has.
+const SCHEDULER_KEY: &str = "Exclusive";
+/// Names that fleet's keys had in early versions. fleet still reads them.
 const OLD_FLEET_KEYS: [(&str, &str); 4] = [
     ("X-ConditionMachineID", "MachineID"),
     ("X-ConditionMachineOf", "MachineOf"),
@@ -103,7 +105,7 @@ fn check_fleet(entries: &[Entry], findings: &mut Vec<Finding>) {
         if let Some((_, new)) = OLD_FLEET_KEYS.iter().find(|(old, _)| *old == key) {
             let reason = format!("`{key}` is the old name of `{new}`");
             findings.push(entry.finding(Rule::OldSyntax, reason, format!("use `{new}`")));
-        } else if !FLEET_KEYS.contains(&key) {
+        } else if !FLEET_KEYS.contains(&key) && key != SCHEDULER_KEY {
             findings.push(entry.finding(
                 Rule::FleetKey,
                 format!("unrecognized requirement in [X-Fleet] section: \"{key}\""),

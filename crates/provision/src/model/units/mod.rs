@@ -10,7 +10,7 @@ use super::directives::Directives;
 use super::etcd::Url;
 use super::render::{RenderError, render};
 use super::spec::{DnsPort, NodeSource, Spec};
-use super::{proxy, reboot, resolved, template, tokens};
+use super::{proxy, reboot, resolved, scheduler, template, tokens};
 
 /// The agent's unit.
 pub const AGENT: &str = "corediscover-agent.service";
@@ -39,6 +39,7 @@ pub const KNOWN: &[&str] = &[
     template::TEMPLATE,
     reboot::REBOOT,
     tokens::TOKENS,
+    scheduler::SCHEDULER,
 ];
 
 // The units of release 0.2, for compatibility. The length is part of the type.
@@ -232,6 +233,7 @@ pub fn packaged_unit_files() -> Result<Vec<UnitFile>, RenderError> {
     files.push(template::unit_file(&spec, Manager::Systemd)?);
     files.push(reboot::unit_file(&spec, Manager::Systemd)?);
     files.push(tokens::unit_file(&spec, Manager::Systemd)?);
+    files.push(scheduler::unit_file(&spec, Manager::Systemd)?);
     Ok(files)
 }
 
@@ -259,6 +261,9 @@ fn all_files(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<Vec<U
     files.push(UnitFile { name: RESOLVED, text: resolved::unit(spec, manager)? });
     if spec.proxy {
         files.push(proxy::unit_file(spec, manager)?);
+    }
+    if spec.scheduler {
+        files.push(scheduler::unit_file(spec, manager)?);
     }
     Ok(files)
 }

@@ -16,6 +16,7 @@ import { overview } from './overview.js';
 import { routes } from './routes.js';
 import { service, services } from './services.js';
 import { sessions } from './sessions.js';
+import { unit, units } from './units.js';
 
 /**
  * Views by the first URL segment, with their navigation entry. A view receives the page's main element, the rest of the
@@ -27,6 +28,8 @@ const VIEWS = {
   service: [service, 'Services'],
   machines: [machines, 'Machines'],
   machine: [machine, 'Machines'],
+  units: [units, 'Units'],
+  unit: [unit, 'Units'],
   routes: [routes, 'Routes'],
   keys: [keys, 'Keys'],
   key: [key, 'Keys'],

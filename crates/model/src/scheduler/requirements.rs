@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use corediscover_model::glob::{glob, is_pattern};
-use corediscover_model::unit_file::unit_options;
-pub use corediscover_model::unit_file::{resolve_specifiers, template_of, words};
+pub use crate::glob::{glob, is_pattern};
+use crate::unit_file::unit_options;
+pub use crate::unit_file::{resolve_specifiers, template_of, words};
 
-use super::machines::Metadata;
+use serde::{Deserialize, Serialize};
+
+use super::Metadata;
 
 /// The requirements of a unit.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct Requirements {
     /// Run on every machine that matches.
     pub global: bool,
@@ -21,8 +24,10 @@ pub struct Requirements {
     pub metadata: BTreeMap<String, BTreeSet<String>>,
     /// Patterns of units that must not be on the same machine.
     pub conflicts: Vec<String>,
-    /// Units that this one would replace in fleet. Only validated here.
+    /// Units whose place this one takes. Only the scheduler applies this.
     pub replaces: Vec<String>,
+    /// Never run twice, even during a partition. Only the scheduler applies this, and fleet does not have it.
+    pub exclusive: bool,
     /// Unknown keys in the section.
     pub unknown: Vec<String>,
 }
@@ -52,6 +57,7 @@ impl Requirements {
             let value = resolve_specifiers(name, &option.value);
             match option.key.as_str() {
                 "Global" => read.global = is_true(&value),
+                "Exclusive" => read.exclusive = is_true(&value),
                 "MachineID" | "X-ConditionMachineID" => read.machine_id = Some(value),
                 "MachineOf" | "X-ConditionMachineOf" => read.machine_of.extend(words(&value)),
                 "Conflicts" | "X-Conflicts" => read.conflicts.extend(words(&value)),
@@ -85,6 +91,7 @@ impl Requirements {
             (self.global && peers, "Global", "Peers"),
             (self.global && replaces, "Global", "Replaces"),
             (conflicts && replaces, "Conflicts", "Replaces"),
+            (self.global && self.exclusive, "Global", "Exclusive"),
         ];
         if let Some((_, one, other)) = excluded.into_iter().find(|(both, ..)| *both) {
             return Err(RequirementsError::Together(one, other));
@@ -117,14 +124,15 @@ impl Requirements {
     }
 }
 
-fn is_true(value: &str) -> bool {
+pub(super) fn is_true(value: &str) -> bool {
     ["true", "yes", "1", "on", "t"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]
 mod tests {
     use super::Requirements;
-    use crate::model::machines::{Metadata, parse_metadata};
+    use crate::scheduler::Metadata;
+    use crate::scheduler::tests::parse_metadata;
 
     fn read(section: &str) -> Requirements {
         Requirements::read("web@1.service", &format!("[Service]\nGlobal=true\n[X-Fleet]\n{section}")).unwrap()
@@ -171,7 +179,7 @@ mod tests {
     #[test]
     fn one_value_of_each_key_has_to_match() {
         let asks = read("MachineMetadata=\"role=web\" \"role=db\" \"disk=ssd\"\n");
-        let check = |metadata: &str| asks.objection("0123abcd", &parse_metadata(metadata).unwrap());
+        let check = |metadata: &str| asks.objection("0123abcd", &parse_metadata(metadata));
         assert_eq!(check("role=web,disk=ssd"), None);
         assert_eq!(check("role=db,disk=ssd,more=1"), None);
         assert_eq!(check("role=web").as_deref(), Some("it does not have the metadata disk=ssd"));

@@ -1,0 +1,138 @@
+//! `/v1/scheduler` for operators, and `/v1/agent/scheduler` for the executor on this machine.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use corediscover_host::runtime::compute;
+use corediscover_model::catalog::tables::Table as _;
+use corediscover_model::catalog::{CatalogError, Command, ServerQuery, ServerRows, TableCommand};
+use corediscover_model::scheduler::change::{Change, check_room};
+use corediscover_model::scheduler::messages::Heartbeat;
+use corediscover_model::scheduler::overview::{NAMES_MAX, ScheduleQuery, ScheduleRows};
+use corediscover_model::scheduler::{Schedule, ScheduleCommand};
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+
+use super::Api;
+use super::error::HttpError;
+use super::request::Request;
+use super::response::{ApiResponse, ReadMeta};
+use crate::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode, ServerRead};
+
+pub(super) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    respond(api, request, ScheduleQuery::Overview).await
+}
+
+/// Returns the signed files of the units in `?name=`.
+pub(super) async fn units(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let names: BTreeSet<String> = request.query.all("name").map(str::to_owned).collect();
+    if !(1..=NAMES_MAX).contains(&names.len()) {
+        return Err(HttpError::Invalid(format!("Select 1 to {NAMES_MAX} units by repeating ?name=")));
+    }
+    respond(api, request, ScheduleQuery::Units(names)).await
+}
+
+pub(super) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    request.write_options(&api.agent.identity)?;
+    let mut changes: Vec<Change> = body(request)?;
+    compute(changes.len() > 1, || changes.iter_mut().try_for_each(Change::prepare))
+        .await
+        .map_err(HttpError::Invalid)?;
+    if let (ScheduleRows::Count(count), _) = read(api, ScheduleQuery::Count, ReadMode::Default, None).await? {
+        check_room(count, &changes).map_err(HttpError::Invalid)?;
+    }
+    propose(api, ScheduleCommand::Change(changes)).await
+}
+
+/// Forwards a heartbeat under this agent's name, so that a caller cannot speak for another machine.
+pub(super) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let identity = &api.agent.identity;
+    let mut heartbeat: Box<Heartbeat> = body(request)?;
+    let report = &mut heartbeat.report;
+    if report.machine_id.is_empty() {
+        return Err(HttpError::invalid("Missing Report.MachineID"));
+    }
+    report.address =
+        identity.listeners.get("serf_lan").map(|bound| SocketAddr::new(identity.advertise, bound.port()));
+    report.metadata =
+        identity.node_meta.clone().into_iter().chain(std::mem::take(&mut report.metadata)).collect();
+    if !is_supported(api) {
+        // An empty change raises the protocol version, or names the servers that prevent it.
+        propose(api, ScheduleCommand::Change(Vec::new())).await?;
+    }
+    match api.agent.consensus.order(Order::Heartbeat { node: identity.node_name.clone(), heartbeat }).await? {
+        OrderReply::Plan(plan) => ApiResponse::value(&plan),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Removes this machine, whose units the caller has stopped.
+pub(super) async fn leave(api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
+    propose(api, ScheduleCommand::Leave { node: api.agent.identity.node_name.clone() }).await
+}
+
+fn body<T: DeserializeOwned>(request: &Request) -> Result<T, HttpError> {
+    serde_json::from_slice(&request.body)
+        .map_err(|error| HttpError::Invalid(format!("Request decode failed: {error}")))
+}
+
+fn is_supported(api: &Api) -> bool {
+    api.agent.replica.load().protocol() >= Schedule::PROTOCOL
+}
+
+fn unexpected() -> HttpError {
+    HttpError::Internal("the server sent the response to another kind of request".to_owned())
+}
+
+async fn propose(api: &Api, command: ScheduleCommand) -> Result<ApiResponse, HttpError> {
+    match api.agent.consensus.propose(Command::Table(TableCommand::Schedule(command))).await {
+        Ok(_) => Ok(ApiResponse::boolean(true)),
+        Err(ProposeError::Rejected(CatalogError::Schedule(error))) => {
+            Ok(ApiResponse::text(StatusCode::CONFLICT, error.to_string()))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn respond(api: &Api, request: &Request, query: ScheduleQuery) -> Result<ApiResponse, HttpError> {
+    let options = request.read_options(&api.agent.identity)?;
+    let blocking = (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait });
+    let (rows, meta) = read(api, query, options.mode, blocking).await?;
+    let response = match rows {
+        ScheduleRows::Overview(overview) => ApiResponse::value(&overview),
+        ScheduleRows::Units(units) => ApiResponse::value(&units),
+        ScheduleRows::Count(count) => ApiResponse::value(&count),
+    };
+    Ok(response?.meta(meta))
+}
+
+async fn read(
+    api: &Api,
+    query: ScheduleQuery,
+    mode: ReadMode,
+    blocking: Option<Blocking>,
+) -> Result<(ScheduleRows, ReadMeta), HttpError> {
+    // Older servers cannot decode the query, and a cluster with such servers has no units.
+    if !is_supported(api) {
+        let freshness = api.agent.consensus.barrier(mode).await?;
+        if let Some(blocking) = blocking {
+            let raised = async {
+                while !is_supported(api) {
+                    let next = api.agent.replica.load().index() + 1;
+                    api.agent.replica.wait_applied(next).await;
+                }
+            };
+            tokio::time::timeout(blocking.wait, raised).await.unwrap_or_default();
+        }
+        if !is_supported(api) {
+            return Ok((
+                Schedule::default().query(&query),
+                ReadMeta { index: 1, freshness, consistency: None },
+            ));
+        }
+    }
+    let (answer, freshness) =
+        api.agent.consensus.read(ServerRead { query: ServerQuery::Schedule(query), mode, blocking }).await?;
+    let ServerRows::Schedule(rows) = answer.rows else { return Err(unexpected()) };
+    Ok((rows, ReadMeta { index: answer.index, freshness, consistency: None }))
+}

@@ -1,0 +1,221 @@
+//! Runs the scheduler while this server is the leader: receives heartbeats, probes silent machines, and writes
+//! the planner's decisions to the log.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corediscover_host::platform::Platform;
+use corediscover_model::catalog::tables::reboot_lock::RebootLock;
+use corediscover_model::catalog::{Command, Listed as _, TableCommand};
+use corediscover_model::membership::{MemberList, MemberStatus};
+use corediscover_model::scheduler::liveness::{Assessment, Liveness, Probe};
+use corediscover_model::scheduler::messages::{Heartbeat, Plan};
+use corediscover_model::scheduler::planner::{Decision, decide};
+use corediscover_model::scheduler::rows::Presence;
+use corediscover_model::scheduler::{FENCE, HEARTBEAT_TIMEOUT, SILENCE_MAX, Schedule, ScheduleCommand};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::consensus::Server;
+use crate::handle::{Consensus as _, NoLeader, OrderError, ProposeError, Replica, Topic};
+use crate::leader::while_leading;
+use crate::rpc::Link;
+use crate::telemetry::SCHEDULER_MOVES;
+
+/// The interval between assessments, and between probes. It is also the timeout of a probe.
+const TICK: Duration = Duration::from_millis(1024);
+/// Debounce delay after a change to the table.
+const SETTLE: Duration = Duration::from_millis(50);
+
+pub(crate) struct Scheduler {
+    server: Server,
+    replica: Arc<Replica>,
+    began: Instant,
+    liveness: Mutex<Liveness>,
+}
+
+/// The parts of the agent that only the background task needs.
+pub(crate) struct Context {
+    pub(crate) members: watch::Receiver<MemberList>,
+    pub(crate) link: Link,
+    pub(crate) platform: Arc<dyn Platform>,
+}
+
+fn log_command(command: ScheduleCommand) -> Command {
+    Command::Table(TableCommand::Schedule(command))
+}
+
+impl Scheduler {
+    pub(crate) fn new(server: Server, replica: Arc<Replica>) -> Arc<Self> {
+        Arc::new(Self { server, replica, began: Instant::now(), liveness: Mutex::default() })
+    }
+
+    /// Renews a machine's lease, and returns its plan unless it has the current one. The caller has confirmed
+    /// that this server is the leader.
+    pub(crate) async fn heartbeat(
+        &self,
+        node: &str,
+        heartbeat: Heartbeat,
+    ) -> Result<Option<Plan>, OrderError> {
+        let (term, now) = (self.server.status().await.term, self.began.elapsed());
+        let (catalog, report) = (self.replica.snapshot(), Arc::new(heartbeat.report));
+        let table = catalog.table::<Schedule>();
+        let known = table.machines.get(node);
+        let continues = {
+            let mut liveness = self.liveness.lock();
+            liveness.enter(term);
+            if known.is_some_and(|old| old.report.machine_id != report.machine_id)
+                && liveness.silence(node, now) < FENCE
+            {
+                return Err(OrderError::Refused(format!(
+                    "a machine with another machine-id has used the name {node}; the name is free {FENCE:?} after its last heartbeat"
+                )));
+            }
+            liveness.heartbeat(node, now) && known.is_some_and(|machine| machine.presence == Presence::Online)
+        };
+        if !continues {
+            self.write(ScheduleCommand::Attend { node: node.to_owned(), report }).await?;
+            self.liveness.lock().confirm(node, now);
+        } else if table.is_news(node, &report) {
+            self.write(ScheduleCommand::Report { node: node.to_owned(), report }).await?;
+        }
+        // Until the planner has seen a new version, it may be assigned to a machine that its rules exclude.
+        let mut changes = self.replica.watch(Topic::Table(Schedule::NAME));
+        let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+        loop {
+            let catalog = self.replica.snapshot();
+            let table = catalog.table::<Schedule>();
+            if !table.unplanned {
+                return Ok((!continues || table.epoch != heartbeat.epoch).then(|| table.plan_for(node)));
+            }
+            tokio::time::timeout_at(deadline, changes.changed()).await.map_err(|_| NoLeader)?;
+        }
+    }
+
+    async fn write(&self, command: ScheduleCommand) -> Result<(), OrderError> {
+        self.server.write_as_leader(log_command(command)).await.map_err(|error| match error {
+            ProposeError::NoLeader(_) | ProposeError::Uncertain(_) => NoLeader.into(),
+            error => OrderError::Refused(error.to_string()),
+        })
+    }
+
+    /// Runs until `stop` is cancelled, and acts only while `leading` is true.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        context: Context,
+        leading: watch::Receiver<bool>,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        let lead = || async {
+            let mut changes = self.replica.watch(Topic::Table(Schedule::NAME));
+            // A cluster without the scheduler needs no timers.
+            while self.replica.load().table::<Schedule>().epoch == 0 {
+                changes.changed().await;
+            }
+            let planning = async {
+                let mut settled = None;
+                loop {
+                    self.plan(&context, &mut settled).await;
+                    if timeout(TICK, changes.changed()).await.is_ok() {
+                        sleep(SETTLE).await;
+                    }
+                }
+            };
+            let probing = async {
+                loop {
+                    tokio::join!(self.probe_silent_machines(&context), sleep(TICK));
+                }
+            };
+            tokio::select! {
+                biased;
+                never = planning => never,
+                never = probing => never,
+            }
+        };
+        stop.run_until_cancelled(while_leading(leading, lead)).await;
+        Ok(())
+    }
+
+    /// Writes the next decision, if there is one. `settled` holds the last inputs that needed none.
+    async fn plan(&self, context: &Context, settled: &mut Option<([u64; 2], Assessment)>) {
+        if !self.server.has_lease().await {
+            return;
+        }
+        // The table is read before the timers, so a heartbeat that the assessment misses changes the epoch.
+        let catalog = self.replica.snapshot();
+        let table = catalog.table::<Schedule>();
+        let term = self.server.status().await.term;
+        let rebooting = catalog.table::<RebootLock>().grant.as_ref().map(|grant| grant.node.as_str());
+        let assessment = {
+            let mut liveness = self.liveness.lock();
+            liveness.enter(term);
+            liveness.assess(table, rebooting, self.began.elapsed())
+        };
+        let inputs = ([catalog.table_index::<Schedule>(), catalog.nodes_index()], assessment);
+        if settled.as_ref() == Some(&inputs) {
+            return;
+        }
+        let time = context.platform.wall_seconds();
+        let Some(decision) = decide(table, &inputs.1, |node| catalog.node(node).is_some(), time) else {
+            *settled = Some(inputs);
+            return;
+        };
+        match self.write(ScheduleCommand::Decide(decision.clone())).await {
+            Ok(()) => log_decision(&decision, table, self.replica.load().table()),
+            Err(error) => tracing::warn!(%error, "cannot write the placement of units, retrying"),
+        }
+    }
+
+    async fn probe_silent_machines(&self, context: &Context) {
+        let (catalog, now) = (self.replica.snapshot(), self.began.elapsed());
+        let silent = catalog.table::<Schedule>().machines.iter().filter(|(node, machine)| {
+            machine.presence != Presence::Dead && self.liveness.lock().silence(node, now) >= SILENCE_MAX / 2
+        });
+        let mut probes = Vec::new();
+        for (node, machine) in silent {
+            probes.push(async move {
+                let found = probe(context, node, machine.report.address).await;
+                self.liveness.lock().probed(node, found);
+            });
+        }
+        join_all(probes).await;
+    }
+}
+
+/// Distinguishes a machine whose agent or executor has stopped from one that is lost.
+async fn probe(context: &Context, node: &str, address: Option<SocketAddr>) -> Probe {
+    if context.members.borrow().get(node).is_some_and(|member| member.status == MemberStatus::Alive) {
+        return Probe::AgentAlive;
+    }
+    let Some(address) = address else { return Probe::Nothing };
+    match timeout(TICK, context.link.network.connect(context.link.from, address)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Probe::PortClosed,
+        _ => Probe::Nothing,
+    }
+}
+
+/// Logs the parts of a decision that have taken effect.
+fn log_decision(decision: &Decision, before: &Schedule, after: &Schedule) {
+    for (node, presence) in &decision.machines {
+        if let Some(machine) = after.machines.get(node).filter(|machine| Some(machine.presence) == *presence)
+        {
+            tracing::warn!(
+                node,
+                state = machine.presence.word(),
+                "a machine sends no heartbeats to the scheduler"
+            );
+        }
+    }
+    for name in decision.placements.keys() {
+        let [old, new] = [before, after].map(|table| table.placements.get(name)?.moves.last());
+        if let Some(entry) = new.filter(|_| new != old) {
+            SCHEDULER_MOVES.add(entry.to.is_some().into());
+            tracing::info!("{name} {entry}");
+        }
+    }
+}

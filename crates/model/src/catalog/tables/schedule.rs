@@ -1,0 +1,206 @@
+//! The scheduler's table: units, machines, and the assignments between them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::{Applied, Holder, Table, pairs};
+use crate::catalog::{Catalog, CatalogError, Changes, Reply};
+use crate::scheduler::GRACE;
+use crate::scheduler::change::Change;
+use crate::scheduler::messages::{Assignment, Plan, Report};
+use crate::scheduler::rows::{Machine, Placement, Presence, Role, Unit};
+
+/// More epochs than the log entries that a recovery can lose.
+const RECOVERY_EPOCHS: u64 = 1 << 24;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Schedule {
+    /// The cluster id that signatures cover. Unlike the catalog's id, it survives `operator recover`.
+    pub cluster: String,
+    /// Increases with every change that can invalidate a decision of the leader.
+    pub epoch: u64,
+    /// Whether the leader has yet to react to an operator's change.
+    pub unplanned: bool,
+    pub grace_seconds: Option<u64>,
+    #[serde(with = "pairs")]
+    pub units: OrdMap<String, Arc<Unit>>,
+    /// By node name. A row outlives its node, because clients leave the cluster whenever their agent stops.
+    #[serde(with = "pairs")]
+    pub machines: OrdMap<String, Machine>,
+    /// By unit name.
+    #[serde(with = "pairs")]
+    pub placements: OrdMap<String, Arc<Placement>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScheduleCommand {
+    /// Applies all of an operator's changes, or none.
+    Change(Vec<Change>),
+    /// Begins a machine's lease. It invalidates all decisions that assumed the machine to be silent.
+    Attend {
+        node: String,
+        report: Arc<Report>,
+    },
+    Report {
+        node: String,
+        report: Arc<Report>,
+    },
+    /// Removes a machine that has stopped all its units.
+    Leave {
+        node: String,
+    },
+    Decide(Decision),
+}
+
+/// The rows that the leader changes. `None` removes a row.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Decision {
+    /// The epoch on which the decision is based. In any other epoch it has no effect.
+    pub epoch: u64,
+    pub machines: BTreeMap<String, Option<Presence>>,
+    pub placements: BTreeMap<String, Option<Arc<Placement>>>,
+}
+
+impl fmt::Display for ScheduleCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Change(changes) => write!(f, "{} changes", changes.len()),
+            Self::Attend { node, .. } => write!(f, "lease for {node}"),
+            Self::Report { node, .. } => write!(f, "report of {node}"),
+            Self::Leave { node } => write!(f, "remove {node}"),
+            Self::Decide(decision) => write!(f, "decision in epoch {}", decision.epoch),
+        }
+    }
+}
+
+impl Schedule {
+    pub fn grace(&self) -> Duration {
+        self.grace_seconds.map_or(GRACE, Duration::from_secs)
+    }
+
+    /// The assignments of one machine.
+    pub fn plan_for(&self, node: &str) -> Plan {
+        let assignment = |(name, placement): (&String, &Arc<Placement>)| {
+            let slot = placement.slots.get(node).filter(|slot| slot.role != Role::Released)?;
+            let Unit { signed, desired, restarts, held, .. } = &**self.units.get(name)?;
+            let held = held.contains(node) || slot.role == Role::Outgoing;
+            Some(Assignment {
+                unit: signed.clone(),
+                desired: *desired,
+                token: slot.token,
+                restarts: *restarts,
+                held,
+            })
+        };
+        let units = self.placements.iter().filter_map(assignment).collect();
+        Plan { cluster: self.cluster.clone(), epoch: self.epoch, units }
+    }
+
+    /// Whether a report has to be written to the log. Its epoch alone matters only if it confirms a release.
+    pub fn is_news(&self, node: &str, report: &Report) -> bool {
+        let Some(Machine { report: stored, .. }) = self.machines.get(node) else { return true };
+        let mut slots = self.placements.values().filter_map(|placement| placement.slots.get(node));
+        Report { epoch: stored.epoch, ..report.clone() } != **stored
+            || (report.epoch > stored.epoch
+                && slots.any(|slot| slot.role == Role::Released && slot.released > stored.epoch))
+    }
+
+    /// The table after a snapshot restore. A cluster that has units keeps them: its machines would refuse older
+    /// versions, and old assignments could start a second copy of an exclusive unit.
+    pub(super) fn restored(&self, mut saved: Self) -> Self {
+        if !self.units.is_empty() || !self.placements.is_empty() || saved.units.is_empty() {
+            return self.clone();
+        }
+        saved.epoch = saved.epoch.max(self.epoch);
+        saved.unplanned = true;
+        saved.machines.extend(self.machines.clone());
+        saved.skip_lost_epochs();
+        saved
+    }
+
+    /// Keeps fencing tokens increasing after log entries may have been lost.
+    fn skip_lost_epochs(&mut self) {
+        if self.epoch > 0 {
+            self.epoch = self.epoch.min(u64::MAX / 2) + RECOVERY_EPOCHS;
+        }
+    }
+
+    fn decide(&mut self, decision: &Decision) {
+        for (node, presence) in &decision.machines {
+            match (self.machines.get_mut(node), presence) {
+                (Some(machine), Some(presence)) => machine.presence = *presence,
+                _ => drop(self.machines.remove(node)),
+            }
+        }
+        for (name, placement) in &decision.placements {
+            match placement {
+                Some(placement) => self.placements.insert(name.clone(), placement.clone()),
+                None => self.placements.remove(name),
+            };
+        }
+        self.unplanned = false;
+    }
+}
+
+impl Table for Schedule {
+    type Command = ScheduleCommand;
+
+    // Unit files can contain secrets, so a client receives only those of its own machine.
+    const HOLDER: Holder = Holder::Servers;
+    const PROTOCOL: u32 = 6;
+
+    fn apply(
+        &mut self,
+        command: &ScheduleCommand,
+        catalog: &mut Catalog,
+        _changes: &mut Changes,
+    ) -> Result<Applied, CatalogError> {
+        let applied = |changed| Ok(Applied { reply: Reply::Bool(changed), changed });
+        match command {
+            ScheduleCommand::Change(changes) => {
+                let mut next = self.clone();
+                changes.iter().try_for_each(|change| next.change(change))?;
+                if next == *self {
+                    return applied(false);
+                }
+                *self = Self { unplanned: true, ..next };
+            }
+            ScheduleCommand::Attend { node, report } => {
+                if self.cluster.is_empty() {
+                    self.cluster = catalog.cluster().map(ToString::to_string).unwrap_or_default();
+                }
+                let machine = self.machines.entry(node.clone()).or_default();
+                (machine.presence, machine.report) = (Presence::Online, report.clone());
+            }
+            ScheduleCommand::Report { node, report } => {
+                // The epoch stays the same, or frequent reports could keep all decisions from taking effect.
+                let machine = self.machines.get_mut(node).filter(|machine| machine.report != *report);
+                return applied(machine.map(|machine| machine.report = report.clone()).is_some());
+            }
+            ScheduleCommand::Leave { node } => {
+                if self.machines.remove(node).is_none() {
+                    return applied(false);
+                }
+                self.unplanned = true;
+            }
+            ScheduleCommand::Decide(decision) if decision.epoch == self.epoch => self.decide(decision),
+            ScheduleCommand::Decide(_) => return applied(false),
+        }
+        self.epoch += 1;
+        applied(true)
+    }
+}
+
+impl Catalog {
+    /// Prepares the table for the successor of a cluster that has lost its quorum.
+    pub(in crate::catalog) fn recover_schedule(&mut self) {
+        self.tables.schedule.rows.skip_lost_epochs();
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds the problems of machines and units that `status`, `doctor` and the web UI report.
+
+use super::messages::Health;
+use super::overview::{Alarm, Overview};
+use super::rows::Presence;
+use crate::shell::{command_line, quote};
+
+fn alarm(message: String, cause: &str, fix: String) -> Alarm {
+    Alarm { message, cause: cause.to_owned(), fix }
+}
+
+fn fleet(command: &str, name: &str) -> String {
+    format!("corediscover fleet {command} {}", quote(name))
+}
+
+pub(super) fn of(overview: &Overview) -> Vec<Alarm> {
+    let mut alarms = Vec::new();
+    if overview.outage {
+        let silent = overview.machines.iter().filter(|(_, machine)| machine.presence != Presence::Online);
+        let nodes: Vec<&str> = silent.map(|(node, _)| node.as_str()).collect();
+        alarms.push(alarm(
+            "the scheduler has suspended rescheduling".to_owned(),
+            "more than half of the machines do not respond, which may be a network fault",
+            format!("corediscover fleet drain {}  # only if these machines are lost", command_line(&nodes)),
+        ));
+    }
+    of_machines(overview, &mut alarms);
+    of_units(overview, &mut alarms);
+    alarms
+}
+
+fn of_machines(overview: &Overview, alarms: &mut Vec<Alarm>) {
+    for (node, machine) in &overview.machines {
+        let stopped = |unit: &str| {
+            let cause = format!("{unit} is stopped there, or cannot send heartbeats");
+            alarm(
+                format!("the units on {node} are not supervised"),
+                &cause,
+                format!("systemctl status {unit}  # on {node}"),
+            )
+        };
+        alarms.extend(match machine.presence {
+            Presence::AgentStopped => Some(stopped("corediscover-agent")),
+            Presence::ExecutorStopped => Some(stopped("corediscover-scheduler")),
+            Presence::Online => machine.problem.as_ref().map(|problem| {
+                alarm(
+                    format!("{node} accepts no units"),
+                    problem,
+                    format!("journalctl -u corediscover-scheduler  # on {node}"),
+                )
+            }),
+            _ => continue,
+        });
+        let runs_elsewhere = |name: &&String| {
+            overview
+                .units
+                .get(*name)
+                .is_some_and(|unit| !unit.global && unit.current().any(|(other, _)| other != node))
+        };
+        for name in machine.unmanaged.iter().filter(runs_elsewhere) {
+            let cause = format!("{node} has another copy, which was started over SSH");
+            alarms.push(alarm(format!("{name} runs twice"), &cause, fleet("--no-scheduler destroy", name)));
+        }
+    }
+}
+
+fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
+    for (name, unit) in &overview.units {
+        if let Some(reasons) = unit.exclusions() {
+            let symptom =
+                if unit.current().next().is_some() { "cannot leave its machine" } else { "is not running" };
+            let fix = "corediscover fleet list-machines  # add or undrain a machine, or change [X-Fleet]";
+            alarms.push(alarm(format!("{name} {symptom}"), &reasons, fix.to_owned()));
+        }
+        if unit.current().any(|(_, copy)| copy.held) {
+            let cause = "its rolling update is in progress or was interrupted";
+            alarms.push(alarm(format!("{name} runs in two versions"), cause, fleet("start --replace", name)));
+        }
+        for (node, copy) in unit.current() {
+            let (message, fix) = match copy.state.health {
+                Health::Failed => (format!("{name} has failed on {node}"), fleet("journal", name)),
+                Health::Refused => (
+                    format!("{node} refuses {name}"),
+                    fleet("start --replace", name) + "  # in the directory of its file",
+                ),
+                Health::Pending | Health::Ready => continue,
+            };
+            alarms.push(alarm(message, &copy.state.detail, fix));
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The changes that operators make to the scheduler's table, and the checks before they are proposed.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::rows::{Drain, ParsedUnit, Phase, Placement, SignedUnit, Slot, Unit};
+use super::validation::parse_unit;
+use super::{Schedule, UNITS_MAX};
+use crate::unit_name::is_template;
+
+/// Twice the size of a signature with an RSA key of 8,192 bits.
+const SIGNATURE_BYTES_MAX: usize = 6 << 10;
+/// Below 10 s, machines that fail together could be declared dead one after the other.
+const GRACE_SECONDS: RangeInclusive<u64> = 10..=86_400;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
+pub enum Change {
+    Put(Box<Submission>),
+    SetState {
+        name: String,
+        desired: Phase,
+    },
+    Restart {
+        name: String,
+    },
+    /// Lets a machine that was held back install the current version.
+    Advance {
+        name: String,
+        node: String,
+    },
+    Destroy {
+        name: String,
+    },
+    Drain {
+        node: String,
+        drain: Drain,
+    },
+    Grace {
+        seconds: u64,
+    },
+}
+
+/// A new unit, or a new version of a unit.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+pub struct Submission {
+    pub unit: Arc<SignedUnit>,
+    pub desired: Phase,
+    /// The version that the table must have; `None` if the unit must be new.
+    pub replaces: Option<u64>,
+    /// Whether each machine keeps its installed version until [`Change::Advance`].
+    pub hold: bool,
+    /// The nodes on which a new unit already runs.
+    pub adopt: BTreeSet<String>,
+    /// Filled in by [`Change::prepare`].
+    pub parsed: ParsedUnit,
+}
+
+/// A change does not fit the table's current state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ChangeError {
+    #[error("the cluster has no unit {0}")]
+    NoUnit(String),
+    #[error("the scheduler has no machine {0}")]
+    NoMachine(String),
+    #[error("{0} was changed by another command meanwhile")]
+    Changed(String),
+}
+
+impl Change {
+    /// Validates the change, and parses the unit in it.
+    ///
+    /// # Errors
+    /// Returns a message for the operator.
+    pub fn prepare(&mut self) -> Result<(), String> {
+        let check_state = |name: &str, desired| {
+            if is_template(name) && desired != Phase::Inactive {
+                return Err(format!("{name} is a template, so only its instances can be loaded or started"));
+            }
+            Ok(())
+        };
+        match self {
+            Self::Put(submission) => {
+                let SignedUnit { name, text, signature, origin, .. } = &*submission.unit;
+                submission.parsed = parse_unit(name, text).map_err(|error| format!("{name}: {error}"))?;
+                let earlier = origin.as_ref().map_or(0, |origin| origin.name.len() + origin.signature.len());
+                if signature.len().max(earlier) > SIGNATURE_BYTES_MAX {
+                    return Err(format!("{name}: a signature is limited to {SIGNATURE_BYTES_MAX} bytes"));
+                }
+                check_state(name, submission.desired)
+            }
+            Self::SetState { name, desired } => check_state(name, *desired),
+            Self::Grace { seconds } if !GRACE_SECONDS.contains(seconds) => {
+                Err("the grace period must be between 10s and 24h".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that a table with `count` units has room for the new ones.
+///
+/// # Errors
+/// Returns a message for the operator.
+pub fn check_room(count: usize, changes: &[Change]) -> Result<(), String> {
+    let added =
+        changes.iter().filter(|change| matches!(change, Change::Put(new) if new.replaces.is_none())).count();
+    if added > 0 && count + added > UNITS_MAX {
+        return Err(format!(
+            "a cluster is limited to {UNITS_MAX} units, and this one has {count}: destroy unused units"
+        ));
+    }
+    Ok(())
+}
+
+impl Schedule {
+    /// Applies one change. After an error, the caller must discard the table.
+    pub(crate) fn change(&mut self, change: &Change) -> Result<(), ChangeError> {
+        match change {
+            Change::Put(submission) => self.put(submission)?,
+            Change::SetState { name, desired } => self.unit_mut(name)?.desired = *desired,
+            Change::Restart { name } => {
+                let unit = self.unit_mut(name)?;
+                unit.restarts = unit.restarts.wrapping_add(1);
+            }
+            Change::Advance { name, node } => {
+                self.unit_mut(name)?.held.remove(node);
+            }
+            Change::Destroy { name } => {
+                self.units.remove(name).ok_or_else(|| ChangeError::NoUnit(name.clone()))?;
+            }
+            Change::Drain { node, drain } => {
+                self.machines.get_mut(node).ok_or_else(|| ChangeError::NoMachine(node.clone()))?.drain =
+                    *drain;
+            }
+            Change::Grace { seconds } => self.grace_seconds = Some(*seconds),
+        }
+        Ok(())
+    }
+
+    fn unit_mut(&mut self, name: &str) -> Result<&mut Unit, ChangeError> {
+        self.units.get_mut(name).map(Arc::make_mut).ok_or_else(|| ChangeError::NoUnit(name.to_owned()))
+    }
+
+    fn put(&mut self, submission: &Submission) -> Result<(), ChangeError> {
+        let Submission { unit: signed, desired, replaces, hold, adopt, parsed } = submission.clone();
+        let name = signed.name.clone();
+        let old = self.units.get(&name);
+        let placement = self.placements.get(&name);
+        if old.map(|old| old.signed.version) != replaces || (placement.is_some() && !adopt.is_empty()) {
+            return Err(ChangeError::Changed(name));
+        }
+        if let Some(node) = adopt.iter().find(|node| !self.machines.contains_key(*node)) {
+            return Err(ChangeError::NoMachine(node.clone()));
+        }
+        let restarts = old.map_or(0, |old| old.restarts);
+        let held =
+            placement.filter(|_| hold).into_iter().flat_map(|found| found.slots.keys().cloned()).collect();
+        if !adopt.is_empty() {
+            let slot = Slot { token: self.epoch + 1, ..Slot::default() };
+            let slots = adopt.into_iter().map(|node| (node, slot.clone())).collect();
+            self.placements.insert(name.clone(), Arc::new(Placement { slots, ..Placement::default() }));
+        }
+        self.units.insert(name, Arc::new(Unit { signed, parsed, desired, restarts, held }));
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! Derives the reported state of each unit from systemd and from the checks of its services.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Entry, Executor, Inputs, Observed};
+use crate::scheduler::messages::{Health, UnitState};
+use crate::scheduler::rows::Phase;
+use crate::scheduler::services::LocalService;
+
+/// A unit must stay active this long to be ready, because most broken units exit soon after their start.
+const STABLE_AFTER: Duration = Duration::from_secs(3);
+/// Keeps the report of a full machine within the size limit of a request.
+const DETAIL_BYTES_MAX: usize = 400;
+
+impl Entry {
+    pub(super) fn observe(&mut self, observed: &Observed, now: Duration) {
+        self.is_changing = false;
+        if self.activation.as_ref().is_none_or(|(known, _)| *known != observed.activation) {
+            self.activation = Some((observed.activation.clone(), now));
+        }
+    }
+
+    fn health(
+        &self,
+        observed: &Observed,
+        services: &[&LocalService],
+        inputs: &Inputs<'_>,
+    ) -> (Health, String) {
+        let pending = |detail: &str| (Health::Pending, detail.to_owned());
+        let ready = (Health::Ready, String::new());
+        if self.stage.is_some() {
+            return pending("it is stopping");
+        }
+        if let Some((error, _)) = &self.start_error {
+            return (Health::Failed, error.clone());
+        }
+        let is_launched = self.installed.assignment.desired == Phase::Launched;
+        if self.is_changing || (is_launched && !self.installed.started) {
+            return pending("it has not started yet");
+        }
+        if observed.load != "loaded" {
+            return (Health::Failed, format!("systemd cannot load it ({})", observed.load));
+        }
+        let has_exited = observed.is_down() || observed.sub.starts_with("auto-restart");
+        let is_stable =
+            self.activation.as_ref().is_some_and(|(_, since)| inputs.now >= *since + STABLE_AFTER);
+        match observed.active.as_str() {
+            _ if !is_launched => ready,
+            "inactive" if has_exited && self.is_oneshot => ready,
+            "inactive" if has_exited => (Health::Failed, "it is not running".to_owned()),
+            _ if has_exited => (Health::Failed, format!("it exited with the result `{}`", observed.result)),
+            "active" | "reloading" | "refreshing" if is_stable => {
+                match services.iter().find_map(|service| service.failing.as_deref()) {
+                    Some(check) => pending(check),
+                    None if inputs.services.is_none() => pending("the agent does not list its services"),
+                    None if services.is_empty() && self.matcher.expects_service => {
+                        pending("its service is not registered")
+                    }
+                    None => ready,
+                }
+            }
+            _ => pending("it is starting"),
+        }
+    }
+
+    fn state(&self, observed: Observed, inputs: &Inputs<'_>) -> UnitState {
+        let assignment = &self.installed.assignment;
+        let services = inputs.services.unwrap_or_default().iter();
+        let services: Vec<_> = services.filter(|service| self.matcher.depends_on(service)).collect();
+        let (health, detail) = self.health(&observed, &services, inputs);
+        let phase = match (self.is_changing, self.stage) {
+            (true, _) => Phase::Inactive,
+            (false, Some(_)) => assignment.desired,
+            (false, None) if self.installed.started => Phase::Launched,
+            (false, None) => Phase::Loaded,
+        };
+        UnitState {
+            token: assignment.token,
+            version: assignment.unit.version,
+            restarts: assignment.restarts,
+            phase,
+            hash: self.hash.clone(),
+            load: observed.load,
+            active: observed.active,
+            sub: observed.sub,
+            health,
+            detail,
+            services: services.iter().map(|service| service.name.clone()).collect(),
+        }
+    }
+}
+
+impl Executor {
+    /// The states after the step that had these inputs.
+    pub fn states(&self, inputs: &Inputs<'_>) -> BTreeMap<String, UnitState> {
+        let mut states = BTreeMap::new();
+        for (name, entry) in &self.entries {
+            states.insert(
+                name.clone(),
+                entry.state(inputs.systemd.get(name).cloned().unwrap_or_default(), inputs),
+            );
+        }
+        for (name, assignment) in inputs.assignments.into_iter().flatten() {
+            let Some(reason) = inputs.refusals.get(name) else { continue };
+            let state: &mut UnitState = states.entry(name.clone()).or_default();
+            (state.token, state.version, state.restarts) =
+                (assignment.token, assignment.unit.version, assignment.restarts);
+            (state.health, state.detail) = (Health::Refused, reason.clone());
+        }
+        for UnitState { detail, .. } in states.values_mut() {
+            detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
+        }
+        states
+    }
+}

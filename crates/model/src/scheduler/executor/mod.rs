@@ -1,0 +1,274 @@
+//! Decides what one machine does with its assignments.
+//!
+//! A running unit is replaced or removed in three stages: its services are withdrawn from DNS and proxies, it is
+//! stopped, and its services are deregistered. The last stage keeps the old version's check results from counting
+//! for the new one.
+
+mod health;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+#[cfg(any(test, feature = "testing"))]
+use histories::mutants::{self, Mutant};
+use serde::{Deserialize, Serialize};
+
+use super::messages::Assignment;
+use super::requirements::{Requirements, resolve_specifiers, words};
+use super::rows::Phase;
+use super::services::{LocalService, ServiceMatcher};
+use crate::unit_file::{hash, unit_options};
+
+/// The time for proxies to notice a withdrawn service and to finish short requests.
+const WITHDRAWAL: Duration = Duration::from_secs(2);
+/// How long the registrator may take to deregister the services of a stopped unit.
+const DEREGISTRATION_MAX: Duration = Duration::from_secs(10);
+/// The delay before a start that systemd rejected is repeated. A required unit may have arrived by then.
+const START_RETRY: Duration = Duration::from_secs(5);
+
+/// systemd's properties of a unit.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Observed {
+    pub load: String,
+    pub active: String,
+    pub sub: String,
+    pub result: String,
+    pub has_job: bool,
+    /// A value that changes whenever the unit becomes active.
+    pub activation: String,
+}
+
+impl Observed {
+    pub fn is_down(&self) -> bool {
+        !self.has_job && ["inactive", "failed"].contains(&self.active.as_str())
+    }
+}
+
+/// The inputs of one step.
+pub struct Inputs<'a> {
+    pub now: Duration,
+    /// By unit name; `None` until the leader has responded.
+    pub assignments: Option<&'a BTreeMap<String, Assignment>>,
+    /// The assignments that the machine refuses, with the reasons.
+    pub refusals: &'a BTreeMap<String, String>,
+    pub has_lease: bool,
+    /// The state of the installed units.
+    pub systemd: &'a BTreeMap<String, Observed>,
+    /// `None` if the agent does not respond.
+    pub services: Option<&'a [LocalService]>,
+}
+
+/// The effects of one step, besides the changes to [`Executor::installed`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Actions {
+    pub stop: BTreeSet<String>,
+    pub start: BTreeSet<String>,
+    /// The exclusive units that may run.
+    pub leased: BTreeSet<String>,
+    /// The ids of the services that must be in maintenance mode.
+    pub withdrawn: BTreeSet<String>,
+}
+
+/// The record of a unit on this machine, which survives a restart of the executor.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Installed {
+    pub assignment: Assignment,
+    /// Whether the executor has started the unit. As in fleet, restarting a unit that exits is left to systemd.
+    pub started: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Stage {
+    Withdrawn(Duration),
+    Stopping,
+    Stopped(Duration),
+}
+
+#[derive(Debug, Clone)]
+struct Entry {
+    installed: Installed,
+    rules: Requirements,
+    matcher: ServiceMatcher,
+    hash: String,
+    is_oneshot: bool,
+    /// The units together with which systemd stops this one.
+    bound_to: Vec<String>,
+    stage: Option<Stage>,
+    /// The current activation, and the time at which it was first seen.
+    activation: Option<(String, Duration)>,
+    start_error: Option<(String, Duration)>,
+    /// Whether the last step changed the unit, so that the observed state is outdated.
+    is_changing: bool,
+}
+
+impl Entry {
+    fn new(installed: Installed) -> Self {
+        let (name, text) = (&installed.assignment.unit.name, &installed.assignment.unit.text);
+        let options = unit_options(text);
+        let bindings =
+            options.iter().filter(|option| ["BindsTo", "Requires", "PartOf"].contains(&option.key.as_str()));
+        Self {
+            rules: Requirements::read(name, text).unwrap_or_default(),
+            matcher: ServiceMatcher::of(name, text),
+            hash: hash(text),
+            is_oneshot: options
+                .iter()
+                .rfind(|option| option.key == "Type")
+                .is_some_and(|option| option.value == "oneshot"),
+            bound_to: bindings.flat_map(|option| words(&resolve_specifiers(name, &option.value))).collect(),
+            stage: None,
+            activation: None,
+            start_error: None,
+            is_changing: true,
+            installed,
+        }
+    }
+
+    /// Whether the unit has to stop before `next` applies.
+    fn must_stop_for(&self, next: &Assignment) -> bool {
+        let current = &self.installed.assignment;
+        current.unit.text != next.unit.text
+            || current.restarts != next.restarts
+            || current.desired > next.desired
+            || (self.rules.exclusive && current.token != next.token)
+    }
+
+    /// Advances the stages of stopping. Returns whether the last one is over.
+    fn wind_down(
+        &mut self,
+        name: &str,
+        observed: &Observed,
+        inputs: &Inputs<'_>,
+        actions: &mut Actions,
+    ) -> bool {
+        let owned = inputs.services.unwrap_or_default().iter().filter(|service| self.matcher.owns(service));
+        let ids: Vec<String> = owned.map(|service| service.id.clone()).collect();
+        let has_waited = |since, time| ids.is_empty() || inputs.now >= since + time;
+        let stage = match self.stage.unwrap_or(Stage::Withdrawn(inputs.now)) {
+            stage @ Stage::Stopped(_) if observed.is_down() => stage,
+            _ if observed.is_down() => Stage::Stopped(inputs.now),
+            stage @ Stage::Withdrawn(since) if !has_waited(since, WITHDRAWAL) => stage,
+            Stage::Stopping if observed.active == "deactivating" => Stage::Stopping,
+            _ => {
+                actions.stop.insert(name.to_owned());
+                Stage::Stopping
+            }
+        };
+        self.stage = Some(stage);
+        self.installed.started = false;
+        let is_over = matches!(stage, Stage::Stopped(since) if has_waited(since, DEREGISTRATION_MAX));
+        actions.withdrawn.extend(ids);
+        is_over
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Executor {
+    entries: BTreeMap<String, Entry>,
+}
+
+impl Executor {
+    /// Continues after a restart of the executor, during which systemd has stopped the exclusive units.
+    pub fn resume(records: Vec<Installed>) -> Self {
+        let entry = |installed: Installed| {
+            let mut entry = Entry::new(installed);
+            entry.installed.started &= !entry.rules.exclusive;
+            (entry.installed.assignment.unit.name.clone(), entry)
+        };
+        Self { entries: records.into_iter().map(entry).collect() }
+    }
+
+    /// The units whose files must exist.
+    pub fn installed(&self) -> impl Iterator<Item = &Installed> {
+        self.entries.values().map(|entry| &entry.installed)
+    }
+
+    /// Whether the next step is likely to make progress soon.
+    pub fn is_busy(&self) -> bool {
+        self.entries.values().any(|entry| entry.is_changing || entry.stage.is_some())
+    }
+
+    /// Records that systemd rejected the start of a unit.
+    pub fn start_failed(&mut self, name: &str, error: String, now: Duration) {
+        if let Some(entry) = self.entries.get_mut(name) {
+            (entry.installed.started, entry.start_error) = (false, Some((error, now)));
+        }
+    }
+
+    pub fn step(&mut self, inputs: &Inputs<'_>) -> Actions {
+        let mut actions = Actions::default();
+        let has_lease = inputs.has_lease;
+        #[cfg(any(test, feature = "testing"))]
+        let has_lease = has_lease || mutants::is(Mutant::LeaseIgnored);
+        self.entries.retain(|name, entry| {
+            let Some(observed) = inputs.systemd.get(name) else { return true };
+            entry.observe(observed, inputs.now);
+            if entry.rules.exclusive && !has_lease {
+                entry.installed.started = false;
+                actions.stop.extend((!observed.is_down()).then(|| name.clone()));
+                return true;
+            }
+            actions.leased.extend(entry.rules.exclusive.then(|| name.clone()));
+            let Some(assignments) = inputs.assignments else { return true };
+            let mut next = assignments.get(name).cloned();
+            if let Some(next) = &mut next {
+                let (current, is_refused) = (&entry.installed.assignment, inputs.refusals.contains_key(name));
+                // A forged version must not take down the genuine one.
+                if next.held || is_refused {
+                    (next.unit, next.restarts) = (current.unit.clone(), current.restarts);
+                }
+                if entry.stage.is_none() && !entry.must_stop_for(next) {
+                    entry.installed.assignment = next.clone();
+                    return true;
+                }
+            }
+            if entry.wind_down(name, observed, inputs, &mut actions) {
+                let Some(assignment) = next else { return false };
+                *entry = Entry::new(Installed { assignment, started: false });
+            }
+            true
+        });
+        for (name, assignment) in
+            inputs.assignments.into_iter().flatten().filter(|(name, _)| !inputs.refusals.contains_key(*name))
+        {
+            let install = || Entry::new(Installed { assignment: assignment.clone(), started: false });
+            self.entries.entry(name.clone()).or_insert_with(install);
+        }
+        self.start_units(inputs, &mut actions);
+        actions
+    }
+
+    /// A unit starts at least one step after its installation, so that it is on record before it runs.
+    fn start_units(&mut self, inputs: &Inputs<'_>, actions: &mut Actions) {
+        let stopping: Vec<_> = self.entries.iter().filter(|(_, entry)| entry.stage.is_some()).collect();
+        let may_start = |(name, entry): &(&String, &Entry)| {
+            let blocks = |(other, theirs): &(&String, &Entry)| {
+                other == name
+                    || entry.rules.conflicts_with(other)
+                    || theirs.rules.conflicts_with(name)
+                    || entry.rules.replaces.contains(other)
+                    || entry.bound_to.contains(other)
+            };
+            inputs.assignments.is_some()
+                && entry.installed.assignment.desired == Phase::Launched
+                && !entry.is_changing
+                && !inputs.refusals.contains_key(*name)
+                && (!entry.rules.exclusive || actions.leased.contains(*name))
+                && entry.start_error.as_ref().is_none_or(|(_, at)| inputs.now >= *at + START_RETRY)
+                && !stopping.iter().any(blocks)
+        };
+        let due = self.entries.iter().filter(|(_, entry)| !entry.installed.started).filter(may_start);
+        actions.start = due.map(|(name, _)| name.clone()).collect();
+        for (name, entry) in &mut self.entries {
+            if actions.start.contains(name) {
+                (entry.installed.started, entry.start_error, entry.is_changing) = (true, None, true);
+            } else if entry.bound_to.iter().any(|other| actions.start.contains(other))
+                && inputs.systemd.get(name).is_some_and(Observed::is_down)
+            {
+                // systemd stopped this sidekick together with the other unit, but does not start it again.
+                (entry.installed.started, entry.is_changing) = (false, true);
+            }
+        }
+    }
+}

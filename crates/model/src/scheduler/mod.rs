@@ -1,0 +1,67 @@
+//! The logic of the scheduler, which keeps units running when machines fail.
+//!
+//! Operators write signed units to the catalog's table [`Schedule`]. The leader tracks the machines' heartbeats
+//! ([`liveness`]) and assigns units to them ([`planner`]). Each machine's [`executor`] receives its assignments in
+//! the response to its heartbeat.
+
+mod alarms;
+mod board;
+pub mod change;
+pub mod executor;
+pub mod liveness;
+pub mod messages;
+pub mod overview;
+pub mod planner;
+pub mod requirements;
+pub mod rows;
+pub mod services;
+pub mod signer;
+#[cfg(test)]
+mod tests;
+pub mod validation;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub use crate::catalog::tables::schedule::{Schedule, ScheduleCommand};
+
+/// Metadata of a machine, for `MachineMetadata=`.
+pub type Metadata = BTreeMap<String, String>;
+
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1024);
+/// Shorter than half of [`LEASE`], so that one lost heartbeat stops no unit.
+pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(4);
+/// A machine receives no new units after this time without a heartbeat.
+pub const SILENCE_MAX: Duration = Duration::from_secs(6);
+/// The default time after a machine's last sign of life at which its units move.
+pub const GRACE: Duration = Duration::from_secs(15);
+/// The grace period of the machine that holds the reboot lock.
+pub const REBOOT_GRACE: Duration = Duration::from_mins(5);
+
+/// How long exclusive units may run after the executor sent a heartbeat that the leader accepted.
+pub const LEASE: Duration = Duration::from_secs(10);
+/// `WatchdogSec=` of the executor's unit.
+pub const WATCHDOG: Duration = Duration::from_secs(10);
+/// `TimeoutStopSec=` of exclusive units.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time without a heartbeat after which a machine's exclusive units have stopped. At worst, the executor hangs
+/// when the lease ends, and both `ExecStop=` and SIGTERM time out. Five seconds are added for clock drift.
+pub const FENCE: Duration =
+    Duration::from_secs(LEASE.as_secs() + WATCHDOG.as_secs() + 2 * STOP_TIMEOUT.as_secs() + 5);
+
+pub const UNIT_BYTES_MAX: usize = 32 << 10;
+pub const UNITS_MAX: usize = 4096;
+pub const UNITS_PER_MACHINE_MAX: usize = 256;
+
+pub const STATE_PATH: &str = "/v1/scheduler/state";
+pub const UNITS_PATH: &str = "/v1/scheduler/units";
+pub const CHANGES_PATH: &str = "/v1/scheduler/changes";
+/// The route for the executor on the agent's own machine.
+pub const MACHINE_PATH: &str = "/v1/agent/scheduler";
+
+/// The keys that may sign the units of a machine.
+pub const SIGNERS_FILE: &str = "/etc/corediscover/allowed_signers";
+/// A machine's metadata, as `key=value` pairs.
+pub const METADATA_FILE: &str = "/etc/corediscover/machine-metadata";
+/// The executor's persistent state. The directory exists on every machine that uses the scheduler.
+pub const STATE_DIRECTORY: &str = "/var/lib/corediscover-scheduler";

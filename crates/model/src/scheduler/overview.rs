@@ -1,0 +1,223 @@
+//! The reads of the scheduler's table, in the form that the API returns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::board::Board;
+use super::liveness::is_outage;
+use super::messages::{Health, UnitState};
+use super::rows::{Drain, Machine, Move, Phase, Presence, Role, SignedUnit, Unit};
+use super::{Metadata, Schedule};
+
+/// The number of unit files that one request may read.
+pub const NAMES_MAX: usize = 64;
+/// The number of units for which an overview lists the reason of every machine.
+const EXPLAINED_MAX: usize = 100;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScheduleQuery {
+    Overview,
+    /// The unit files with these names, as far as they exist.
+    Units(BTreeSet<String>),
+    Count,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScheduleRows {
+    Overview(Box<Overview>),
+    Units(Vec<Arc<SignedUnit>>),
+    Count(usize),
+}
+
+/// The whole table without the unit files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Overview {
+    /// The cluster id for signatures; empty if the cluster does not use the scheduler.
+    pub cluster: String,
+    /// Whether the leader has yet to react to a change.
+    pub unplanned: bool,
+    /// Whether nothing moves because more than half of the machines are silent.
+    pub outage: bool,
+    pub grace_seconds: u64,
+    /// By node name.
+    pub machines: BTreeMap<String, MachineView>,
+    pub units: BTreeMap<String, UnitView>,
+    /// The destroyed units that machines are still stopping.
+    pub stopping: BTreeSet<String>,
+    pub alarms: Vec<Alarm>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MachineView {
+    #[serde(rename = "MachineID")]
+    pub machine_id: String,
+    pub address: String,
+    pub presence: Presence,
+    pub drain: Drain,
+    pub metadata: Metadata,
+    pub signers: BTreeSet<String>,
+    pub problem: Option<String>,
+    pub unmanaged: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UnitView {
+    pub version: u64,
+    pub hash: String,
+    pub desired: Phase,
+    pub global: bool,
+    pub exclusive: bool,
+    /// The services that the unit mentions or has registered.
+    pub services: BTreeSet<String>,
+    /// By node name.
+    pub copies: BTreeMap<String, CopyView>,
+    /// Set if the unit needs a machine, or another one, and none fits. It has the reason for each node.
+    pub excluded: Option<BTreeMap<String, String>>,
+    pub moves: Vec<Move>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CopyView {
+    pub role: Role,
+    /// Whether `state` describes the unit's current version and desired state.
+    pub up_to_date: bool,
+    /// Whether a rolling update has yet to reach this copy.
+    pub held: bool,
+    pub state: UnitState,
+}
+
+/// A problem that needs an operator.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Alarm {
+    pub message: String,
+    pub cause: String,
+    /// A shell command that fixes the problem or shows more.
+    pub fix: String,
+}
+
+impl UnitView {
+    /// The copies that are neither moving away nor stopping.
+    pub fn current(&self) -> impl Iterator<Item = (&String, &CopyView)> {
+        self.copies.iter().filter(|(_, copy)| copy.role == Role::Current)
+    }
+
+    /// The reasons why no machine fits, as one line.
+    pub fn exclusions(&self) -> Option<String> {
+        let reasons: Vec<String> =
+            self.excluded.as_ref()?.iter().map(|(node, why)| format!("{node}: {why}")).collect();
+        let other = if self.current().next().is_some() { " other" } else { "" };
+        let colon = if reasons.is_empty() { "" } else { ": " };
+        Some(format!("no{other} machine can run it{colon}{}", reasons.join("; ")))
+    }
+}
+
+impl Schedule {
+    pub fn query(&self, query: &ScheduleQuery) -> ScheduleRows {
+        match query {
+            ScheduleQuery::Overview => ScheduleRows::Overview(Box::new(self.overview())),
+            ScheduleQuery::Units(names) => ScheduleRows::Units(
+                names.iter().filter_map(|name| Some(self.units.get(name)?.signed.clone())).collect(),
+            ),
+            ScheduleQuery::Count => ScheduleRows::Count(self.units.len()),
+        }
+    }
+
+    pub fn overview(&self) -> Overview {
+        let board = Board::new(self);
+        let mut units: BTreeMap<String, UnitView> =
+            self.units.iter().map(|(name, unit)| (name.clone(), self.unit_view(name, unit))).collect();
+        let mut explained = 0;
+        for (name, view) in
+            units.iter_mut().filter(|(_, view)| view.desired > Phase::Inactive && !self.unplanned)
+        {
+            let rules = &self.units[name].parsed.rules;
+            let is_placed =
+                view.current().any(|(node, _)| rules.global || board.pressure(rules, node).is_none());
+            let is_moving = rules.exclusive && view.copies.values().any(|copy| copy.role == Role::Released);
+            if is_placed || is_moving {
+                continue;
+            }
+            let is_running = view.current().next().is_some();
+            let reason = |node: &String| {
+                let follower = || {
+                    is_running
+                        .then(|| "a unit that follows this one does not fit there (MachineOf)".to_owned())
+                };
+                Some((node.clone(), board.objection(name, rules, node).or_else(follower)?))
+            };
+            explained += 1;
+            view.excluded =
+                self.machines.keys().take_while(|_| explained <= EXPLAINED_MAX).map(reason).collect();
+        }
+        let mut overview = Overview {
+            cluster: self.cluster.clone(),
+            unplanned: self.unplanned,
+            outage: is_outage(self, |_, machine| machine.presence != Presence::Online),
+            grace_seconds: self.grace().as_secs(),
+            machines: self
+                .machines
+                .iter()
+                .map(|(node, machine)| (node.clone(), machine_view(machine)))
+                .collect(),
+            units,
+            stopping: self
+                .placements
+                .keys()
+                .filter(|name| !self.units.contains_key(*name))
+                .cloned()
+                .collect(),
+            alarms: Vec::new(),
+        };
+        overview.alarms = super::alarms::of(&overview);
+        overview
+    }
+
+    fn unit_view(&self, name: &str, unit: &Unit) -> UnitView {
+        let placement = self.placements.get(name).cloned().unwrap_or_default();
+        let mut services = unit.parsed.services.clone();
+        let mut copies = BTreeMap::new();
+        for (node, slot) in &placement.slots {
+            let Some(machine) = self.machines.get(node) else { continue };
+            let state = machine.state_of(name, slot).cloned().unwrap_or_default();
+            let up_to_date = (state.version, state.restarts) == (unit.signed.version, unit.restarts)
+                && (state.phase == unit.desired || state.health >= Health::Failed);
+            services.extend(state.services.iter().cloned());
+            copies.insert(
+                node.clone(),
+                CopyView { role: slot.role, up_to_date, held: unit.held.contains(node), state },
+            );
+        }
+        UnitView {
+            version: unit.signed.version,
+            hash: unit.parsed.hash.clone(),
+            desired: unit.desired,
+            global: unit.parsed.rules.global,
+            exclusive: unit.parsed.rules.exclusive,
+            services,
+            copies,
+            excluded: None,
+            moves: placement.moves.clone(),
+        }
+    }
+}
+
+fn machine_view(machine: &Machine) -> MachineView {
+    let report = &machine.report;
+    MachineView {
+        machine_id: report.machine_id.clone(),
+        address: report.address.map(|address| address.ip().to_string()).unwrap_or_default(),
+        presence: machine.presence,
+        drain: machine.drain,
+        metadata: report.metadata.clone(),
+        signers: report.signers.clone(),
+        problem: report.problem.clone(),
+        unmanaged: report.unmanaged.clone(),
+    }
+}

@@ -1,0 +1,274 @@
+//! Decides which machines run which units. A unit moves only if it cannot stay where it is.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Schedule;
+use super::board::Board;
+use super::liveness::Assessment;
+use super::messages::Health;
+use super::requirements::Requirements;
+use super::rows::{Drain, Move, Phase, Placement, Presence, Role, Slot};
+pub use crate::catalog::tables::schedule::Decision;
+
+/// The number of moves that are kept for each unit.
+const MOVES_MAX: usize = 5;
+/// Each pass resolves one more level of `MachineOf=` and `Replaces=`. Deeper chains continue in the next decision.
+const PASSES_MAX: usize = 8;
+
+/// Returns the next decision, or `None` if nothing has to change. `is_member` reports whether a node is in the
+/// catalog, and `time` is in seconds since 1970.
+pub fn decide(
+    stored: &Schedule,
+    assessment: &Assessment,
+    is_member: impl Fn(&str) -> bool,
+    time: u64,
+) -> Option<Decision> {
+    let mut decision = Decision { epoch: stored.epoch, ..Decision::default() };
+    let mut table = stored.clone();
+    for (node, presence) in &assessment.presence {
+        let Some(machine) = table.machines.get_mut(node) else { continue };
+        if std::mem::replace(&mut machine.presence, *presence) != *presence {
+            decision.machines.insert(node.clone(), Some(*presence));
+        }
+        let is_lost = *presence == Presence::Dead && assessment.fenced.contains(node);
+        // A drained machine keeps its row, so that it is still drained after its maintenance.
+        if is_lost && machine.drain == Drain::Off && !is_member(node) {
+            decision.machines.insert(node.clone(), None);
+        }
+    }
+    for (name, placement) in Planner::new(&table, time).run(&assessment.fenced) {
+        let has_history = table.units.contains_key(name) && !placement.moves.is_empty();
+        let placement = (has_history || !placement.slots.is_empty()).then_some(placement);
+        if placement.as_ref() != stored.placements.get(name) {
+            decision.placements.insert(name.to_owned(), placement);
+        }
+    }
+    (stored.unplanned || !decision.machines.is_empty() || !decision.placements.is_empty()).then_some(decision)
+}
+
+struct Planner<'a> {
+    table: &'a Schedule,
+    board: Board<'a>,
+    placements: BTreeMap<&'a str, Arc<Placement>>,
+    /// The units that need a machine, by name.
+    wanted: BTreeMap<&'a str, &'a Requirements>,
+    /// For each unit, the units that name it in `MachineOf=`.
+    followers: BTreeMap<&'a str, Vec<&'a str>>,
+    /// The machines whose copies have to be checked against the rules again.
+    touched: BTreeSet<String>,
+    time: u64,
+}
+
+impl<'a> Planner<'a> {
+    fn new(table: &'a Schedule, time: u64) -> Self {
+        let mut planner = Self {
+            table,
+            board: Board::new(table),
+            placements: table.placements.iter().map(|(name, row)| (name.as_str(), row.clone())).collect(),
+            wanted: BTreeMap::new(),
+            followers: BTreeMap::new(),
+            touched: table.machines.keys().cloned().collect(),
+            time,
+        };
+        for (name, unit) in table.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive) {
+            let rules = &unit.parsed.rules;
+            planner.wanted.insert(name, rules);
+            if planner.placements.entry(name).or_default().exclusive != rules.exclusive {
+                planner.placement_mut(name).exclusive = rules.exclusive;
+            }
+            for peer in &rules.machine_of {
+                planner.followers.entry(peer).or_default().push(name);
+            }
+        }
+        planner
+    }
+
+    fn run(mut self, fenced: &BTreeSet<String>) -> BTreeMap<&'a str, Arc<Placement>> {
+        let table = self.table;
+        for (name, placement) in &table.placements {
+            for (node, slot) in &placement.slots {
+                self.remove_if_gone(name, node, slot, fenced.contains(node));
+            }
+        }
+        // Units that are tied to a machine choose first.
+        let mut by_need: Vec<&str> = self.wanted.keys().copied().collect();
+        by_need.sort_by_cached_key(|name| {
+            (self.wanted[name].machine_id.is_none(), self.wanted[name].metadata.is_empty())
+        });
+        // If two units conflict, the one that changed last has to move.
+        let mut newest_first = by_need.clone();
+        newest_first.sort_by_cached_key(|name| Reverse(table.units[*name].signed.version));
+        for _ in 0..PASSES_MAX {
+            let touched = std::mem::take(&mut self.touched);
+            for name in &newest_first {
+                self.enforce_rules(name, &touched);
+            }
+            for name in &by_need {
+                if self.wanted[name].global { self.spread(name) } else { self.settle(name) }
+            }
+            if self.touched.is_empty() {
+                break;
+            }
+        }
+        self.placements
+    }
+
+    /// Forgets a copy that has stopped or whose machine is lost, and releases one that is no longer wanted.
+    fn remove_if_gone(&mut self, name: &'a str, node: &str, slot: &Slot, is_fenced: bool) {
+        let reason = match self.table.machines.get(node) {
+            None => "it left the cluster",
+            Some(machine) => {
+                let is_dead = machine.presence == Presence::Dead;
+                let is_lost = if self.placements[name].exclusive { is_fenced } else { is_dead };
+                let has_stopped = slot.role == Role::Released
+                    && machine.report.epoch >= slot.released
+                    && !machine.report.units.contains_key(name);
+                if !is_lost && !has_stopped {
+                    if slot.role != Role::Released && !self.wanted.contains_key(name) {
+                        self.set_role(name, node, Role::Released);
+                    }
+                    return;
+                }
+                if is_dead { "it stopped responding" } else { "its lease expired" }
+            }
+        };
+        if slot.role == Role::Current {
+            self.record_move(name, node, reason.to_owned());
+        }
+        self.board.set(name, node, Role::Released);
+        self.placement_mut(name).slots.remove(node);
+    }
+
+    fn enforce_rules(&mut self, name: &'a str, nodes: &BTreeSet<String>) {
+        let (rules, placement) = (self.wanted[name], self.placements[name].clone());
+        for (node, slot) in
+            placement.slots.iter().filter(|(node, slot)| slot.role != Role::Released && nodes.contains(*node))
+        {
+            // A new version may allow fewer copies than the previous one.
+            let is_surplus = match slot.role {
+                Role::Current => !rules.global && self.placements[name].node(Role::Current) != Some(node),
+                _ => rules.global || rules.exclusive,
+            };
+            if is_surplus {
+                self.set_role(name, node, Role::Released);
+            } else if let Some(reason) = self.board.violation(name, rules, node) {
+                self.set_role(name, node, Role::Released);
+                if slot.role == Role::Current {
+                    self.record_move(name, node, reason);
+                }
+            }
+        }
+    }
+
+    /// Puts a global unit on every machine that fits.
+    fn spread(&mut self, name: &'a str) {
+        for node in self.table.machines.keys() {
+            if self.board.role(name, node).is_none()
+                && self.board.objection(name, self.wanted[name], node).is_none()
+            {
+                self.assign(name, node);
+            }
+        }
+    }
+
+    /// Takes one step towards a single copy on a machine where it can stay.
+    fn settle(&mut self, name: &'a str) {
+        let (rules, placement) = (self.wanted[name], self.placements[name].clone());
+        match (placement.node(Role::Current), placement.node(Role::Outgoing)) {
+            // The previous copy may still be running.
+            (None, None) if rules.exclusive && !placement.slots.is_empty() => {}
+            (None, None) => {
+                if let Some(node) = self.choose(name) {
+                    self.assign(name, node);
+                }
+            }
+            (None, Some(old)) => self.make_current(name, old),
+            (Some(node), None) => {
+                let Some(reason) = self.board.pressure(rules, node) else { return };
+                let Some(next) = self.choose(name) else { return };
+                self.record_move(name, node, reason);
+                if rules.exclusive {
+                    self.set_role(name, node, Role::Released);
+                } else {
+                    self.set_role(name, node, Role::Outgoing);
+                    self.assign(name, next);
+                }
+            }
+            (Some(new), Some(old)) => {
+                let health = |node: &String| {
+                    Some(self.table.machines[node].state_of(name, &placement.slots[node])?.health)
+                };
+                if health(new) == Some(Health::Ready) || health(old) == Some(Health::Failed) {
+                    self.set_role(name, old, Role::Released);
+                } else if self.board.pressure(rules, old).is_none()
+                    || self.board.pressure(rules, new).is_some()
+                {
+                    self.set_role(name, new, Role::Released);
+                    self.record_move(name, new, "the move was cancelled".to_owned());
+                    self.make_current(name, old);
+                }
+            }
+        }
+    }
+
+    /// The machine with the fewest units among those that fit. As over SSH, ties go to the lowest machine-id.
+    fn choose(&self, name: &str) -> Option<&'a str> {
+        let (rules, placement) = (self.wanted[name], &self.placements[name]);
+        let followers = self.followers.get(name).map_or(&[][..], Vec::as_slice);
+        let suits_followers = |node: &str| {
+            followers.iter().all(|other| self.board.exclusion(other, self.wanted[other], node).is_none())
+        };
+        let mut machines: Vec<_> = self.table.machines.iter().collect();
+        machines.sort_by_cached_key(|&(node, machine)| {
+            // A unit takes the place of those that it replaces once, and avoids them when it moves later.
+            let replaces = rules.replaces.iter().any(|other| self.board.role(other, node).is_some());
+            (replaces != placement.moves.is_empty(), self.board.load(node), &machine.report.machine_id)
+        });
+        let nodes = machines.into_iter().map(|(node, _)| node.as_str());
+        let mut fitting = nodes.filter(|node| self.board.objection(name, rules, node).is_none()).peekable();
+        // A unit that is running does not leave its followers behind.
+        let fallback = fitting.peek().copied().filter(|_| {
+            let here = placement.node(Role::Current);
+            here.is_none_or(|node| followers.iter().all(|other| self.board.role(other, node).is_none()))
+        });
+        fitting.find(|node| suits_followers(node)).or(fallback)
+    }
+
+    fn placement_mut(&mut self, name: &'a str) -> &mut Placement {
+        Arc::make_mut(self.placements.entry(name).or_default())
+    }
+
+    fn assign(&mut self, name: &'a str, node: &str) {
+        let slot = Slot { token: self.table.epoch + 1, ..Slot::default() };
+        self.placement_mut(name).slots.insert(node.to_owned(), slot);
+        self.make_current(name, node);
+    }
+
+    /// Makes an existing copy the current one, which ends a move.
+    fn make_current(&mut self, name: &'a str, node: &str) {
+        self.set_role(name, node, Role::Current);
+        if let Some(last) = self.placement_mut(name).moves.last_mut() {
+            last.to.get_or_insert_with(|| node.to_owned());
+        }
+    }
+
+    fn set_role(&mut self, name: &'a str, node: &str, role: Role) {
+        let released = if role == Role::Released { self.table.epoch + 1 } else { 0 };
+        if let Some(slot) = self.placement_mut(name).slots.get_mut(node) {
+            (slot.role, slot.released) = (role, released);
+        }
+        self.board.set(name, node, role);
+        self.touched.insert(node.to_owned());
+    }
+
+    fn record_move(&mut self, name: &'a str, from: &str, reason: String) {
+        if self.wanted.get(name).is_some_and(|rules| !rules.global) {
+            let entry = Move { time: self.time, from: from.to_owned(), to: None, reason };
+            let moves = &mut self.placement_mut(name).moves;
+            moves.push(entry);
+            moves.drain(..moves.len().saturating_sub(MOVES_MAX));
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The rules of `[X-Fleet]` over time, and draining.
+
+use histories::chance::Chance;
+
+use super::Cluster;
+use crate::scheduler::board::Board;
+use crate::scheduler::change::Change;
+use crate::scheduler::rows::{Drain, Role};
+
+#[test]
+fn global_units_follow_new_machines_and_their_metadata() {
+    let mut cluster = Cluster::of(&["a role=web", "b"]);
+    cluster.start("log", "Global=true\nMachineMetadata=role=web");
+    cluster.join("c role=web");
+    assert_eq!(cluster.nodes("log"), "a c");
+    cluster.join("a role=db");
+    assert_eq!(cluster.nodes("log"), "c");
+    cluster.start("log", "Global=true");
+    cluster.start("log", "");
+    assert_eq!(cluster.nodes("log"), "a");
+}
+
+#[test]
+fn unit_that_fits_nowhere_names_the_rule_for_each_machine_and_starts_once_one_fits() {
+    let mut cluster = Cluster::of(&["a role=web", "b", "c role=web"]);
+    cluster.drain("c", Drain::Move);
+    for name in ["web@1", "web@2"] {
+        cluster.start(name, "Conflicts=%p@*.service\nMachineMetadata=role=web");
+    }
+    assert_eq!(
+        cluster.exclusions("web@2"),
+        "no machine can run it: a: it has web@1.service (Conflicts); b: it does not have the metadata role=web \
+         (MachineMetadata); c: it is drained"
+    );
+    cluster.drain("c", Drain::Off);
+    assert_eq!((cluster.nodes("web@2"), cluster.exclusions("web@2")), ("c".into(), String::new()));
+}
+
+#[test]
+fn followers_move_with_their_peer_to_a_machine_that_suits_both() {
+    let mut cluster = Cluster::of(&["a disk=ssd", "b", "c disk=ssd"]);
+    cluster.start("backup", "MachineOf=db.service\nMachineMetadata=disk=ssd");
+    cluster.start("db", "");
+    cluster.start("pinned", "MachineID=a");
+    cluster.kill("a");
+    assert_eq!(["db", "backup", "pinned"].map(|name| cluster.nodes(name)), ["c", "c", ""]);
+    assert_eq!(
+        cluster.table().placements["db.service"].moves[0].to_string(),
+        "moved from a to c (a: it stopped responding)"
+    );
+    cluster.join("a disk=ssd");
+    assert_eq!(["db", "pinned"].map(|name| cluster.nodes(name)), ["c", "a"]);
+    cluster.change(Change::Destroy { name: "db.service".into() });
+    assert_eq!(cluster.nodes("backup"), "");
+}
+
+#[test]
+fn replacing_unit_takes_the_machine_of_the_replaced_one() {
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.start("old", "");
+    cluster.start("new", "Replaces=old.service");
+    assert_eq!(["new", "old"].map(|name| cluster.nodes(name)), ["a", "b"]);
+}
+
+#[test]
+fn unit_that_gains_a_conflict_is_the_one_that_moves() {
+    let mut cluster = Cluster::of(&["a"]);
+    cluster.start("x", "");
+    cluster.start("y", "");
+    cluster.join("b");
+    cluster.start("y", "Conflicts=x.service");
+    assert_eq!(["x", "y"].map(|name| cluster.nodes(name)), ["a", "b"]);
+}
+
+#[test]
+fn drain_starts_the_new_copy_first_unless_the_unit_is_exclusive() {
+    let mut cluster = Cluster::of(&["a"]);
+    let units = [
+        ("web", ""),
+        ("side", "MachineOf=web.service"),
+        ("db", "Exclusive=true"),
+        ("pinned", "MachineID=a"),
+        ("log", "Global=true"),
+    ];
+    for (name, rules) in units {
+        cluster.start(name, rules);
+    }
+    let nodes = |cluster: &Cluster| units.map(|(name, _)| cluster.nodes(name));
+    cluster.join("b");
+    cluster.drain("a", Drain::Move);
+    assert_eq!(nodes(&cluster), ["a b", "a b", "", "a", "a b"]);
+    cluster.confirm("a");
+    cluster.confirm("b");
+    assert_eq!(nodes(&cluster), ["b", "b", "b", "a", "a b"]);
+    assert!(cluster.exclusions("pinned").ends_with("b: it is not machine a (MachineID)"));
+    cluster.drain("a", Drain::Force);
+    assert_eq!(nodes(&cluster), ["b", "b", "b", "", "b"]);
+}
+
+#[test]
+fn undrain_cancels_a_move_whose_new_copy_is_not_ready() {
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.start("web", "");
+    let token = cluster.table().plan_for("a").units[0].token;
+    cluster.drain("a", Drain::Move);
+    cluster.drain("a", Drain::Off);
+    assert_eq!((cluster.nodes("web"), cluster.table().plan_for("a").units[0].token), ("a".into(), token));
+}
+
+#[test]
+fn random_changes_settle_without_a_broken_rule_or_an_idle_fitting_machine() {
+    let (nodes, names) = (["a", "b", "c"], ["u", "v", "w", "x", "y"]);
+    for seed in 0..300 {
+        let (mut chance, mut cluster) = (Chance::new(seed), Cluster::of(&nodes));
+        for _ in 0..30 {
+            let (node, name, other) = (chance.pick(&nodes), chance.pick(&names), chance.pick(&names));
+            match chance.below(8) {
+                0 => cluster.kill(node),
+                1 => cluster.join(&format!("{node} zone={}", chance.below(2))),
+                2 => cluster.drain(node, chance.pick(&[Drain::Off, Drain::Move, Drain::Force])),
+                3 => cluster.confirm(node),
+                4..7 if name != other => {
+                    let key = chance.pick(&[
+                        "MachineOf",
+                        "Conflicts",
+                        "Replaces",
+                        "Global=true\nConflicts",
+                        "Exclusive=true\nMachineOf",
+                    ]);
+                    cluster.start(name, &format!("{key}={other}.service"));
+                }
+                _ => cluster.start(
+                    name,
+                    chance.pick(&["", "Exclusive=true", "MachineMetadata=zone=1", "MachineID=a"]),
+                ),
+            }
+            let (table, board) = (cluster.table(), Board::new(cluster.table()));
+            for (name, view) in table.overview().units {
+                assert!(view.global || view.current().count() <= 1, "seed {seed}: {name}");
+                assert!(!view.copies.is_empty() || view.excluded.is_some(), "seed {seed}: {name}");
+                for (node, _) in view.copies.iter().filter(|(_, copy)| copy.role != Role::Released) {
+                    assert_eq!(
+                        board.violation(&name, &table.units[&name].parsed.rules, node),
+                        None,
+                        "seed {seed}: {name}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The executor, which runs as root on each machine and drives systemd, and the signing of units.
+//!
+//! The executor trusts neither its agent nor the leader with the content of a unit: `trust.rs` checks each one
+//! against files that only root can change. The decisions are in `corediscover_model::scheduler`.
+
+mod heartbeats;
+mod local_services;
+mod machine;
+pub mod signing;
+mod systemd;
+#[cfg(test)]
+mod tests;
+mod trust;
+mod unit_files;
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use corediscover_client::Client;
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::hint::causes;
+use corediscover_model::scheduler::signer::Signer;
+use corediscover_model::scheduler::{HEARTBEAT_INTERVAL, SIGNERS_FILE};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::heartbeats::Contact;
+use self::machine::Machine;
+use self::unit_files::UnitFiles;
+
+/// The delay between steps while a unit is changing.
+const BUSY_INTERVAL: Duration = Duration::from_millis(256);
+
+/// Runs the executor. `first_signers` are used only if the machine has no `allowed_signers` file.
+///
+/// # Errors
+/// If the executor's files cannot be read at its start. Later errors are logged and reported to the leader.
+pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<Infallible> {
+    let path = Path::new(SIGNERS_FILE);
+    if let Some(directory) = path.parent().filter(|_| !first_signers.is_empty() && !path.exists()) {
+        create_directory(directory)?;
+        write_atomic(
+            path,
+            first_signers.iter().map(Signer::line).collect::<String>().as_bytes(),
+            MODE_PUBLIC,
+        )?;
+    }
+    let deadline = watch::Sender::new(None);
+    let mut machine = Machine::open(client, &deadline)?;
+    let reports = watch::Sender::new(None);
+    let (contact, mut contacts) = watch::channel(Contact::default());
+    let steps = async {
+        let mut log = ErrorLog::default();
+        loop {
+            let contact = contacts.borrow_and_update().clone();
+            let report = machine.step(&contact).await;
+            log.record("this machine accepts no units", report.problem.clone());
+            reports.send_if_modified(|last| last.replace(report.clone()) != Some(report));
+            let interval = if machine.is_busy() { BUSY_INTERVAL } else { HEARTBEAT_INTERVAL };
+            // Only a new plan ends the delay early.
+            drop(timeout(interval, contacts.changed()).await);
+        }
+    };
+    notify(sd_notify::NotifyState::Ready);
+    Ok(tokio::select! {
+        never = steps => never,
+        never = heartbeats::send(client, reports.subscribe(), contact) => never,
+        never = feed_watchdog(deadline.subscribe()) => never,
+    })
+}
+
+/// Keeps systemd's watchdog quiet, except while an exclusive unit may be running past `deadline`. If the steps
+/// hang or fail then, systemd kills the executor and stops the units that are bound to it.
+async fn feed_watchdog(deadline: watch::Receiver<Option<Instant>>) -> Infallible {
+    loop {
+        if deadline.borrow().is_none_or(|deadline| Instant::now() < deadline) {
+            notify(sd_notify::NotifyState::Watchdog);
+        }
+        sleep(HEARTBEAT_INTERVAL).await;
+    }
+}
+
+fn notify(state: sd_notify::NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify systemd");
+    }
+}
+
+/// Stops and removes all units that the executor has installed, and returns their names. The executor must not
+/// be running.
+///
+/// # Errors
+/// If systemd cannot stop a unit, or a file cannot be removed.
+pub async fn remove_units() -> anyhow::Result<Vec<String>> {
+    let mut files = UnitFiles::open()?;
+    let names = files.names();
+    systemd::stop_and_wait(&names).await?;
+    files.sync(&[]).await?;
+    unit_files::save_records(&[])?;
+    Ok(names)
+}
+
+fn create_directory(path: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))
+}
+
+/// Logs a recurring error only when its message changes.
+#[derive(Default)]
+struct ErrorLog(Option<String>);
+
+impl ErrorLog {
+    fn record(&mut self, context: &str, error: Option<String>) {
+        match &error {
+            _ if error == self.0 => {}
+            Some(error) => tracing::warn!("{context}: {error}"),
+            None => tracing::info!("resolved: {context}"),
+        }
+        self.0 = error;
+    }
+
+    fn check<T>(&mut self, context: &str, result: anyhow::Result<T>) -> Option<T> {
+        self.record(context, result.as_ref().err().map(causes));
+        result.ok()
+    }
+}

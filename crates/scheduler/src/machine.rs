@@ -1,0 +1,200 @@
+//! One step of the executor: checks the plan, observes systemd and the agent, and applies the resulting actions.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use corediscover_client::Client;
+use corediscover_fleet::model::machines::parse_metadata;
+use corediscover_host::files::read_text;
+use corediscover_host::hint::causes;
+use corediscover_host::machine_id;
+use corediscover_model::scheduler::executor::{Executor, Inputs, Installed};
+use corediscover_model::scheduler::messages::{Assignment, Plan, Report};
+use corediscover_model::scheduler::signer::Signer;
+use corediscover_model::scheduler::{METADATA_FILE, Metadata, SIGNERS_FILE, STATE_DIRECTORY};
+use corediscover_model::unit_file::lines;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::heartbeats::Contact;
+use crate::trust::{Trust, read_signers};
+use crate::unit_files::{self, UnitFiles};
+use crate::{ErrorLog, local_services, systemd};
+
+/// Every heartbeat contains the metadata.
+const METADATA_BYTES_MAX: usize = 8 << 10;
+
+/// A plan whose signatures were checked against `signers`.
+struct CheckedPlan {
+    plan: Arc<Plan>,
+    signers: Vec<Signer>,
+    assignments: BTreeMap<String, Assignment>,
+    refusals: BTreeMap<String, String>,
+}
+
+pub(crate) struct Machine<'a> {
+    client: &'a Client,
+    /// The end of the lease, while an exclusive unit may be running.
+    deadline: &'a watch::Sender<Option<Instant>>,
+    began: Instant,
+    trust: Trust,
+    files: UnitFiles,
+    executor: Executor,
+    /// The records in the file.
+    saved: Vec<Installed>,
+    checked: Option<CheckedPlan>,
+    report: Report,
+    read_errors: ErrorLog,
+    write_errors: ErrorLog,
+}
+
+impl<'a> Machine<'a> {
+    pub(crate) fn open(
+        client: &'a Client,
+        deadline: &'a watch::Sender<Option<Instant>>,
+    ) -> anyhow::Result<Self> {
+        let saved = unit_files::read_records()?;
+        let machine_id = machine_id::read(Path::new(machine_id::MACHINE_ID_FILE))?.to_string();
+        Ok(Self {
+            client,
+            deadline,
+            began: Instant::now(),
+            trust: Trust::open(Path::new(STATE_DIRECTORY))?,
+            files: UnitFiles::open()?,
+            executor: Executor::resume(saved.clone()),
+            saved,
+            checked: None,
+            // Reporting no metadata because of a damaged file would make units move.
+            report: Report { machine_id, metadata: read_metadata()?, ..Report::default() },
+            read_errors: ErrorLog::default(),
+            write_errors: ErrorLog::default(),
+        })
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.executor.is_busy() && self.report.problem.is_none()
+    }
+
+    /// No error keeps the later parts of a step from running, so that units can always be stopped.
+    pub(crate) async fn step(&mut self, contact: &Contact) -> Report {
+        let signers = read_signers(Path::new(SIGNERS_FILE));
+        let allowed = signers.as_deref().unwrap_or_default();
+        self.report.signers = allowed.iter().map(Signer::fingerprint).collect();
+        let checked = contact.plan.as_ref().map_or(Ok(()), |plan| self.check(plan, allowed));
+        let metadata = read_metadata().map(|metadata| self.report.metadata = metadata);
+        let saved = self.trust.save();
+        let applied = self.apply(contact.lease_end.filter(|_| checked.is_ok())).await;
+        self.report.unmanaged = unit_files::unmanaged();
+        self.report.problem =
+            signers.and(checked).and(metadata).and(saved).and(applied).as_ref().err().map(causes);
+        self.report.clone()
+    }
+
+    fn check(&mut self, plan: &Arc<Plan>, signers: &[Signer]) -> anyhow::Result<()> {
+        if self.checked.as_ref().is_some_and(|last| Arc::ptr_eq(&last.plan, plan) && last.signers == signers)
+        {
+            return Ok(());
+        }
+        let known = self.checked.take().map(|last| last.refusals).unwrap_or_default();
+        self.trust.join(&plan.cluster)?;
+        let assignments: BTreeMap<String, Assignment> =
+            plan.units.iter().map(|one| (one.unit.name.clone(), one.clone())).collect();
+        let mut refusals = BTreeMap::new();
+        for (name, assignment) in &assignments {
+            if let Err(reason) = self.trust.accept(&assignment.unit, signers) {
+                if known.get(name) != Some(&reason) {
+                    tracing::warn!("refusing {name:?}: {reason}");
+                }
+                refusals.insert(name.clone(), reason);
+            }
+        }
+        self.checked =
+            Some(CheckedPlan { plan: plan.clone(), signers: signers.to_vec(), assignments, refusals });
+        Ok(())
+    }
+
+    /// Adds the reasons that can disappear while the plan stays the same.
+    fn refusals(&self) -> BTreeMap<String, String> {
+        let Some(checked) = &self.checked else { return BTreeMap::new() };
+        let reason = |(name, Assignment { unit, .. }): (&String, &Assignment)| {
+            let unsaved =
+                || (!self.trust.is_saved(unit)).then(|| "its version cannot be saved to disk".to_owned());
+            Some((
+                name.clone(),
+                checked.refusals.get(name).cloned().or_else(unsaved).or_else(|| self.files.obstacle(unit))?,
+            ))
+        };
+        checked.assignments.iter().filter_map(reason).collect()
+    }
+
+    async fn apply(&mut self, lease_end: Option<Instant>) -> anyhow::Result<()> {
+        let names: Vec<String> =
+            self.executor.installed().map(|one| one.assignment.unit.name.clone()).collect();
+        let services =
+            if names.is_empty() { Ok(Vec::new()) } else { local_services::read(self.client).await };
+        let services = self.read_errors.check("cannot read the agent's services", services);
+        let inputs = Inputs {
+            systemd: &systemd::observe(&names).await?,
+            now: self.began.elapsed(),
+            assignments: self.checked.as_ref().map(|checked| &checked.assignments),
+            refusals: &self.refusals(),
+            has_lease: lease_end.is_some_and(|end| Instant::now() < end),
+            services: services.as_deref(),
+        };
+        // After an error, the next step begins from the same state.
+        let mut executor = self.executor.clone();
+        let actions = executor.step(&inputs);
+        let [stop, start] = [actions.stop, actions.start].map(Vec::from_iter);
+        unit_files::set_leases(&actions.leased)?;
+        if !stop.is_empty() {
+            tracing::info!(has_lease = inputs.has_lease, "stopping {}", stop.join(" "));
+        }
+        systemd::stop(&stop).await?;
+        self.deadline.send_replace(lease_end.filter(|_| !actions.leased.is_empty()));
+        self.files.sync(&executor.installed().cloned().collect::<Vec<_>>()).await?;
+        if !start.is_empty() {
+            tracing::info!("starting {}", start.join(" "));
+        }
+        systemd::reset(&start).await;
+        if systemd::start(&start).await.is_err() {
+            // Only separate calls show which units systemd rejects.
+            for name in &start {
+                if let Err(error) = systemd::start(std::slice::from_ref(name)).await {
+                    executor.start_failed(name, causes(&error), inputs.now);
+                }
+            }
+        }
+        let records: Vec<Installed> = executor.installed().cloned().collect();
+        if records != self.saved {
+            unit_files::save_records(&records)?;
+            self.saved = records;
+        }
+        self.report.units = executor.states(&inputs);
+        self.report.epoch = self.checked.as_ref().map_or(0, |checked| checked.plan.epoch);
+        self.executor = executor;
+        let withdrawn =
+            local_services::withdraw(self.client, inputs.services.unwrap_or_default(), &actions.withdrawn)
+                .await;
+        self.write_errors.check("cannot change the maintenance mode of services", withdrawn);
+        Ok(())
+    }
+}
+
+fn read_metadata() -> anyhow::Result<Metadata> {
+    let path = Path::new(METADATA_FILE);
+    let text = if path.exists() { read_text(path)? } else { String::new() };
+    let mut metadata = Metadata::new();
+    for (number, line) in
+        (1..).zip(lines(&text).map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    {
+        let pairs = parse_metadata(line).with_context(|| format!("{METADATA_FILE}: line {number}"))?;
+        metadata.extend(pairs.iter().map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())));
+    }
+    anyhow::ensure!(
+        text.len() <= METADATA_BYTES_MAX,
+        "{METADATA_FILE} is limited to {METADATA_BYTES_MAX} bytes"
+    );
+    Ok(metadata)
+}

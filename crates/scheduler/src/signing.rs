@@ -1,0 +1,85 @@
+//! Signs units with `ssh-keygen -Y sign`, which can use an SSH agent or a security key, and prompt for a passphrase.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::Context as _;
+use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::scheduler::rows::SignedUnit;
+use corediscover_model::scheduler::signer::{NAMESPACE, Signer, SignerError};
+
+pub use crate::trust::signing_keys;
+
+/// A key that this user can sign with.
+#[derive(Debug, Clone)]
+pub struct SigningKey {
+    pub public: Signer,
+    /// `None` if only the SSH agent has the key.
+    private_file: Option<PathBuf>,
+}
+
+impl SigningKey {
+    /// Reads a private key file, or the `.pub` file of a key.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let (public, private_file) = match read_text(path)?.parse::<Signer>() {
+            Err(SignerError::Private) => {
+                let beside = read_text(&path.with_added_extension("pub"));
+                let line =
+                    beside.or_else(|_| ssh_keygen(&["-y".as_ref(), "-f".as_ref(), path.as_os_str()]))?;
+                (line.parse(), Some(path.to_owned()))
+            }
+            parsed => {
+                (parsed, Some(path.with_extension("")).filter(|private| private != path && private.is_file()))
+            }
+        };
+        Ok(Self {
+            public: public.with_context(|| format!("cannot sign with {}", path.display()))?,
+            private_file,
+        })
+    }
+
+    /// The keys of the SSH agent; none if there is no agent.
+    pub fn in_agent() -> Vec<Self> {
+        let listed =
+            Command::new("ssh-add").arg("-L").output().map(|output| output.stdout).unwrap_or_default();
+        let keys =
+            String::from_utf8_lossy(&listed).lines().filter_map(|line| line.parse().ok()).collect::<Vec<_>>();
+        keys.into_iter().map(|public| Self { public, private_file: None }).collect()
+    }
+
+    /// Signs all units in one call, so that a passphrase is needed only once.
+    pub fn sign(&self, cluster: &str, units: &mut [&mut SignedUnit]) -> anyhow::Result<()> {
+        if units.is_empty() {
+            return Ok(());
+        }
+        let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
+        let write = |name: &str, text: &str| {
+            let path = directory.path().join(name);
+            write_atomic(&path, text.as_bytes(), MODE_PRIVATE).map(|()| path)
+        };
+        let key = self.private_file.clone().map_or_else(|| write("key.pub", &self.public.to_string()), Ok)?;
+        let files =
+            units.iter().enumerate().map(|(number, unit)| write(&number.to_string(), &unit.message(cluster)));
+        let files: Vec<PathBuf> = files.collect::<Result<_, _>>()?;
+        let mut words = ["-Y", "sign", "-q", "-n", NAMESPACE, "-f"].map(OsStr::new).to_vec();
+        words.extend(std::iter::once(&key).chain(&files).map(|path| path.as_os_str()));
+        ssh_keygen(&words)?;
+        for (unit, file) in units.iter_mut().zip(files) {
+            unit.signature = read_text(&file.with_extension("sig"))?;
+        }
+        Ok(())
+    }
+}
+
+fn ssh_keygen(words: &[&OsStr]) -> anyhow::Result<String> {
+    let advice = "signing needs OpenSSH 8.2 or later, and a key that is in the SSH agent or whose file only you can read";
+    let output =
+        Command::new("ssh-keygen").args(words).stdin(Stdio::inherit()).stderr(Stdio::inherit()).output();
+    let output = output.context("cannot run ssh-keygen").hint(advice)?;
+    if !output.status.success() {
+        return Err(fault("ssh-keygen cannot use the signing key", advice));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

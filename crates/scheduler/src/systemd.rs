@@ -1,0 +1,63 @@
+//! Runs systemctl. Only options that systemd 219 has are used.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use corediscover_host::program;
+use corediscover_model::scheduler::executor::Observed;
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+/// Longer than the timeouts of `ExecStop=` and SIGTERM together, with systemd's defaults.
+const STOP_TIMEOUT: Duration = Duration::from_mins(5);
+const PROPERTIES: &str =
+    "--property=Id,LoadState,ActiveState,SubState,Result,Job,ActiveEnterTimestampMonotonic";
+
+async fn systemctl(words: &[&str], units: &[String], timeout: Duration) -> anyhow::Result<String> {
+    if units.is_empty() {
+        return Ok(String::new());
+    }
+    let line: Vec<&str> =
+        words.iter().copied().chain(["--"]).chain(units.iter().map(String::as_str)).collect();
+    program::run("systemctl", &line, timeout).await
+}
+
+pub(crate) async fn observe(units: &[String]) -> anyhow::Result<BTreeMap<String, Observed>> {
+    let parse = |block: &str| {
+        let fields: BTreeMap<&str, &str> = block.lines().filter_map(|line| line.split_once('=')).collect();
+        let field = |name| fields.get(name).copied().unwrap_or_default().to_owned();
+        let observed = Observed {
+            load: field("LoadState"),
+            active: field("ActiveState"),
+            sub: field("SubState"),
+            result: field("Result"),
+            has_job: !["", "0"].contains(&field("Job").as_str()),
+            activation: field("ActiveEnterTimestampMonotonic"),
+        };
+        (field("Id"), observed)
+    };
+    Ok(systemctl(&["show", PROPERTIES], units, TIMEOUT).await?.split_terminator("\n\n").map(parse).collect())
+}
+
+pub(crate) async fn reload() -> anyhow::Result<()> {
+    program::run("systemctl", &["daemon-reload"], TIMEOUT).await.map(drop)
+}
+
+/// Clears the failed state and the start rate limit.
+pub(crate) async fn reset(units: &[String]) {
+    // This fails for units that systemd does not have in memory, which need no reset.
+    drop(systemctl(&["reset-failed"], units, TIMEOUT).await);
+}
+
+pub(crate) async fn start(units: &[String]) -> anyhow::Result<()> {
+    systemctl(&["--no-block", "start"], units, TIMEOUT).await.map(drop)
+}
+
+pub(crate) async fn stop(units: &[String]) -> anyhow::Result<()> {
+    systemctl(&["--no-block", "stop"], units, TIMEOUT).await.map(drop)
+}
+
+pub(crate) async fn stop_and_wait(units: &[String]) -> anyhow::Result<()> {
+    let mut running = observe(units).await?;
+    running.retain(|_, observed| !observed.is_down());
+    systemctl(&["stop"], &running.into_keys().collect::<Vec<_>>(), STOP_TIMEOUT).await.map(drop)
+}

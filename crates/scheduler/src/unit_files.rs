@@ -1,0 +1,166 @@
+//! Writes the scheduler's units for systemd. All files are below `/run`, so after a reboot a machine has no
+//! units until it has received its current assignments.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use corediscover_fleet::model::survey::{LOADED, SYSTEM, TARGET, UNITS};
+use corediscover_host::files::{
+    MODE_PRIVATE, MODE_PUBLIC, read_if_there, read_text, remove_if_there, write_atomic,
+};
+use corediscover_host::unit_files::FOLDERS;
+use corediscover_host::versioned::Format;
+use corediscover_model::scheduler::STOP_TIMEOUT;
+use corediscover_model::scheduler::executor::Installed;
+use corediscover_model::scheduler::messages::Assignment;
+use corediscover_model::scheduler::requirements::Requirements;
+use corediscover_model::scheduler::rows::SignedUnit;
+use corediscover_model::unit_file::hash;
+use corediscover_provision::model::scheduler::SCHEDULER;
+
+use crate::{create_directory, systemd};
+
+const DIRECTORY: &str = "/run/systemd/system";
+/// Marks a unit as the scheduler's. It is written before the unit file, and removed after it.
+const DROP_IN: &str = "corediscover-scheduler.conf";
+/// Has one file for each exclusive unit that may run. systemd removes the directory when the executor exits.
+const LEASES: &str = "/run/corediscover-scheduler";
+const RECORDS: &str = "/run/corediscover-scheduler.json";
+pub(crate) const RECORDS_FORMAT: Format = Format::new(1);
+
+pub(crate) struct UnitFiles {
+    /// The units that have files, each with its assignment if this process has written them.
+    written: BTreeMap<String, Option<Assignment>>,
+    needs_reload: bool,
+}
+
+fn drop_ins(name: &str) -> PathBuf {
+    Path::new(DIRECTORY).join(format!("{name}.d"))
+}
+
+fn names_in(directory: &str) -> std::io::Result<BTreeSet<String>> {
+    std::fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+fn remove(path: &Path) -> anyhow::Result<()> {
+    remove_if_there(path).with_context(|| format!("cannot remove {}", path.display()))
+}
+
+impl UnitFiles {
+    pub(crate) fn open() -> anyhow::Result<Self> {
+        let entries = names_in(DIRECTORY).with_context(|| format!("cannot read {DIRECTORY}"))?;
+        let names = entries.iter().filter_map(|entry| entry.strip_suffix(".d"));
+        let own = names.filter(|name| drop_ins(name).join(DROP_IN).exists());
+        let written: BTreeMap<_, _> = own.map(|name| (name.to_owned(), None)).collect();
+        Ok(Self { needs_reload: !written.is_empty(), written })
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.written.keys().cloned().collect()
+    }
+
+    /// The reason why a new unit cannot be installed. An equal unit that `fleet` installed over SSH is adopted.
+    pub(crate) fn obstacle(&self, unit: &SignedUnit) -> Option<String> {
+        if self.written.contains_key(&unit.name) {
+            return None;
+        }
+        let mut paths = FOLDERS.iter().map(|directory| Path::new(directory).join(&unit.name));
+        let path = paths.find(|path| path.symlink_metadata().is_ok())?;
+        let is_adoptable = Path::new(LOADED).join(&unit.name).exists()
+            && read_text(&path).is_ok_and(|text| hash(&text) == hash(&unit.text));
+        (!is_adoptable)
+            .then(|| format!("{} exists already; remove it, or give the unit another name", path.display()))
+    }
+
+    /// Makes systemd have exactly these units.
+    pub(crate) async fn sync(&mut self, units: &[Installed]) -> anyhow::Result<()> {
+        let wanted: BTreeMap<&String, &Assignment> =
+            units.iter().map(|unit| (&unit.assignment.unit.name, &unit.assignment)).collect();
+        let surplus: Vec<String> =
+            self.written.keys().filter(|name| !wanted.contains_key(name)).cloned().collect();
+        systemd::reset(&surplus).await;
+        for name in surplus {
+            self.needs_reload = true;
+            remove(&Path::new(DIRECTORY).join(&name))?;
+            remove(&drop_ins(&name).join(DROP_IN))?;
+            // This fails if the directory has other drop-ins, which are kept.
+            drop(std::fs::remove_dir(drop_ins(&name)));
+            self.written.remove(&name);
+            tracing::info!("removed {name}");
+        }
+        for (name, assignment) in wanted {
+            let written = self.written.entry(name.clone()).or_default();
+            if written
+                .as_ref()
+                .is_none_or(|old| old.token != assignment.token || old.unit.text != assignment.unit.text)
+            {
+                self.needs_reload = true;
+                install(assignment)?;
+                *written = Some(assignment.clone());
+            }
+        }
+        if self.needs_reload {
+            systemd::reload().await?;
+            self.needs_reload = false;
+        }
+        Ok(())
+    }
+}
+
+fn install(assignment: &Assignment) -> anyhow::Result<()> {
+    let SignedUnit { name, text, version, .. } = &*assignment.unit;
+    create_directory(&drop_ins(name))?;
+    write_atomic(&drop_ins(name).join(DROP_IN), drop_in(assignment).as_bytes(), MODE_PUBLIC)?;
+    write_atomic(&Path::new(DIRECTORY).join(name), text.as_bytes(), MODE_PUBLIC)?;
+    tracing::info!(version, "installed {name}");
+    if Path::new(LOADED).join(name).exists() {
+        for directory in [&format!("{SYSTEM}/{TARGET}.wants"), SYSTEM, UNITS, LOADED] {
+            remove(&Path::new(directory).join(name))?;
+        }
+        tracing::info!("adopted {name}");
+    }
+    Ok(())
+}
+
+fn drop_in(assignment: &Assignment) -> String {
+    let (SignedUnit { name, text, .. }, token) = (&*assignment.unit, assignment.token);
+    let head = format!("# {SCHEDULER} manages this unit. Change it with `corediscover fleet`.\n");
+    if !Requirements::read(name, text).is_ok_and(|rules| rules.exclusive) {
+        return head;
+    }
+    // The condition keeps dependencies, timers and people from starting the unit without a lease.
+    format!(
+        "{head}[Unit]\nBindsTo={SCHEDULER}\nAfter={SCHEDULER}\nConditionPathExists={LEASES}/%n\n\n\
+         [Service]\nTimeoutStopSec={}\nEnvironment=COREDISCOVER_FENCING_TOKEN={token}\n",
+        STOP_TIMEOUT.as_secs()
+    )
+}
+
+/// Allows exactly these exclusive units to start.
+pub(crate) fn set_leases(names: &BTreeSet<String>) -> anyhow::Result<()> {
+    let present = names_in(LEASES).with_context(|| format!("cannot read {LEASES}"))?;
+    present.difference(names).try_for_each(|name| remove(&Path::new(LEASES).join(name)))?;
+    names
+        .difference(&present)
+        .try_for_each(|name| write_atomic(&Path::new(LEASES).join(name), &[], MODE_PRIVATE))
+}
+
+/// The units that `fleet` has installed over SSH.
+pub(crate) fn unmanaged() -> BTreeSet<String> {
+    names_in(LOADED).unwrap_or_default()
+}
+
+pub(crate) fn read_records() -> anyhow::Result<Vec<Installed>> {
+    let Some(bytes) = read_if_there(Path::new(RECORDS))? else { return Ok(Vec::new()) };
+    RECORDS_FORMAT
+        .decode(&bytes)
+        .map_err(|error| error.about_secrets(Path::new(RECORDS), "reboot this machine"))
+}
+
+pub(crate) fn save_records(units: &[Installed]) -> anyhow::Result<()> {
+    if units.is_empty() {
+        return remove(Path::new(RECORDS));
+    }
+    write_atomic(Path::new(RECORDS), &RECORDS_FORMAT.encode(&units)?, MODE_PRIVATE)
+}

@@ -1,0 +1,35 @@
+//! Finds the scheduler's units that belong to the name being explained.
+
+use crate::cli::status::{read_scheduler, units};
+use crate::client::{Client, ClientError};
+use crate::model::fleet::schedule::whole_name;
+use crate::model::scheduler::messages::Health;
+use crate::model::scheduler::overview::{Overview, UnitView};
+use crate::model::unit_name::is_template;
+
+/// Returns the overview with only the units that have this name or provide the service `subject`. Without a
+/// name, it has the units with a problem.
+pub(super) async fn related(client: &Client, name: &str, subject: &str) -> Result<Overview, ClientError> {
+    // A client would wait for a server, and `explain` must respond while there is none.
+    if !client.status_leader().await.is_ok_and(|leader| leader.is_some()) {
+        return Ok(Overview::default());
+    }
+    let mut overview = read_scheduler(client).await?.unwrap_or_default();
+    overview.units.retain(|unit, view| {
+        if name.is_empty() {
+            return has_problem(view);
+        }
+        let mut services = view.services.iter().map(String::as_str).chain(unit.split(['@', '.']).next());
+        !is_template(unit)
+            && (*unit == whole_name(name) || services.any(|service| service.eq_ignore_ascii_case(subject)))
+    });
+    Ok(overview)
+}
+
+pub(super) fn has_problem(unit: &UnitView) -> bool {
+    unit.excluded.is_some() || unit.current().any(|(_, copy)| copy.state.health != Health::Ready)
+}
+
+pub(super) fn text(overview: &Overview) -> String {
+    overview.units.iter().map(|(name, unit)| format!("\n{}", units::details(overview, name, unit))).collect()
+}

@@ -1,0 +1,127 @@
+//! `fleet adopt`: hands units that were started over SSH to the scheduler, without restarting them.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+
+use super::deploy::next_version;
+use super::drain::find_node;
+use super::progress::finish;
+use super::{Cluster, signers};
+use crate::cli::Output;
+use crate::cli::fleet::Fleet;
+use crate::cli::fleet::machines::MachineArgs;
+use crate::cli::fleet::units::{NamesArgs, RequestedUnit, read};
+use crate::fleet::Machine;
+use crate::fleet::units::Step;
+use crate::hint::{WithHint as _, fault};
+use crate::model::fleet::survey::{Desired, UnitRecord, hash};
+use crate::model::scheduler::change::{Change, Submission};
+use crate::model::scheduler::overview::Overview;
+use crate::model::scheduler::rows::{Phase, SignedUnit};
+use crate::model::scheduler::validation::parse_unit;
+
+pub(in crate::cli::fleet) fn run(
+    machines: &MachineArgs,
+    args: &NamesArgs,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let wait = args.wait.duration()?;
+    let units = args.units.iter().map(|unit| read(unit, false)).collect::<anyhow::Result<Vec<_>>>()?;
+    let fleet = Fleet::reach(machines, output)?;
+    if !fleet.failed.is_empty() {
+        let message =
+            format!("nothing was changed: {} may have a copy of these units", fleet.failed.join(", "));
+        return Err(fault(message, "repair these machines, or omit them if they are permanently gone"));
+    }
+    let cluster = Cluster::through(&fleet);
+    let overview = cluster.overview()?;
+    let names: Vec<String> = units.iter().map(|unit| unit.name.clone()).collect();
+    let mut submissions = Vec::new();
+    for unit in units.iter().filter(|unit| !overview.units.contains_key(&unit.name)) {
+        let submission = submission(&fleet, &cluster, &overview, unit, &names);
+        submissions
+            .push(submission.with_context(|| format!("nothing was changed: cannot adopt {}", unit.name))?);
+    }
+    signers::sign(machines, &overview, submissions.iter_mut(), output)?;
+    cluster
+        .change(submissions.iter().map(|submission| Change::Put(Box::new(submission.clone()))).collect())?;
+    // The executors remove the files of the units that they take over.
+    for name in submissions.iter().map(|submission| &submission.unit.name) {
+        for (machine, _) in copies(&fleet, name).filter(|(_, record)| record.desired == Desired::Inactive) {
+            machine.carry_out(name, &Step::Destroy)?;
+        }
+    }
+    finish(&cluster, &names, "adopt", wait, output)
+}
+
+fn copies<'a>(fleet: &'a Fleet, name: &str) -> impl Iterator<Item = (&'a Machine, &'a UnitRecord)> {
+    fleet.machines.iter().filter_map(move |machine| {
+        Some((machine, machine.survey.units.iter().find(|unit| unit.name == name)?))
+    })
+}
+
+fn submission(
+    fleet: &Fleet,
+    cluster: &Cluster<'_>,
+    overview: &Overview,
+    unit: &RequestedUnit,
+    names: &[String],
+) -> anyhow::Result<Submission> {
+    let name = &unit.name;
+    let (_, record) = copies(fleet, name).max_by_key(|(_, record)| record.desired).ok_or_else(|| {
+        fault(
+            "no machine has it",
+            "`corediscover fleet --no-scheduler list-unit-files` lists the units that can be adopted",
+        )
+    })?;
+    // Signing the text from a machine would let that machine run anything on the others.
+    let save = format!("save it with `corediscover fleet --no-scheduler cat {name} >{name}`, and review it");
+    let text = unit.file.clone().context("its file is needed for the signature").hint(&save)?;
+    let rules = parse_unit(name, &text)
+        .hint("correct it with `corediscover fleet --no-scheduler start --replace FILE`")?
+        .rules;
+    if let Some(peer) =
+        rules.machine_of.iter().find(|peer| !names.contains(peer) && !overview.units.contains_key(*peer))
+    {
+        return Err(fault(
+            format!("it needs {peer}, which the scheduler does not manage"),
+            "adopt both units in one command",
+        ));
+    }
+    let desired = match record.desired {
+        Desired::Inactive => Phase::Inactive,
+        Desired::Loaded => Phase::Loaded,
+        Desired::Launched => Phase::Launched,
+    };
+    let mut submission = Submission { desired, ..Submission::default() };
+    for (machine, record) in copies(fleet, name).filter(|(_, record)| record.desired > Desired::Inactive) {
+        let node = find_node(cluster, overview, &machine.target.name)?;
+        if record.hash() != hash(&text) {
+            return Err(fault(format!("the file on {node} differs from the local one"), save));
+        }
+        if let Some(reason) = rules.objection(&machine.survey.machine_id, &overview.machines[&node].metadata)
+        {
+            return Err(fault(
+                format!("it could not stay on {node}: {reason}"),
+                "`corediscover fleet up` sets the metadata from a list of machines",
+            ));
+        }
+        submission.adopt.insert(node);
+    }
+    if submission.adopt.len() > 1 && !rules.global {
+        return Err(fault(
+            "it is on several machines",
+            format!(
+                "remove the other copies: `corediscover fleet --no-scheduler --machines HOST destroy {name}`"
+            ),
+        ));
+    }
+    submission.unit = Arc::new(SignedUnit {
+        name: name.clone(),
+        text,
+        version: next_version(None),
+        ..SignedUnit::default()
+    });
+    Ok(submission)
+}

@@ -1,0 +1,108 @@
+//! `fleet stop`, `unload`, `restart`, `destroy` and `cat` with the scheduler. None of them needs a signature.
+
+use std::time::Duration;
+
+use super::progress::finish;
+use super::{Cluster, check_adopted};
+use crate::cli::fleet::report_failure;
+use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::hint::fault;
+use crate::model::fleet::schedule::whole_name;
+use crate::model::scheduler::change::Change;
+use crate::model::scheduler::overview::Overview;
+use crate::model::scheduler::rows::Phase;
+use crate::model::scheduler::signer::fingerprint;
+use crate::scheduler::signing::signing_keys;
+
+#[derive(Clone, Copy)]
+pub(in crate::cli::fleet) enum Operation {
+    Stop,
+    Unload,
+    Restart,
+    Destroy,
+}
+
+impl Operation {
+    pub(in crate::cli::fleet) fn verb(self) -> &'static str {
+        match self {
+            Self::Stop => "stop",
+            Self::Unload => "unload",
+            Self::Restart => "restart",
+            Self::Destroy => "destroy",
+        }
+    }
+
+    fn change(self, overview: &Overview, name: String) -> anyhow::Result<Change> {
+        let current = overview.units.get(&name).ok_or_else(|| unknown(overview, &name))?.desired;
+        Ok(match (self, current) {
+            (Self::Stop, _) => Change::SetState { name, desired: current.min(Phase::Loaded) },
+            (Self::Unload, _) => Change::SetState { name, desired: Phase::Inactive },
+            (Self::Destroy, _) => Change::Destroy { name },
+            (Self::Restart, Phase::Launched) => Change::Restart { name },
+            (Self::Restart, Phase::Loaded) => Change::SetState { name, desired: Phase::Launched },
+            (Self::Restart, Phase::Inactive) => {
+                return Err(fault(
+                    "it is submitted but not started",
+                    format!("start it: `corediscover fleet start {name}`"),
+                ));
+            }
+        })
+    }
+}
+
+fn unknown(overview: &Overview, name: &str) -> anyhow::Error {
+    let missing =
+        || fault("the cluster has no such unit", "`corediscover fleet list-unit-files` lists all units");
+    check_adopted(overview, name).err().unwrap_or_else(missing)
+}
+
+pub(in crate::cli::fleet) fn run(
+    cluster: &Cluster<'_>,
+    units: &[String],
+    operation: Operation,
+    wait: Option<Duration>,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let overview = cluster.overview()?;
+    let (mut names, mut changes, mut code) = (Vec::new(), Vec::new(), EXIT_FINE);
+    for name in units.iter().map(|unit| whole_name(unit)) {
+        match operation.change(&overview, name.clone()) {
+            Ok(_) if names.contains(&name) => {}
+            Ok(change) => {
+                changes.push(change);
+                names.push(name);
+            }
+            Err(error) => {
+                report_failure(&name, &error, output);
+                code = EXIT_FAILED;
+            }
+        }
+    }
+    cluster.change(changes)?;
+    Ok(finish(cluster, &names, operation.verb(), wait, output)?.max(code))
+}
+
+pub(in crate::cli::fleet) fn cat(
+    cluster: &Cluster<'_>,
+    units: &[String],
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let names: Vec<String> = units.iter().map(|unit| whole_name(unit)).collect();
+    let (overview, files, mut code) = (cluster.overview()?, cluster.files(&names)?, EXIT_FINE);
+    let is_allowed =
+        |key: &Vec<u8>| overview.machines.values().any(|machine| machine.signers.contains(&fingerprint(key)));
+    for name in &names {
+        let Some(file) = files.get(name) else {
+            report_failure(name, &unknown(&overview, name), output);
+            code = EXIT_FAILED;
+            continue;
+        };
+        output.data(&file.text)?;
+        if !signing_keys(file, &overview.cluster).is_ok_and(|keys| keys.iter().all(is_allowed)) {
+            output.note(&format!(
+                "WARNING: no allowed signer has signed this text of {name}; review it before you submit it"
+            ));
+        }
+    }
+    Ok(code)
+}

@@ -1,0 +1,211 @@
+//! `fleet submit`, `load` and `start` with the scheduler: signs unit files and writes them to the cluster's table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::progress::finish;
+use super::{Cluster, check_adopted, rollout, signers};
+use crate::cli::fleet::machines::MachineArgs;
+use crate::cli::fleet::report_failure;
+use crate::cli::fleet::units::RequestedUnit;
+use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::hint::{WithHint as _, fault};
+use crate::model::scheduler::change::{Change, Submission};
+use crate::model::scheduler::messages::Health;
+use crate::model::scheduler::overview::Overview;
+use crate::model::scheduler::rows::{Phase, SignedUnit};
+use crate::model::scheduler::validation::parse_unit;
+use crate::model::unit_file::template_of;
+use crate::scheduler::signing::signing_keys;
+
+/// How far a version in the table may be ahead of this machine's clock, in milliseconds.
+const CLOCK_SKEW_MAX: u64 = 7 * 24 * 3_600_000;
+
+pub(in crate::cli::fleet) struct Options {
+    pub(in crate::cli::fleet) desired: Phase,
+    pub(in crate::cli::fleet) replace: bool,
+    /// `None` for `--no-block`.
+    pub(in crate::cli::fleet) wait: Option<Duration>,
+}
+
+/// The replacement of a running unit.
+pub(super) struct Update {
+    pub(super) next: Submission,
+    /// The previous text with an even higher version; `None` if its signature is invalid.
+    pub(super) fallback: Option<Submission>,
+}
+
+/// Versions are the time in milliseconds, so they also increase after a unit was destroyed. The table is not
+/// trusted: signing the successor of a huge version would make machines refuse all later ones.
+pub(super) fn next_version(stored: Option<u64>) -> u64 {
+    let now = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default();
+    stored.filter(|version| (now..now + CLOCK_SKEW_MAX).contains(version)).map_or(now, |version| version + 1)
+}
+
+/// The changes of one command, before they are signed.
+struct Deployment<'a> {
+    options: &'a Options,
+    overview: Overview,
+    stored: BTreeMap<String, SignedUnit>,
+    updates: Vec<Update>,
+    /// Applied together, after the updates have succeeded.
+    submissions: BTreeMap<String, Submission>,
+    changes: Vec<Change>,
+}
+
+pub(in crate::cli::fleet) fn run(
+    cluster: &Cluster<'_>,
+    args: &MachineArgs,
+    mut units: Vec<RequestedUnit>,
+    options: &Options,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let mut seen = BTreeSet::new();
+    units.retain(|unit| seen.insert(unit.name.clone()));
+    seen.extend(units.iter().filter_map(|unit| template_of(&unit.name)));
+    let (overview, stored) = (cluster.overview()?, cluster.files(&Vec::from_iter(seen))?);
+    let mut deployment = Deployment {
+        options,
+        overview,
+        stored,
+        updates: Vec::new(),
+        submissions: BTreeMap::new(),
+        changes: Vec::new(),
+    };
+    let mut is_valid = true;
+    for unit in &units {
+        if let Err(error) = deployment.add(unit, output) {
+            report_failure(&unit.name, &error, output);
+            is_valid = false;
+        }
+    }
+    if !is_valid {
+        output.note("nothing was changed");
+        return Ok(EXIT_FAILED);
+    }
+    let Deployment { overview, mut updates, mut submissions, mut changes, .. } = deployment;
+    // The fallbacks are signed now, so that a rollback needs no passphrase.
+    let all =
+        updates.iter_mut().flat_map(|update| std::iter::once(&mut update.next).chain(&mut update.fallback));
+    signers::sign(args, &overview, all.chain(submissions.values_mut()), output)?;
+    if let Some(wait) = options.wait
+        && !rollout::run(cluster, &updates, wait, output)?
+    {
+        return Ok(EXIT_FAILED);
+    }
+    changes.extend(submissions.into_values().map(|submission| Change::Put(Box::new(submission))));
+    cluster.change(changes)?;
+    let names: Vec<String> = units.into_iter().map(|unit| unit.name).collect();
+    match options.desired {
+        Phase::Inactive => {
+            let overview = cluster.overview()?;
+            names
+                .iter()
+                .try_for_each(|name| output.data(&super::progress::result_line(&overview, name, "submit")))?;
+            Ok(EXIT_FINE)
+        }
+        Phase::Loaded => finish(cluster, &names, "load", options.wait, output),
+        Phase::Launched => finish(cluster, &names, "start", options.wait, output),
+    }
+}
+
+impl Deployment<'_> {
+    fn add(&mut self, requested: &RequestedUnit, output: &mut Output) -> anyhow::Result<()> {
+        let name = &requested.name;
+        check_adopted(&self.overview, name)?;
+        let (view, stored) = (self.overview.units.get(name), self.stored.get(name));
+        let current = view.map_or(Phase::Inactive, |view| view.desired);
+        // Unlike in fleet, loading a running unit does not stop it.
+        let desired = current.max(self.options.desired);
+        let Some(unit) = self.new_version(requested, output)? else {
+            let has_failed =
+                view.is_some_and(|view| view.current().all(|(_, copy)| copy.state.health == Health::Failed));
+            if has_failed && current.min(self.options.desired) == Phase::Launched {
+                self.changes.push(Change::Restart { name: name.clone() });
+            }
+            self.changes.push(Change::SetState { name: name.clone(), desired });
+            return Ok(());
+        };
+        let parsed = parse_unit(name, &unit.text).hint("correct the unit's file")?;
+        for key in &parsed.rules.unknown {
+            output.note(&format!("WARNING: {name}: unrecognized requirement in [X-Fleet] section: {key:?}"));
+        }
+        let replaces = stored.map(|stored| stored.version);
+        let next = Submission { unit: Arc::new(unit), desired, replaces, ..Submission::default() };
+        match stored.filter(|_| current == Phase::Launched) {
+            Some(stored) if self.options.desired == Phase::Launched && self.options.wait.is_some() => {
+                let (version, hold) = (next.unit.version, parsed.rules.global);
+                let fallback = signing_keys(stored, &self.overview.cluster).is_ok().then(|| Submission {
+                    unit: Arc::new(stored.derive(name, version + 1)),
+                    replaces: Some(version),
+                    hold,
+                    ..next.clone()
+                });
+                self.updates.push(Update { next: Submission { hold, ..next }, fallback });
+            }
+            Some(stored) if stored.text != next.unit.text => {
+                return Err(fault(
+                    "it is running, so replacing its file would restart it without a health check",
+                    "use `corediscover fleet start --replace` without --no-block, or stop the unit first",
+                ));
+            }
+            _ => drop(self.submissions.insert(name.clone(), next)),
+        }
+        self.update_template(requested);
+        Ok(())
+    }
+
+    /// The version to sign, or `None` if the stored one stays.
+    fn new_version(
+        &self,
+        requested: &RequestedUnit,
+        output: &mut Output,
+    ) -> anyhow::Result<Option<SignedUnit>> {
+        let RequestedUnit { name, file, is_from_template } = requested;
+        let (stored, replace) = (self.stored.get(name), self.options.replace);
+        let template = template_of(name).and_then(|template| self.stored.get(&template));
+        let template = template.filter(|_| file.is_none() || *is_from_template);
+        let differs = stored.or(template).zip(file.as_ref()).is_some_and(|(known, file)| known.text != *file);
+        if differs && !replace {
+            output.note(&format!("WARNING: Unit {name} in registry differs from local unit file {name}. Add --replace to override."));
+        }
+        let version = next_version(stored.map(|stored| stored.version));
+        match (file, template) {
+            _ if stored.is_some() && !replace => Ok(None),
+            (Some(text), _) if replace || !differs => Ok(Some(SignedUnit {
+                name: name.clone(),
+                text: text.clone(),
+                version,
+                ..SignedUnit::default()
+            })),
+            (_, Some(template)) => Ok(Some(template.derive(name, version))),
+            _ if stored.is_some() => Err(fault(
+                "--replace needs the new file, which is not in this directory",
+                "give the path of the file",
+            )),
+            _ => Err(fault(
+                "there is no such file, and the cluster has no such unit or template",
+                "give the path of its file",
+            )),
+        }
+    }
+
+    /// Replaces a submitted template together with its instances, so that later instances get the same text.
+    fn update_template(&mut self, requested: &RequestedUnit) {
+        let stored = template_of(&requested.name).and_then(|name| self.stored.get(&name));
+        if let (Some(stored), Some(text), true) =
+            (stored, &requested.file, requested.is_from_template && self.options.replace)
+        {
+            let (name, replaces) = (stored.name.clone(), Some(stored.version));
+            let unit = SignedUnit {
+                name: name.clone(),
+                text: text.clone(),
+                version: next_version(replaces),
+                ..SignedUnit::default()
+            };
+            self.submissions
+                .insert(name, Submission { unit: Arc::new(unit), replaces, ..Submission::default() });
+        }
+    }
+}

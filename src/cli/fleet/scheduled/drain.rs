@@ -1,0 +1,213 @@
+//! `fleet drain`, `undrain` and `grace`: the commands that control when units leave a machine.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::progress::{Progress, progress};
+use super::{Backend, Cluster};
+use crate::cli::fleet::machines::{MachineArgs, time};
+use crate::cli::fleet::units::WaitArgs;
+use crate::cli::{EXIT_FINE, Output};
+use crate::hint::fault;
+use crate::model::count::counted;
+use crate::model::duration;
+use crate::model::scheduler::change::Change;
+use crate::model::scheduler::overview::{MachineView, Overview};
+use crate::model::scheduler::rows::{Drain, Role};
+
+/// The length of a machine-id in `list-machines`. A shorter prefix could be a mistyped host name such as `db`.
+const ID_PREFIX_MIN: usize = 8;
+
+#[derive(clap::Args)]
+pub(in crate::cli::fleet) struct HostArgs {
+    /// Machines, by node name, address, machine-id, or their name in --machines.
+    #[arg(required = true, value_name = "HOST")]
+    hosts: Vec<String>,
+}
+
+#[derive(clap::Args)]
+pub(in crate::cli::fleet) struct Args {
+    #[command(flatten)]
+    hosts: HostArgs,
+    /// Afterwards, stop the units that remain: global ones, and those that cannot move.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+#[derive(clap::Args)]
+pub(in crate::cli::fleet) struct GraceArgs {
+    /// The new grace period, from 10s to 24h [default: print the current one].
+    #[arg(value_name = "DURATION")]
+    duration: Option<String>,
+}
+
+pub(in crate::cli::fleet) fn drain(
+    machines: &MachineArgs,
+    args: &Args,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let wait = args.wait.duration()?;
+    let mut backend = Backend::open(&machines.or_listed(&args.hosts.hosts), output)?;
+    let cluster = backend.cluster()?;
+    let nodes = find_nodes(&cluster, &args.hosts.hosts)?;
+    if let Some(wait) = wait {
+        evacuate(&cluster, &nodes, args.force, wait, output)?;
+    } else {
+        set(&cluster, &nodes, if args.force { Drain::Force } else { Drain::Move })?;
+    }
+    let verb = if wait.is_some() { "Drained" } else { "Draining" };
+    nodes.iter().try_for_each(|node| output.data(&format!("{verb} {node}\n")))?;
+    Ok(EXIT_FINE)
+}
+
+pub(in crate::cli::fleet) fn undrain(
+    machines: &MachineArgs,
+    args: &HostArgs,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let mut backend = Backend::open(&machines.or_listed(&args.hosts), output)?;
+    let cluster = backend.cluster()?;
+    let nodes = find_nodes(&cluster, &args.hosts)?;
+    set(&cluster, &nodes, Drain::Off)?;
+    nodes.iter().try_for_each(|node| output.data(&format!("Undrained {node}\n")))?;
+    Ok(EXIT_FINE)
+}
+
+pub(in crate::cli::fleet) fn grace(
+    machines: &MachineArgs,
+    args: &GraceArgs,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let wanted =
+        args.duration.as_ref().map(|text| time("grace", text, "invalid grace period")).transpose()?;
+    let mut backend = Backend::open(machines, output)?;
+    let cluster = backend.cluster()?;
+    let mut seconds = cluster.overview()?.grace_seconds;
+    if let Some(wanted) = wanted {
+        seconds = wanted.as_secs();
+        let mut change = Change::Grace { seconds };
+        change.prepare().map_err(anyhow::Error::msg)?;
+        cluster.change(vec![change])?;
+    }
+    output.data(&format!("{}\n", duration::format(Duration::from_secs(seconds))))?;
+    Ok(EXIT_FINE)
+}
+
+fn find_nodes(cluster: &Cluster<'_>, hosts: &[String]) -> anyhow::Result<Vec<String>> {
+    let overview = cluster.overview()?;
+    hosts.iter().map(|host| find_node(cluster, &overview, host)).collect()
+}
+
+pub(in crate::cli::fleet) fn find_node(
+    cluster: &Cluster<'_>,
+    overview: &Overview,
+    host: &str,
+) -> anyhow::Result<String> {
+    let host = host.rsplit('@').next().unwrap_or(host);
+    let listed = match cluster {
+        Cluster::Ssh(machines, _) => machines.iter().find(|machine| machine.target.name == host),
+        Cluster::Agent(_) => None,
+    };
+    let id = host.trim_end_matches('.');
+    let matches = |(node, machine): &(&String, &MachineView)| {
+        if let Some(listed) = listed {
+            return listed.survey.machine_id == machine.machine_id;
+        }
+        node.eq_ignore_ascii_case(host)
+            || machine.address == host
+            || (id.len() >= ID_PREFIX_MIN && machine.machine_id.starts_with(id))
+    };
+    let found: Vec<&String> = overview.machines.iter().filter(matches).map(|(node, _)| node).collect();
+    // Cloned and renamed machines share a machine-id.
+    let name = listed.map_or_else(|| host.to_owned(), |listed| listed.survey.node_name());
+    if let Some(node) = found.iter().find(|node| found.len() == 1 || ***node == name) {
+        return Ok((*node).clone());
+    }
+    let nodes: Vec<&str> = overview.machines.keys().map(String::as_str).collect();
+    let count = if found.is_empty() { "no machine" } else { "more than one machine" };
+    Err(fault(
+        format!("{count} of the scheduler matches `{host}`"),
+        format!("use one of these names: {}", nodes.join(", ")),
+    ))
+}
+
+fn set(cluster: &Cluster<'_>, nodes: &[String], drain: Drain) -> anyhow::Result<()> {
+    cluster.change(nodes.iter().map(|node| Change::Drain { node: node.clone(), drain }).collect())
+}
+
+/// Moves the units away from these machines. With `force`, it then stops those that remain.
+pub(in crate::cli::fleet) fn evacuate(
+    cluster: &Cluster<'_>,
+    nodes: &[String],
+    force: bool,
+    wait: Duration,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let mut remaining = until_empty(cluster, nodes, Drain::Move, wait, output)?;
+    if force {
+        for line in &remaining {
+            output.note(&format!("stopping {line}"));
+        }
+        remaining = until_empty(cluster, nodes, Drain::Force, wait, output)?;
+    }
+    if remaining.is_empty() {
+        return Ok(());
+    }
+    Err(fault(
+        format!("some units have not moved:\n  {}", remaining.join("\n  ")),
+        format!(
+            "they move as soon as they can. Add --force to stop them, or cancel with `corediscover fleet undrain {}`",
+            nodes.join(" ")
+        ),
+    ))
+}
+
+/// Returns the units that are still there, each with the reason.
+fn until_empty(
+    cluster: &Cluster<'_>,
+    nodes: &[String],
+    drain: Drain,
+    wait: Duration,
+    output: &mut Output,
+) -> anyhow::Result<Vec<String>> {
+    let is_here = |overview: &Overview, name: &String| {
+        let unit = overview.units.get(name).filter(|unit| !unit.global || drain == Drain::Force);
+        unit.is_some_and(|unit| nodes.iter().any(|node| unit.copies.contains_key(node)))
+    };
+    let before = cluster.overview()?;
+    let mut moving: BTreeSet<&String> = before.units.keys().filter(|name| is_here(&before, name)).collect();
+    set(cluster, nodes, drain)?;
+    if !moving.is_empty() {
+        output.note(&format!("waiting for {} to leave {}", counted(moving.len(), "unit"), nodes.join(", ")));
+    }
+    let state = |overview: &Overview, name: &String| {
+        let Some(unit) = overview.units.get(name) else { return Progress::Done };
+        let is_stopping = unit.copies.values().any(|copy| copy.role == Role::Released);
+        match (progress(overview, name, None, true), unit.exclusions()) {
+            (waiting @ Progress::Waiting(_), _) if unit.exclusive && drain == Drain::Move => waiting,
+            _ if !is_here(overview, name) => Progress::Done,
+            _ if is_stopping => Progress::Waiting("it is stopping".to_owned()),
+            (_, Some(reasons)) => Progress::Failed(reasons),
+            (Progress::Done, None) => Progress::Waiting("it is moving".to_owned()),
+            (other, None) => other,
+        }
+    };
+    let last = cluster.poll(wait, |overview| {
+        for name in moving.extract_if(.., |name| state(overview, name) == Progress::Done) {
+            let next =
+                overview.units.get(name).filter(|unit| !unit.global).and_then(|unit| unit.current().next());
+            output.note(
+                &next
+                    .map_or_else(|| format!("{name} stopped"), |(node, _)| format!("{name} moved to {node}")),
+            );
+        }
+        moving.iter().all(|name| matches!(state(overview, name), Progress::Failed(_)))
+    })?;
+    let line = |name: &String| match state(&last, name) {
+        Progress::Waiting(reason) | Progress::Failed(reason) => Some(format!("{name}: {reason}")),
+        Progress::Done => None,
+    };
+    Ok(moving.into_iter().filter_map(line).collect())
+}

@@ -1,0 +1,148 @@
+//! Waits for units to reach their desired states, and prints fleetctl's lines for them.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::Cluster;
+use crate::cli::fleet::report_failure;
+use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::hint::fault;
+use crate::model::duration;
+use crate::model::fleet::scheduled::{is_online, place};
+use crate::model::fleet::tables::{self, View};
+use crate::model::scheduler::messages::Health;
+use crate::model::scheduler::overview::Overview;
+use crate::model::scheduler::rows::Phase;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// A command explains its delay after this time.
+const QUIET_TIME: Duration = Duration::from_secs(10);
+
+/// The two later variants have the reason.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Progress {
+    Done,
+    Waiting(String),
+    Failed(String),
+}
+
+impl Cluster<'_> {
+    /// Polls until `is_done` accepts an overview or the time is up, and returns the last one. Errors are retried,
+    /// because a leader election must not end a rolling update.
+    pub(super) fn poll(
+        &self,
+        wait: Duration,
+        mut is_done: impl FnMut(&Overview) -> bool,
+    ) -> anyhow::Result<Overview> {
+        let begin = Instant::now();
+        loop {
+            let found = self.overview();
+            if found.as_ref().is_ok_and(|found| !found.unplanned && is_done(found)) || begin.elapsed() >= wait
+            {
+                return found;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// The state of a unit, or only of its copy on `only`. Unless `needs_checks` is set, it is enough that it has started.
+pub(super) fn progress(overview: &Overview, name: &str, only: Option<&str>, needs_checks: bool) -> Progress {
+    let waiting = |reason: &str| Progress::Waiting(reason.to_owned());
+    let Some(unit) = overview.units.get(name).filter(|unit| unit.desired > Phase::Inactive) else {
+        let has_copies = overview.units.get(name).is_some_and(|unit| !unit.copies.is_empty());
+        return if has_copies || overview.stopping.contains(name) {
+            waiting("it is still stopping")
+        } else {
+            Progress::Done
+        };
+    };
+    if unit.current().next().is_none() {
+        return unit.exclusions().map_or_else(|| waiting("it has no machine yet"), Progress::Failed);
+    }
+    let copies = unit.current().filter(|(node, _)| only.is_none_or(|only| only == *node));
+    let each = copies.map(|(node, copy)| {
+        let (state, on) = (&copy.state, |detail: &str| format!("{node}: {detail}"));
+        // A service may finish its work and exit.
+        let has_started = state.phase == Phase::Launched
+            && state.active == if state.health == Health::Failed { "inactive" } else { "active" };
+        match state.health {
+            _ if unit.global && (copy.held || !is_online(overview, node)) => Progress::Done,
+            _ if !is_online(overview, node) => Progress::Waiting(on("the machine sends no heartbeats")),
+            _ if !copy.up_to_date => Progress::Waiting(on("the machine is applying the change")),
+            Health::Refused => Progress::Failed(format!("{node} refuses it: {}", state.detail)),
+            _ if has_started && !needs_checks => Progress::Done,
+            Health::Failed => Progress::Failed(on(&state.detail)),
+            Health::Pending => Progress::Waiting(on(&state.detail)),
+            Health::Ready => Progress::Done,
+        }
+    });
+    each.max().unwrap_or(Progress::Done)
+}
+
+/// fleetctl's line for a unit that has reached its state.
+pub(super) fn result_line(overview: &Overview, name: &str, verb: &str) -> String {
+    let Some(unit) = overview.units.get(name) else { return format!("Destroyed {name}\n") };
+    let state = unit.desired.word();
+    match unit.current().next() {
+        _ if unit.global => format!("Triggered global unit {name} {verb}\n"),
+        Some((node, _)) => {
+            format!("Unit {name} {state} on {}\n", tables::place(&place(overview, node), &View::default()))
+        }
+        None => format!("Unit {name} {state}\n"),
+    }
+}
+
+/// Waits for all units and reports each result. Without `wait`, it only reports that the changes were made.
+pub(super) fn finish(
+    cluster: &Cluster<'_>,
+    names: &[String],
+    verb: &str,
+    wait: Option<Duration>,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let Some(wait) = wait else {
+        let overview = cluster.overview()?;
+        for name in names {
+            let global =
+                if overview.units.get(name).is_some_and(|unit| unit.global) { "global " } else { "" };
+            output.data(&format!("Triggered {global}unit {name} {verb}\n"))?;
+        }
+        return Ok(EXIT_FINE);
+    };
+    let (begin, mut noted) = (Instant::now(), BTreeSet::new());
+    let overview = cluster.poll(wait, |overview| {
+        let mut is_done = true;
+        for name in names {
+            let Progress::Waiting(reason) = progress(overview, name, None, false) else { continue };
+            is_done = false;
+            if begin.elapsed() >= QUIET_TIME && noted.insert(name) {
+                output.note(&format!("waiting for {name} ({reason})"));
+            }
+        }
+        is_done
+    })?;
+    let mut code = EXIT_FINE;
+    for name in names {
+        let reason = match progress(&overview, name, None, false) {
+            Progress::Done => {
+                output.data(&result_line(&overview, name, verb))?;
+                continue;
+            }
+            Progress::Waiting(reason) => format!("not finished after {} ({reason})", duration::format(wait)),
+            Progress::Failed(reason) => reason,
+        };
+        let advice = if overview.units.get(name).is_some_and(|unit| unit.copies.is_empty()) {
+            format!(
+                "the scheduler places it as soon as a machine fits; `corediscover fleet destroy {name}` removes it"
+            )
+        } else {
+            format!(
+                "the change stays in effect; see `corediscover fleet list-units` and `corediscover fleet journal {name}`"
+            )
+        };
+        report_failure(name, &fault(reason, advice), output);
+        code = EXIT_FAILED;
+    }
+    Ok(code)
+}

@@ -1,0 +1,81 @@
+//! Formats the scheduler's units for `status`, `fleet status` and `explain`.
+
+use std::fmt::Write as _;
+
+use crate::cli::table::{lay_out, visible};
+use crate::model::fleet::scheduled::is_online;
+use crate::model::scheduler::messages::Health;
+use crate::model::scheduler::overview::{Overview, UnitView};
+use crate::model::scheduler::rows::{Drain, Move, Phase, Presence, Role};
+
+/// The node and the state of each copy, or one entry without a node.
+fn copies(overview: &Overview, unit: &UnitView) -> Vec<(String, String)> {
+    if unit.copies.is_empty() {
+        let state = if unit.desired == Phase::Inactive { "inactive" } else { "not placed" };
+        return vec![("-".to_owned(), state.to_owned())];
+    }
+    let each = unit.copies.iter().map(|(node, copy)| {
+        let state = match (copy.role, copy.state.health) {
+            _ if !is_online(overview, node) => "unknown",
+            (Role::Released, _) => "stopping",
+            (Role::Outgoing, _) => "moving away",
+            (_, Health::Refused) => "refused",
+            (_, Health::Failed) => "failed",
+            (_, Health::Pending) => "not ready",
+            (_, Health::Ready) if unit.desired == Phase::Loaded => "loaded",
+            (_, Health::Ready) => "ready",
+        };
+        (node.clone(), state.to_owned())
+    });
+    each.collect()
+}
+
+fn dated(entry: &Move) -> String {
+    let time = i64::try_from(entry.time)
+        .ok()
+        .and_then(|time| jiff::Timestamp::from_second(time).ok())
+        .unwrap_or_default();
+    format!("{time} {entry}")
+}
+
+/// The table of units, and the machines that receive none.
+pub(in crate::cli) fn table(overview: &Overview) -> Result<String, std::fmt::Error> {
+    let mut rows = vec![["Unit", "Machine", "State", "Last move"].map(str::to_owned)];
+    for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive) {
+        let moved = unit.moves.last().map_or_else(|| "-".to_owned(), dated);
+        rows.extend(
+            copies(overview, unit)
+                .into_iter()
+                .map(|(node, state)| [name.clone(), node, state, moved.clone()]),
+        );
+    }
+    let mut text = if rows.len() == 1 {
+        "\nThe scheduler runs no units\n".to_owned()
+    } else {
+        format!("\n{}", lay_out(&rows))
+    };
+    for (node, machine) in &overview.machines {
+        let presence = (machine.presence != Presence::Online).then(|| machine.presence.word());
+        let states: Vec<&str> =
+            presence.into_iter().chain((machine.drain != Drain::Off).then_some("drained")).collect();
+        if !states.is_empty() {
+            writeln!(text, "{} receives no units: {}", visible(node), states.join(", "))?;
+        }
+    }
+    Ok(text)
+}
+
+/// Everything that is known about one unit.
+pub(in crate::cli) fn details(overview: &Overview, name: &str, unit: &UnitView) -> String {
+    let mut lines = vec![format!("Unit {name} (desired state: {})", unit.desired.word())];
+    for ((node, state), copy) in copies(overview, unit).into_iter().zip(unit.copies.values()) {
+        let detail =
+            if copy.state.detail.is_empty() { String::new() } else { format!(": {}", copy.state.detail) };
+        lines.push(format!("  {state} on {node}{detail}"));
+    }
+    lines.extend(
+        unit.excluded.iter().flatten().map(|(node, reason)| format!("  cannot run on {node}: {reason}")),
+    );
+    lines.extend(unit.moves.iter().map(|entry| format!("  {}", dated(entry))));
+    lines.iter().map(|line| visible(line) + "\n").collect()
+}

@@ -1,0 +1,63 @@
+//! Runs the example at the beginning of docs/fleet.md, while requests go through a proxy.
+
+use super::{Workstation, assert_has, boot, holder, main_pid, others, signatures};
+use crate::machines::Network;
+use crate::story::{RequestLoop, import_busybox};
+
+const GET: [&str; 5] = ["curl", "-fsS", "-H", "Host: web", "http://127.0.0.1/"];
+/// Serves `$VERSION`, and exits on SIGTERM as nginx does.
+const SERVER: &str =
+    r#"CMD ["/bin/sh","-c","echo $VERSION >/index.html; trap exit TERM; /bin/httpd -f & wait"]"#;
+
+#[test]
+fn documented_web_service_survives_updates_a_drain_and_a_dead_machine() {
+    let blocks = include_str!("../../../docs/fleet.md").split("```").skip(1).step_by(2);
+    let blocks: Vec<&str> = blocks.map(|block| block.split_once('\n').unwrap().1).collect();
+    let [unit, start, update, drain, ..] = blocks[..] else { panic!("{blocks:?}") };
+    let network = Network::new(17);
+    let machines = boot(&network, [1, 2, 3, 4]);
+    for machine in &machines {
+        for version in ["1.27", "1.28"] {
+            import_busybox(
+                machine,
+                &format!("nginx:{version}"),
+                &[&format!("ENV VERSION={version}"), SERVER],
+            );
+        }
+    }
+    let operator = Workstation::new(&machines);
+    operator.write("web@.service", unit);
+    let output = operator.run(start);
+    assert_has(&output, "Unit web@3.service launched on ");
+    assert_eq!(output.matches("\tactive\trunning\n").count(), 3, "{output}");
+    let proxy = &machines[3];
+    proxy.until(&["corediscover", "status"], |text| text.matches("  ready  ").count() == 3);
+    proxy.until(&GET, |version| version == "1.27");
+
+    let requests = RequestLoop::repeat(proxy, "/run/requests", &GET);
+    operator.run(update);
+    let last = holder(&machines, "web@3");
+    let untouched = main_pid(last, "web@3");
+    operator.write("web@.service", &unit.replace("ExecStop=", "ExecStartPre=/bin/test %i != 2\nExecStop="));
+    let errors = operator.expect(1, "fleetctl start -replace web@{1..3}");
+    assert_has(&errors, "[undo] web@1.service: ready");
+    assert_has(&errors, "the previous version was restored");
+    assert_eq!(main_pid(last, "web@3"), untouched);
+    assert_eq!([(); 6].map(|()| proxy.run(&GET)), ["1.28"; 6]);
+    // Placement depends on the random machine-ids, so host-1 may be the spare machine.
+    assert_has(&operator.run(&drain.replace("host-1", &last.name)), "it is drained");
+    assert_eq!(last.run(&["docker", "ps", "-q"]), "");
+    requests.assert_no_failures();
+
+    let victim = holder(&machines, "web@1");
+    victim.power_off();
+    assert_eq!(holder(others(&machines, victim), "web@1").name, last.name);
+    last.until(&["corediscover", "explain", "web@1"], |text| text.contains("it stopped responding"));
+    victim.power_on();
+    victim
+        .until(&["corediscover", "fleet", "list-machines", "--no-legend"], |text| text.lines().count() == 4);
+    victim.until(&["docker", "ps", "-q"], str::is_empty);
+    assert_eq!(main_pid(victim, "web@1"), None);
+
+    signatures::assert_forgeries_are_refused(&operator, victim);
+}
