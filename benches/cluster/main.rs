@@ -24,6 +24,7 @@ mod locks;
 mod lookup;
 mod names;
 mod place;
+mod placement;
 mod process;
 mod proxy;
 mod reads;
@@ -62,6 +63,7 @@ const PARTS: &[&str] = &[
     "templates",
     "proxy",
     "containers",
+    "placement",
 ];
 /// Runs only when requested by name, because it prints a table of its own.
 const GROWTH: &str = "growth";
@@ -128,6 +130,7 @@ async fn bench(arguments: &[String]) -> Result<()> {
             "templates" => templates::measure(&place).await,
             "proxy" => proxy::measure(&place, seconds).await,
             "containers" => containers::measure(&place).await,
+            "placement" => placement::measure(),
             GROWTH => growth::report(&place, seconds, &only).await.map(|()| Vec::new()),
             SCALE => scale::measure(&place).await,
             _ => resources::measure(&place, seconds).await,

@@ -18,6 +18,7 @@ use crate::model::fleet::formation::{Facts, RequestedSettings, architecture_of, 
 use crate::model::fleet::known_hosts::{KnownHosts, kind_of, new_line};
 use crate::model::fleet::offers::Offers;
 use crate::model::fleet::requirements::{Requirements, glob};
+use crate::model::fleet::signature::signer_of;
 use crate::model::fleet::{key_file, machines, ssh_config, survey};
 use crate::model::hcl;
 use crate::model::protocol;
@@ -25,6 +26,7 @@ use crate::model::provision::lint::{self, Language};
 use crate::model::provision::spec_file;
 use crate::model::remote_exec::{Announcement, Job};
 use crate::model::resolved::docker;
+use crate::model::scheduler::{signer, validation};
 use crate::model::watch::{Answer, Follower, Parameters, Watch};
 
 /// A body of `PUT /v1/…`, parsed as each kind of request. Accepted requests are stored in a catalog and read back.
@@ -259,6 +261,9 @@ pub(super) fn fleet(bytes: &[u8]) {
     let asked = ssh_config::MatchContext { host: "web", user: None, local_user: "root" };
     black_box(ssh_config::options(&lines, &asked).lines().count());
     drop(Requirements::read("web@1.service", text));
+    drop(validation::parse_unit("web@1.service", text));
+    drop(signer::parse_file(text));
+    black_box(signer_of(text, ""));
     if let Some((pattern, name)) = text.split_once('\n') {
         black_box(glob(pattern, name));
     }

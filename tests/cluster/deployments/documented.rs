@@ -9,11 +9,17 @@ const GET: [&str; 5] = ["curl", "-fsS", "-H", "Host: web", "http://127.0.0.1/"];
 const SERVER: &str =
     r#"CMD ["/bin/sh","-c","echo $VERSION >/index.html; trap exit TERM; /bin/httpd -f & wait"]"#;
 
+/// The lines of each code block in a section.
+fn code_lines<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
+    let section =
+        include_str!("../../../docs/fleet.md").split("\n## ").find(|text| text.starts_with(heading));
+    let blocks = section.unwrap().split("```").skip(1).step_by(2);
+    blocks.map(|block| block.split_once('\n').unwrap().1).collect::<Vec<_>>().try_into().unwrap()
+}
+
 #[test]
 fn documented_web_service_survives_updates_a_drain_and_a_dead_machine() {
-    let blocks = include_str!("../../../docs/fleet.md").split("```").skip(1).step_by(2);
-    let blocks: Vec<&str> = blocks.map(|block| block.split_once('\n').unwrap().1).collect();
-    let [unit, start, update, drain, ..] = blocks[..] else { panic!("{blocks:?}") };
+    let [unit, start, update, drain] = code_lines("A web service in three copies");
     let network = Network::new(17);
     let machines = boot(&network, [1, 2, 3, 4]);
     for machine in &machines {

@@ -5,6 +5,7 @@ mod chromium;
 mod cluster;
 mod foreign_pages;
 mod routes;
+mod units;
 
 use std::time::{Duration, Instant};
 
@@ -281,11 +282,11 @@ fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
         assert!(machine.put("/v1/agent/service/register", &json!({ "Name": name, "Port": 80 }).to_string()));
     }
     page.until("document.querySelectorAll('tbody a').length === 3 && !document.querySelector('h2')");
-    let focused: Vec<String> = (0..14).map(|_| page.press("Tab")).collect();
-    let head = ["Skip to content", "corediscover", "Overview", "Services", "Machines", "Routes", "Keys"];
+    let focused: Vec<String> = (0..15).map(|_| page.press("Tab")).collect();
+    let head = ["Skip to content", "corediscover", "Overview", "Services", "Machines", "Units", "Routes"];
     assert_eq!(focused[..7], head);
-    assert_eq!(focused[7..11], ["Sessions", "Changes", "DNS", "ACLs"]);
-    assert_eq!(focused[11..], ["Find services by name, tag or machine", "All 3", "consul"]);
+    assert_eq!(focused[7..12], ["Keys", "Sessions", "Changes", "DNS", "ACLs"]);
+    assert_eq!(focused[12..], ["Find services by name, tag or machine", "All 3", "consul"]);
     assert_eq!([page.press("ArrowDown"), page.press("End")], ["db", "web"]);
     page.press("Enter");
     page.until("document.querySelector('h1').textContent === 'web' && document.querySelector('.card')");

@@ -49,3 +49,19 @@ pub(super) const CONFIG_ENTRIES: DataSet = DataSet {
     ],
     ..DEFAULTS
 };
+
+const SUBMIT_UNIT: &str = r#"PUT scheduler/changes [{"Put":{"Unit":{"Name":"web@$n.service","Text":"[Service]\nExecStart=/bin/true"}}}]"#;
+const RESTART_UNIT: &str = r#"PUT scheduler/changes [{"Restart":{"Name":"web@$last.service"}}]"#;
+
+pub(super) const UNITS: DataSet = DataSet {
+    name: "units",
+    size: 300,
+    fill: &[SUBMIT_UNIT],
+    others: &[
+        linear("GET scheduler/state", "web@$last"),
+        flat("GET scheduler/units?name=web@$last.service", "ExecStart"),
+        flat(RESTART_UNIT, "true"),
+        flat(r#"PUT agent/scheduler {"Report":{"MachineID":"1"}}"#, "Epoch"),
+    ],
+    ..DEFAULTS
+};

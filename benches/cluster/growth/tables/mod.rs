@@ -22,6 +22,7 @@ pub(super) const ALL: &[DataSet] = &[
     local::SERVICES,
     definitions::QUERIES,
     definitions::CONFIG_ENTRIES,
+    definitions::UNITS,
     acl::TOKENS,
     acl::AUTH_METHODS,
 ];

@@ -92,9 +92,6 @@ pub fn check_name(name: &str) -> Result<(), UnitError> {
             refuse(None, format!("a unit name is limited to {NAME_BYTES_MAX} bytes"))
         }
         _ if name.starts_with('.') => refuse(None, "unit name cannot start in \".\""),
-        _ if name.starts_with("corediscover-") => {
-            refuse(None, "names that begin with `corediscover-` are reserved: choose another name")
-        }
         kind @ ("scope" | "device" | "snapshot" | "busname") => {
             refuse(None, format!("systemd cannot start a {kind} unit from a file"))
         }

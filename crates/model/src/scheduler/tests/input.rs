@@ -34,7 +34,7 @@ fn invalid_units_are_refused_with_their_line() {
         let found = parse_unit("web.service", &format!("{SERVICE}{more}")).unwrap_err().to_string();
         assert!(found.starts_with(error), "{more}: {found}");
     }
-    for name in ["../web.service", "corediscover-agent.service", "web.scope", "web.timer"] {
+    for name in ["../web.service", "web.scope", "web.timer"] {
         assert!(parse_unit(name, SERVICE).is_err(), "{name}");
     }
     let valid = "\u{feff}[Service]\r\nExecStart=-sh -c \"echo it's \\\r\n 100%% %i\"\r\n[X-Own]\r\nA=b";
