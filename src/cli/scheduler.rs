@@ -39,6 +39,9 @@ enum Command {
     /// Send the request on standard input to the agent, and print the response.
     #[command(hide = true)]
     Request(ConnectionArgs),
+    /// Stop the exclusive units. systemd runs this when the executor exits.
+    #[command(hide = true)]
+    StopExclusive,
 }
 
 /// A request to the scheduler's API. Its JSON form is exchanged with the binaries of other releases.
@@ -87,6 +90,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             logging::start("info")?;
             match block_on(crate::scheduler::run(&client, &first_signer))? {}
         }
+        Command::StopExclusive => block_on(crate::scheduler::stop_exclusive_units()).map(|()| EXIT_FINE),
         Command::Request(connection) => {
             let request: Request =
                 serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;

@@ -26,6 +26,8 @@ pub async fn run(program: &str, arguments: &[&str], deadline: Duration) -> anyho
     let mut command = std::process::Command::new(program);
     // English messages without colours.
     command.args(arguments).env("LC_ALL", "C").env("SYSTEMD_COLORS", "0");
+    // systemctl would report its exit status to the caller's unit, and systemd would log a warning each time.
+    command.env_remove("NOTIFY_SOCKET");
     let output = tokio::time::timeout(deadline, handler::output(command))
         .await
         .with_context(|| format!("`{program} {}` took longer than {deadline:?}", arguments.join(" ")))?

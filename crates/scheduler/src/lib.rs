@@ -88,6 +88,17 @@ fn notify(state: sd_notify::NotifyState<'_>) {
     }
 }
 
+/// Stops the exclusive units after the executor has exited. `BindsTo=` alone would stop their dependents first.
+///
+/// # Errors
+/// If the records cannot be read, or systemd rejects the request.
+pub async fn stop_exclusive_units() -> anyhow::Result<()> {
+    let units = unit_files::read_records()?.into_iter().map(|record| record.assignment.unit);
+    let names: Vec<String> =
+        units.filter(|unit| unit_files::is_exclusive(unit)).map(|unit| unit.name.clone()).collect();
+    systemd::stop_at_once(&names).await
+}
+
 /// Stops and removes all units that the executor has installed, and returns their names. The executor must not
 /// be running.
 ///

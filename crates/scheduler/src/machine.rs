@@ -130,8 +130,7 @@ impl<'a> Machine<'a> {
     }
 
     async fn apply(&mut self, lease_end: Option<Instant>) -> anyhow::Result<()> {
-        let names: Vec<String> =
-            self.executor.installed().map(|one| one.assignment.unit.name.clone()).collect();
+        let names = Vec::from_iter(self.executor.units_to_observe());
         let services =
             if names.is_empty() { Ok(Vec::new()) } else { local_services::read(self.client).await };
         let services = self.read_errors.check("cannot read the agent's services", services);
@@ -151,7 +150,8 @@ impl<'a> Machine<'a> {
         if !stop.is_empty() {
             tracing::info!(has_lease = inputs.has_lease, "stopping {}", stop.join(" "));
         }
-        systemd::stop(&stop).await?;
+        let stopped = systemd::stop(&stop).await;
+        systemd::stop_at_once(&Vec::from_iter(actions.expired)).await?;
         self.deadline.send_replace(lease_end.filter(|_| !actions.leased.is_empty()));
         self.files.sync(&executor.installed().cloned().collect::<Vec<_>>()).await?;
         if !start.is_empty() {
@@ -178,7 +178,7 @@ impl<'a> Machine<'a> {
             local_services::withdraw(self.client, inputs.services.unwrap_or_default(), &actions.withdrawn)
                 .await;
         self.write_errors.check("cannot change the maintenance mode of services", withdrawn);
-        Ok(())
+        stopped
     }
 }
 

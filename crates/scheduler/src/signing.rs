@@ -59,7 +59,13 @@ impl SigningKey {
             let path = directory.path().join(name);
             write_atomic(&path, text.as_bytes(), MODE_PRIVATE).map(|()| path)
         };
-        let key = self.private_file.clone().map_or_else(|| write("key.pub", &self.public.to_string()), Ok)?;
+        // ssh-keygen needs a `.pub` file next to a PEM key, and cloud providers hand out such keys without one.
+        let mut key = write("key.pub", &self.public.to_string())?;
+        if let Some(file) = &self.private_file {
+            key.set_extension("");
+            std::os::unix::fs::symlink(file.canonicalize()?, &key)
+                .context("cannot link to the signing key")?;
+        }
         let files =
             units.iter().enumerate().map(|(number, unit)| write(&number.to_string(), &unit.message(cluster)));
         let files: Vec<PathBuf> = files.collect::<Result<_, _>>()?;

@@ -56,6 +56,11 @@ pub(crate) async fn stop(units: &[String]) -> anyhow::Result<()> {
     systemctl(&["--no-block", "stop"], units, TIMEOUT).await.map(drop)
 }
 
+/// Stops units without waiting for those that are ordered after them, which have no bound on their stop time.
+pub(crate) async fn stop_at_once(units: &[String]) -> anyhow::Result<()> {
+    systemctl(&["--no-block", "--job-mode=ignore-dependencies", "stop"], units, TIMEOUT).await.map(drop)
+}
+
 pub(crate) async fn stop_and_wait(units: &[String]) -> anyhow::Result<()> {
     let mut running = observe(units).await?;
     running.retain(|_, observed| !observed.is_down());

@@ -17,6 +17,7 @@ fn new_key(directory: &Path, kind: &str) -> SigningKey {
         .arg(&path)
         .status();
     assert!(status.unwrap().success());
+    std::fs::remove_file(path.with_added_extension("pub")).unwrap();
     SigningKey::read(&path).unwrap()
 }
 

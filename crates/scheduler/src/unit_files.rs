@@ -16,7 +16,8 @@ use corediscover_model::scheduler::executor::Installed;
 use corediscover_model::scheduler::messages::Assignment;
 use corediscover_model::scheduler::requirements::Requirements;
 use corediscover_model::scheduler::rows::SignedUnit;
-use corediscover_model::unit_file::hash;
+use corediscover_model::scheduler::services::containers;
+use corediscover_model::unit_file::{hash, unit_options};
 use corediscover_provision::model::scheduler::SCHEDULER;
 
 use crate::{create_directory, systemd};
@@ -123,16 +124,31 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn drop_in(assignment: &Assignment) -> String {
-    let (SignedUnit { name, text, .. }, token) = (&*assignment.unit, assignment.token);
-    let head = format!("# {SCHEDULER} manages this unit. Change it with `corediscover fleet`.\n");
-    if !Requirements::read(name, text).is_ok_and(|rules| rules.exclusive) {
+pub(crate) fn is_exclusive(unit: &SignedUnit) -> bool {
+    Requirements::read(&unit.name, &unit.text).is_ok_and(|rules| rules.exclusive)
+}
+
+fn drop_in(Assignment { unit, token, .. }: &Assignment) -> String {
+    let head = format!(
+        "# {SCHEDULER} manages this unit. Change it with `corediscover fleet`.\n[Unit]\nRefuseManualStop=no\n"
+    );
+    if !is_exclusive(unit) {
         return head;
     }
+    // systemd kills only Docker's client, so the container is killed too, before the unit's own cleanup.
+    let kills = containers(&unit.name, &unit.text)
+        .into_iter()
+        .filter_map(|found| Some(format!("-/usr/bin/env {} kill {}", found.engine, found.name?)));
+    let own = unit_options(&unit.text)
+        .into_iter()
+        .filter(|option| option.section == "Service" && option.key == "ExecStopPost");
+    let own: Vec<String> = own.map(|option| option.value).collect();
+    let effective = own.rsplit(String::is_empty).next().unwrap_or_default().iter().cloned();
+    let cleanup: String = kills.chain(effective).map(|command| format!("ExecStopPost={command}\n")).collect();
     // The condition keeps dependencies, timers and people from starting the unit without a lease.
     format!(
-        "{head}[Unit]\nBindsTo={SCHEDULER}\nAfter={SCHEDULER}\nConditionPathExists={LEASES}/%n\n\n\
-         [Service]\nTimeoutStopSec={}\nEnvironment=COREDISCOVER_FENCING_TOKEN={token}\n",
+        "{head}BindsTo={SCHEDULER}\nAfter={SCHEDULER}\nConditionPathExists={LEASES}/%n\n\n\
+         [Service]\nTimeoutStopSec={}\nEnvironment=COREDISCOVER_FENCING_TOKEN={token}\nExecStopPost=\n{cleanup}",
         STOP_TIMEOUT.as_secs()
     )
 }

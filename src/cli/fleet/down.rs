@@ -99,6 +99,11 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
                 if !others.is_empty() {
                     output.note(&format!("left unchanged: {}", others.join(", ")));
                 }
+                if fleet.has_scheduler() {
+                    output.note(
+                        "the machines that were not removed stay drained until `corediscover fleet undrain`",
+                    );
+                }
                 return Ok(EXIT_FAILED);
             }
         }

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 
 use crate::cli::arguments::path_or_nothing;
 use crate::cli::connection::{ConnectionArgs, USUAL_ADDRESS};
+use crate::cli::registrator::go_bool;
 use crate::cli::{Usage, token, uninstall};
 use crate::client::Client;
 use crate::fleet::{Config, Keys, Settings};
@@ -29,6 +30,8 @@ const MACHINES_VARIABLE: &str = "COREDISCOVER_MACHINES";
 
 /// Environment variable that provides the default for `--token-file`.
 const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN_FILE";
+
+const ENDPOINT_VARIABLE: &str = "FLEETCTL_ENDPOINT";
 
 /// Which machines to use, and how to log in.
 #[derive(Clone, clap::Args)]
@@ -67,7 +70,7 @@ pub(super) struct MachineArgs {
     pub(super) signing_key: Option<PathBuf>,
     /// Use the scheduler through the HTTP API of this agent instead of SSH [default without machines: the local
     /// agent].
-    #[arg(long, value_name = "URL", global = true, env = "FLEETCTL_ENDPOINT")]
+    #[arg(long, value_name = "URL", global = true, env = ENDPOINT_VARIABLE)]
     endpoint: Option<String>,
     /// Work on the units that were started over SSH, even if the cluster has the scheduler.
     #[arg(long, global = true)]
@@ -80,7 +83,7 @@ pub(super) struct MachineArgs {
     ssh_username: Option<String>,
     /// With `false`, fleetctl's form of --accept-new.
     #[arg(long, hide = true, global = true, env = "FLEETCTL_STRICT_HOST_KEY_CHECKING", num_args = 0..=1, require_equals = true)]
-    strict_host_key_checking: Option<bool>,
+    strict_host_key_checking: Option<String>,
 }
 
 /// The machines that the flags select.
@@ -92,12 +95,20 @@ pub(super) struct SelectedMachines {
 }
 
 impl MachineArgs {
-    /// Translates fleetctl's flags, which apply only if they select the machine.
+    /// Translates fleetctl's flags. They apply only without a list of machines, because the environment may set them
+    /// for the original fleetctl.
     pub(super) fn with_fleetctl_flags(mut self) -> Self {
-        if let Some(tunnel) = self.tunnel.take().filter(|tunnel| !tunnel.is_empty() && !self.has_list()) {
-            self.machines = Some(tunnel);
-            self.user = self.user.or(self.ssh_username.take()).or(Some("core".to_owned()));
-            self.accept_new |= self.strict_host_key_checking == Some(false);
+        let is_given = |value: &String| !value.is_empty();
+        let is_overridden = self.has_list() && self.endpoint == std::env::var(ENDPOINT_VARIABLE).ok();
+        self.endpoint = self.endpoint.filter(|endpoint| is_given(endpoint) && !is_overridden);
+        if !self.has_list() {
+            self.machines = self.tunnel.take().filter(is_given);
+            if self.has_list() || self.uses_agent() {
+                let default = self.has_list().then(|| "core".to_owned());
+                self.user = self.user.or(self.ssh_username.take()).or(default);
+                self.accept_new |=
+                    matches!(self.strict_host_key_checking.as_deref().map(go_bool), Some(Ok(false)));
+            }
         }
         self
     }

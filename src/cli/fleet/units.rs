@@ -100,7 +100,11 @@ pub(super) struct RequestedUnit {
 type StepsByMachine = BTreeMap<usize, Vec<(String, Step, Option<String>)>>;
 
 pub(super) fn submit(machines: &MachineArgs, args: SubmitArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let asked = args.units.iter().map(|unit| read(unit, true)).collect::<anyhow::Result<Vec<_>>>()?;
+    let asked = args
+        .units
+        .iter()
+        .map(|unit| read(unit, template_of(&whole_name(unit)).is_none()))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let options = Options { desired: Phase::Inactive, replace: args.replace, wait: None };
     let mut backend = Backend::open(machines, output)?;
     let fleet = match backend.mode() {

@@ -2,6 +2,7 @@
 
 use super::{Workstation, boot, holder, main_pid, others};
 use crate::machines::{Machine, Network, TIMEOUT};
+use crate::story::import_busybox;
 use crate::wait::eventually;
 
 fn fencing_token(machine: &Machine) -> u64 {
@@ -16,7 +17,7 @@ fn until_taken_over<'a>(machines: &'a [Machine], old: &Machine) -> &'a Machine {
     let time = |machine: &Machine, name| -> u64 {
         machine.run(&["systemctl", "show", "--value", "--property", name, "db"]).parse().unwrap()
     };
-    assert_eq!(main_pid(old, "db"), None);
+    assert_eq!((main_pid(old, "db"), old.run(&["docker", "ps", "-q"])), (None, String::new()));
     assert!(time(old, "InactiveEnterTimestampMonotonic") < time(next, "InactiveExitTimestampMonotonic"));
     assert!(fencing_token(next) > fencing_token(old));
     next
@@ -32,9 +33,18 @@ fn exclusive_unit_moves_safely_after_a_partition_a_hanging_executor_and_a_freeze
     let network = Network::new(18);
     let machines = boot(&network, [1, 2, 3]);
     let operator = Workstation::new(&machines);
-    operator.write_unit("db", "Exclusive=true");
+    for machine in &machines {
+        import_busybox(machine, "db", &[r#"CMD ["/bin/sleep","9999"]"#]);
+    }
+    // The container ignores SIGTERM, and systemd would stop `slow` before it.
+    operator
+        .write("db.service", "[Service]\nExecStart=docker run --rm --name db db\n[X-Fleet]\nExclusive=true");
+    operator.write_unit(
+        "slow",
+        "MachineOf=db.service\n[Unit]\nBindsTo=db.service\nAfter=db.service\n[Service]\nExecStop=sleep 50",
+    );
     operator.write_unit("side", "MachineOf=db.service");
-    operator.run("fleetctl up --secure --scheduler; fleetctl start db side");
+    operator.run("fleetctl up --secure --scheduler; fleetctl start db slow side");
 
     let cut_off = holder(&machines, "db");
     let side = main_pid(cut_off, "side");
@@ -46,8 +56,8 @@ fn exclusive_unit_moves_safely_after_a_partition_a_hanging_executor_and_a_freeze
     routes("add");
     let hanging = until_taken_over(&machines, cut_off);
     assert_eq!(main_pid(cut_off, "side"), side);
-    cut_off.run(&["systemctl", "start", "db"]);
-    assert_eq!(main_pid(cut_off, "db"), None);
+    cut_off.until(&["systemctl", "start", "db"], |_| true);
+    assert_eq!(cut_off.run(&["systemctl", "show", "--value", "--property=ConditionResult", "db"]), "no");
     routes("del");
     eventually(TIMEOUT, "the old copy stops", || main_pid(cut_off, "side").is_none().then_some(()));
     until_online(hanging);

@@ -33,6 +33,17 @@ fn running_cluster_adopts_units_changes_signers_and_drains_before_a_removal() {
     );
     operator.write("bad.service", "[Service]\nExecStart=bin/bad\n");
     assert_has(&operator.expect(1, "fleetctl submit bad"), "bad.service: line 2: ");
+    operator
+        .write("broken.service", "[Service]\nType=oneshot\nExecStart=false\n[Unit]\nRefuseManualStop=yes");
+    operator.write_unit(
+        "needy",
+        "MachineOf=broken.service\n[Unit]\nRequires=broken.service\nAfter=broken.service",
+    );
+    assert_has(
+        &operator.expect(1, "fleetctl start broken needy"),
+        "it requires broken.service, which has failed",
+    );
+    operator.run("fleetctl stop needy broken; fleetctl destroy needy broken absent");
     operator.write_unit("ssh", "");
     assert_has(&operator.expect(1, "fleetctl start ssh"), "/systemd/system/ssh.service exists already");
 

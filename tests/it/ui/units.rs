@@ -8,7 +8,7 @@ use crate::support::machine::TIMEOUT;
 
 #[test]
 fn shows_the_machine_of_a_unit_and_why_the_unit_left_it() {
-    let machine = started(&["-dev", "-node", "spare"]);
+    let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "units");
     page.shows(&["fleet up --scheduler"]);
     let change = |change: Value| assert!(machine.put("/v1/scheduler/changes", &json!([change]).to_string()));
@@ -22,13 +22,13 @@ fn shows_the_machine_of_a_unit_and_why_the_unit_left_it() {
     shows("There are no units");
     let unit = json!({ "Name": "web@1.service", "Text": "[Service]\nExecStart=/bin/true" });
     change(json!({ "Put": { "Unit": unit, "Desired": "launched" } }));
-    shows("web@1.service not ready spare");
-    change(json!({ "Drain": { "Node": "spare", "Drain": "force" } }));
-    shows("no machine can run it: spare: it is drained");
+    shows("web@1.service not ready m1");
+    change(json!({ "Drain": { "Node": "m1", "Drain": "force" } }));
+    shows("no machine can run it: m1: it is drained");
     page.assert_accessible("units");
 
     page.value("document.querySelector('tbody a').click()").unwrap();
-    page.shows(&["Desired state launched", "Excluded machines spare", "Left spare: it is drained"]);
+    page.shows(&["Desired state launched", "Excluded machines m1", "Left m1: it is drained"]);
     page.assert_accessible("unit");
     assert_eq!(page.troubles, [""; 0]);
 }

@@ -4,6 +4,7 @@ pub(crate) mod acl_tasks;
 pub(crate) mod cluster_report;
 pub(crate) mod scheduler;
 pub(crate) mod servers;
+mod servers_log;
 #[cfg(test)]
 mod servers_tests;
 pub(crate) mod sessions;

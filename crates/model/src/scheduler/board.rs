@@ -1,12 +1,12 @@
 //! Indexes the units by machine, and applies the rules of `[X-Fleet]` to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::requirements::Requirements;
 use super::rows::{Drain, Phase, Presence, Role};
 use super::{Schedule, UNITS_PER_MACHINE_MAX};
 
-pub(super) const DRAINED: &str = "it is drained";
+const DRAINED: &str = "it is drained";
 
 /// The copies on each machine, except the released ones.
 pub(super) struct Board<'a> {
@@ -72,15 +72,34 @@ impl<'a> Board<'a> {
         if self.table.machines[node].drain == Drain::Force {
             return Some(DRAINED.to_owned());
         }
+        if let Some(peer) = self.replaced_peer(rules) {
+            return Some(format!("the unit would replace {peer}, which it follows (Replaces)"));
+        }
         let missing = rules.machine_of.iter().find(|peer| self.role(peer, node).is_none());
         missing
             .map(|peer| format!("it does not have {peer} (MachineOf)"))
             .or_else(|| self.exclusion(name, rules, node))
     }
 
+    /// A unit that this one both replaces and follows, directly or through others. They would move forever.
+    fn replaced_peer(&self, rules: &Requirements) -> Option<String> {
+        let mut peers: Vec<&String> =
+            rules.machine_of.iter().filter(|_| !rules.replaces.is_empty()).collect();
+        let mut seen = BTreeSet::new();
+        while let Some(peer) = peers.pop() {
+            if rules.replaces.contains(peer) {
+                return Some(peer.clone());
+            }
+            if let Some(unit) = self.table.units.get(peer).filter(|_| seen.insert(peer)) {
+                peers.extend(&unit.parsed.rules.machine_of);
+            }
+        }
+        None
+    }
+
     /// The reason why a copy should leave this machine if it can.
     pub(super) fn pressure(&self, rules: &Requirements, node: &str) -> Option<String> {
-        if self.table.machines[node].drain != Drain::Off {
+        if self.table.machines[node].drain != Drain::Off && !rules.global {
             return Some(DRAINED.to_owned());
         }
         let leaving = rules.machine_of.iter().find(|peer| self.role(peer, node) == Some(Role::Outgoing));

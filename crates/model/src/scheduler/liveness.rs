@@ -91,8 +91,7 @@ impl Liveness {
 
     pub fn probed(&mut self, node: &str, probe: Probe) {
         let Some(timer) = self.timers.get_mut(node) else { return };
-        timer.probe =
-            if probe == Probe::PortClosed && timer.misses >= MISSES_MAX { Probe::Nothing } else { probe };
+        timer.probe = if timer.misses >= MISSES_MAX { Probe::Nothing } else { probe };
         timer.misses = if timer.probe == Probe::Nothing { timer.misses.saturating_add(1) } else { 0 };
     }
 

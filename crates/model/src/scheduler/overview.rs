@@ -138,8 +138,7 @@ impl Schedule {
             units.iter_mut().filter(|(_, view)| view.desired > Phase::Inactive && !self.unplanned)
         {
             let rules = &self.units[name].parsed.rules;
-            let is_placed =
-                view.current().any(|(node, _)| rules.global || board.pressure(rules, node).is_none());
+            let is_placed = view.current().any(|(node, _)| board.pressure(rules, node).is_none());
             let is_moving = rules.exclusive && view.copies.values().any(|copy| copy.role == Role::Released);
             if is_placed || is_moving {
                 continue;
@@ -148,7 +147,7 @@ impl Schedule {
             let reason = |node: &String| {
                 let follower = || {
                     is_running
-                        .then(|| "a unit that follows this one does not fit there (MachineOf)".to_owned())
+                        .then(|| "it does not suit a unit that moves too (MachineOf or Conflicts)".to_owned())
                 };
                 Some((node.clone(), board.objection(name, rules, node).or_else(follower)?))
             };
@@ -187,7 +186,9 @@ impl Schedule {
             let Some(machine) = self.machines.get(node) else { continue };
             let state = machine.state_of(name, slot).cloned().unwrap_or_default();
             let up_to_date = (state.version, state.restarts) == (unit.signed.version, unit.restarts)
-                && (state.phase == unit.desired || state.health >= Health::Failed);
+                && (state.phase == unit.desired
+                    || state.health == Health::Refused
+                    || (state.health == Health::Failed && state.phase < unit.desired));
             services.extend(state.services.iter().cloned());
             copies.insert(
                 node.clone(),

@@ -187,7 +187,9 @@ impl<'a> Planner<'a> {
             (None, Some(old)) => self.make_current(name, old),
             (Some(node), None) => {
                 let Some(reason) = self.board.pressure(rules, node) else { return };
-                let Some(next) = self.choose(name) else { return };
+                let Some(next) = self.choose(name).filter(|_| !self.has_rival_in_transit(name)) else {
+                    return;
+                };
                 self.record_move(name, node, reason);
                 if rules.exclusive {
                     self.set_role(name, node, Role::Released);
@@ -213,13 +215,30 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Whether a conflicting exclusive unit is stopping in order to move. It may need the only spare machine.
+    fn has_rival_in_transit(&self, name: &str) -> bool {
+        self.wanted.iter().filter(|(_, rules)| rules.exclusive).any(|(other, rules)| {
+            self.placements[other].node(Role::Released).is_some()
+                && (rules.conflicts_with(name) || self.wanted[name].conflicts_with(other))
+        })
+    }
+
+    /// Whether a follower could run on this machine, next to its peers that are staying where they are.
+    fn suits(&self, follower: &str, node: &str) -> bool {
+        let rules = self.wanted[follower];
+        let stays_elsewhere = |peer: &String| {
+            let home = self.placements.get(peer.as_str()).and_then(|placement| placement.node(Role::Current));
+            home.is_some_and(|home| {
+                home != node && self.board.pressure(self.wanted[peer.as_str()], home).is_none()
+            }) && self.board.role(peer, node).is_none()
+        };
+        self.board.exclusion(follower, rules, node).is_none() && !rules.machine_of.iter().any(stays_elsewhere)
+    }
+
     /// The machine with the fewest units among those that fit. As over SSH, ties go to the lowest machine-id.
     fn choose(&self, name: &str) -> Option<&'a str> {
         let (rules, placement) = (self.wanted[name], &self.placements[name]);
         let followers = self.followers.get(name).map_or(&[][..], Vec::as_slice);
-        let suits_followers = |node: &str| {
-            followers.iter().all(|other| self.board.exclusion(other, self.wanted[other], node).is_none())
-        };
         let mut machines: Vec<_> = self.table.machines.iter().collect();
         machines.sort_by_cached_key(|&(node, machine)| {
             // A unit takes the place of those that it replaces once, and avoids them when it moves later.
@@ -233,7 +252,7 @@ impl<'a> Planner<'a> {
             let here = placement.node(Role::Current);
             here.is_none_or(|node| followers.iter().all(|other| self.board.role(other, node).is_none()))
         });
-        fitting.find(|node| suits_followers(node)).or(fallback)
+        fitting.find(|node| followers.iter().all(|follower| self.suits(follower, node))).or(fallback)
     }
 
     fn placement_mut(&mut self, name: &'a str) -> &mut Placement {

@@ -6,7 +6,51 @@ use std::collections::BTreeSet;
 
 use crate::registration::ownership::parts_of;
 use crate::registration::unit;
-use crate::unit_file::{command_words, resolve_specifiers, unit_options};
+use crate::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
+
+/// The characters that systemd allows before the program of a command.
+pub(super) const COMMAND_PREFIXES: [char; 5] = ['-', '@', ':', '+', '!'];
+
+/// A container that a unit runs.
+pub struct Container {
+    /// `docker` or `podman`, with its path if the unit gives one.
+    pub engine: String,
+    /// `None` if the container has no name, or the name depends on a variable.
+    pub name: Option<String>,
+    arguments: Vec<String>,
+}
+
+/// Finds `docker run` in the unit's main command, and `docker create` in any of its start commands.
+pub fn containers(unit: &str, text: &str) -> Vec<Container> {
+    let is_plain =
+        |word: &str| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.-".contains(&byte));
+    let container = |option: UnitOption| {
+        // Splitting twice finds the command in `sh -c '…'`.
+        let line = command_words(&resolve_specifiers(unit, &option.value));
+        let mut words = line.iter().flat_map(|word| command_words(word));
+        let engine = words
+            .by_ref()
+            .map(|word| word.trim_start_matches(COMMAND_PREFIXES).to_owned())
+            .find(|word| is_plain(word) && matches!(word.rsplit('/').next(), Some("docker" | "podman")))?;
+        let verb =
+            words.find(|word| ["run", "create", "network", "volume", "exec"].contains(&word.as_str()))?;
+        let arguments: Vec<String> = words.collect();
+        // A second `--name` belongs to the program in the container.
+        let name =
+            arguments.iter().flat_map(|word| word.splitn(2, '=')).skip_while(|word| *word != "--name").nth(1);
+        let name = name.filter(|name| is_plain(name)).map(str::to_owned);
+        (verb == "create" || (verb == "run" && option.key == "ExecStart")).then_some(Container {
+            engine,
+            name,
+            arguments,
+        })
+    };
+    unit_options(text)
+        .into_iter()
+        .filter(|option| option.key.starts_with("ExecStart"))
+        .filter_map(container)
+        .collect()
+}
 
 /// A service of the local agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,24 +80,12 @@ impl ServiceMatcher {
     pub fn of(name: &str, text: &str) -> Self {
         let (declared, _) = unit::read(name, &[text]);
         let mut matcher = Self { unit: name.to_owned(), ..Self::default() };
-        let commands = unit_options(text).into_iter().filter(|option| option.key.starts_with("ExecStart"));
         let mut words = Vec::new();
-        for option in commands {
-            // Splitting twice finds the command in `sh -c '…'`.
-            let line = command_words(&resolve_specifiers(name, &option.value));
-            let line: Vec<String> = line.iter().flat_map(|word| command_words(word)).collect();
-            let is_engine = |word: &String| word.ends_with("docker") || word.ends_with("podman");
-            let creates = |word: &String| word == "create" || (word == "run" && option.key == "ExecStart");
-            words.extend(
-                line.into_iter().skip_while(|word| !is_engine(word)).skip_while(|word| !creates(word)),
-            );
+        for container in containers(name, text) {
+            matcher.containers.extend(container.name);
+            words.extend(container.arguments);
         }
         let literal = |value: &str| (!value.contains(['$', '%'])).then(|| value.to_owned());
-        let apart = words.windows(2).filter(|pair| pair[0] == "--name").map(|pair| pair[1].as_str());
-        matcher.containers = apart
-            .chain(words.iter().filter_map(|word| word.strip_prefix("--name=")))
-            .filter_map(literal)
-            .collect();
         let mut is_certain = true;
         for word in words.iter().chain(&declared.environment) {
             let Some((key, value)) = word.split_once("SERVICE_").and_then(|(_, rest)| rest.split_once('='))

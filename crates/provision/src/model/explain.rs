@@ -256,7 +256,8 @@ mod tests {
             }
             texts.extend(unit_files(&spec, Manager::Fleet).unwrap().into_iter().map(|file| file.text));
         }
-        let secure = Spec { secure: true, key: ClusterKey::new(&[7; 32]).ok(), ..Spec::default() };
+        let secure =
+            Spec { secure: true, scheduler: true, key: ClusterKey::new(&[7; 32]).ok(), ..Spec::default() };
         for format in Format::ALL {
             texts.extend(format.files(&secure).unwrap().into_iter().map(|file| file.text));
         }

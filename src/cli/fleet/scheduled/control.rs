@@ -72,6 +72,10 @@ pub(in crate::cli::fleet) fn run(
                 changes.push(change);
                 names.push(name);
             }
+            // As in fleetctl, so that `destroy && start` works for the first deployment too.
+            Err(_) if matches!(operation, Operation::Destroy) && check_adopted(&overview, &name).is_ok() => {
+                output.note(&format!("Unit {name} not found in registry"));
+            }
             Err(error) => {
                 report_failure(&name, &error, output);
                 code = EXIT_FAILED;

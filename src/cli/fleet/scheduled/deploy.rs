@@ -13,7 +13,7 @@ use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::hint::{WithHint as _, fault};
 use crate::model::scheduler::change::{Change, Submission};
 use crate::model::scheduler::messages::Health;
-use crate::model::scheduler::overview::Overview;
+use crate::model::scheduler::overview::{CopyView, MachineView, Overview};
 use crate::model::scheduler::rows::{Phase, SignedUnit};
 use crate::model::scheduler::validation::parse_unit;
 use crate::model::unit_file::template_of;
@@ -32,7 +32,7 @@ pub(in crate::cli::fleet) struct Options {
 /// The replacement of a running unit.
 pub(super) struct Update {
     pub(super) next: Submission,
-    /// The previous text with an even higher version; `None` if its signature is invalid.
+    /// The previous text with an even higher version; `None` if machines refuse that text.
     pub(super) fallback: Option<Submission>,
 }
 
@@ -133,10 +133,23 @@ impl Deployment<'_> {
         }
         let replaces = stored.map(|stored| stored.version);
         let next = Submission { unit: Arc::new(unit), desired, replaces, ..Submission::default() };
+        let has_copy = |test: fn(&CopyView) -> bool| view.is_some_and(|view| view.copies.values().any(test));
         match stored.filter(|_| current == Phase::Launched) {
             Some(stored) if self.options.desired == Phase::Launched && self.options.wait.is_some() => {
+                let fits = |machine: &MachineView| {
+                    parsed.rules.objection(&machine.machine_id, &machine.metadata).is_none()
+                };
+                if stored.text != next.unit.text && !self.overview.machines.values().any(fits) {
+                    return Err(fault(
+                        "no machine matches its new MachineID= or MachineMetadata=",
+                        "`corediscover fleet list-machines` shows both",
+                    ));
+                }
+                // Signing a refused version again could bring back one that was replaced long ago.
+                let is_genuine = signing_keys(stored, &self.overview.cluster).is_ok()
+                    && !has_copy(|copy| copy.state.health == Health::Refused);
                 let (version, hold) = (next.unit.version, parsed.rules.global);
-                let fallback = signing_keys(stored, &self.overview.cluster).is_ok().then(|| Submission {
+                let fallback = is_genuine.then(|| Submission {
                     unit: Arc::new(stored.derive(name, version + 1)),
                     replaces: Some(version),
                     hold,
@@ -144,7 +157,7 @@ impl Deployment<'_> {
                 });
                 self.updates.push(Update { next: Submission { hold, ..next }, fallback });
             }
-            Some(stored) if stored.text != next.unit.text => {
+            Some(stored) if stored.text != next.unit.text || has_copy(|copy| copy.held) => {
                 return Err(fault(
                     "it is running, so replacing its file would restart it without a health check",
                     "use `corediscover fleet start --replace` without --no-block, or stop the unit first",

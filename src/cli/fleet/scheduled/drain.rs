@@ -148,7 +148,7 @@ pub(in crate::cli::fleet) fn evacuate(
     let mut remaining = until_empty(cluster, nodes, Drain::Move, wait, output)?;
     if force {
         for line in &remaining {
-            output.note(&format!("stopping {line}"));
+            output.note(&format!("WARNING: {line}"));
         }
         remaining = until_empty(cluster, nodes, Drain::Force, wait, output)?;
     }
@@ -156,9 +156,9 @@ pub(in crate::cli::fleet) fn evacuate(
         return Ok(());
     }
     Err(fault(
-        format!("some units have not moved:\n  {}", remaining.join("\n  ")),
+        format!("some units do not run on another machine:\n  {}", remaining.join("\n  ")),
         format!(
-            "they move as soon as they can. Add --force to stop them, or cancel with `corediscover fleet undrain {}`",
+            "the drain stays in effect. Add --force to stop the remaining units, or cancel with `corediscover fleet undrain {}`",
             nodes.join(" ")
         ),
     ))
@@ -182,11 +182,13 @@ fn until_empty(
     if !moving.is_empty() {
         output.note(&format!("waiting for {} to leave {}", counted(moving.len(), "unit"), nodes.join(", ")));
     }
+    let was_working = |name: &String| !matches!(progress(&before, name, None, true), Progress::Failed(_));
     let state = |overview: &Overview, name: &String| {
         let Some(unit) = overview.units.get(name) else { return Progress::Done };
         let is_stopping = unit.copies.values().any(|copy| copy.role == Role::Released);
         match (progress(overview, name, None, true), unit.exclusions()) {
-            (waiting @ Progress::Waiting(_), _) if unit.exclusive && drain == Drain::Move => waiting,
+            // The old copy may be gone while the new one does not work.
+            (found, _) if drain == Drain::Move && was_working(name) && !is_here(overview, name) => found,
             _ if !is_here(overview, name) => Progress::Done,
             _ if is_stopping => Progress::Waiting("it is stopping".to_owned()),
             (_, Some(reasons)) => Progress::Failed(reasons),

@@ -51,13 +51,16 @@ impl Rollout<'_> {
     /// Undoes the updates, beginning with the failed one, and describes the outcome. It stops if the previous
     /// version fails too, because the remaining copies may be the only working ones.
     fn restore(&mut self, updates: &[Update]) -> anyhow::Result<String> {
+        let mut unchanged = Vec::new();
         for update in updates.iter().rev() {
             let name = &update.next.unit.name;
             let Some(fallback) = &update.fallback else {
-                return Ok(format!(
-                    "the previous version of {name} has no valid signature, so it was not restored"
-                ));
+                return Ok(format!("the previous version of {name} is refused, so it was not restored"));
             };
+            if fallback.unit.text == update.next.unit.text {
+                unchanged.push(name.as_str());
+                continue;
+            }
             let label = format!("[undo] {name}");
             self.output.note(&format!("{label}: restoring the previous version"));
             if let Some(reason) = self.install(fallback, &label)? {
@@ -66,7 +69,13 @@ impl Rollout<'_> {
                 ));
             }
         }
-        Ok("the previous version was restored".to_owned())
+        if unchanged.is_empty() {
+            return Ok("the previous version was restored".to_owned());
+        }
+        Ok(format!(
+            "{} already had this file before the command, so only --replace with the previous file undoes that",
+            unchanged.join(", ")
+        ))
     }
 
     /// Installs one version on all machines that have the unit. Returns the reason if a copy fails.

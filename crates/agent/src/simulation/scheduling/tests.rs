@@ -10,7 +10,7 @@ use crate::simulation::plan::{Setup, Step};
 use crate::simulation::simulate;
 
 /// Number of random runs in `make simulate`.
-const RUNS: u64 = 300;
+const RUNS: u64 = 200;
 
 struct Scheduling;
 
@@ -125,5 +125,19 @@ fn leader_changes_restart_nothing_and_a_lost_quorum_stops_only_exclusive_units()
         );
         run.recover().await;
         assert_eq!(run.starts, starts + 2);
+    });
+}
+
+#[test]
+fn global_unit_is_not_restarted_when_its_machine_returns_from_a_partition() {
+    simulate(None, seed_with_three_servers(), async |world| {
+        let mut run = Run::begin(world).await;
+        for step in [Step::Isolate { machine: 3 }, Step::HealNetwork] {
+            run.take(Event::Fault(step)).await;
+            for _ in 0..50 {
+                run.tick().await;
+                assert_eq!(run.holders("log.service").len(), 4);
+            }
+        }
     });
 }

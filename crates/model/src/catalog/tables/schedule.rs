@@ -130,6 +130,12 @@ impl Schedule {
         if self.epoch > 0 {
             self.epoch = self.epoch.min(u64::MAX / 2) + RECOVERY_EPOCHS;
         }
+        for (name, mut placement) in
+            self.placements.clone().into_iter().filter(|(_, placement)| placement.exclusive)
+        {
+            Arc::make_mut(&mut placement).slots.values_mut().for_each(|slot| slot.token = self.epoch);
+            self.placements.insert(name, placement);
+        }
     }
 
     fn decide(&mut self, decision: &Decision) {
@@ -176,6 +182,8 @@ impl Table for Schedule {
                 if self.cluster.is_empty() {
                     self.cluster = catalog.cluster().map(ToString::to_string).unwrap_or_default();
                 }
+                // Global and pinned units must be assigned again before the machine gets a plan, or it would stop them.
+                self.unplanned |= self.machines.get(node).is_none_or(|old| old.presence == Presence::Dead);
                 let machine = self.machines.entry(node.clone()).or_default();
                 (machine.presence, machine.report) = (Presence::Online, report.clone());
             }

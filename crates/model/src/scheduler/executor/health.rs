@@ -14,8 +14,21 @@ const STABLE_AFTER: Duration = Duration::from_secs(3);
 const DETAIL_BYTES_MAX: usize = 400;
 
 impl Entry {
-    pub(super) fn observe(&mut self, observed: &Observed, now: Duration) {
+    pub(super) fn observe(&mut self, observed: &Observed, inputs: &Inputs<'_>) {
+        let now = inputs.now;
         self.is_changing = false;
+        // A unit whose requirement has failed looks like one that has finished, and `Restart=` does not apply to it.
+        if !observed.has_job
+            && std::mem::take(&mut self.is_starting)
+            && observed.active == "inactive"
+            && let Some(other) = self
+                .bound_to
+                .iter()
+                .find(|other| inputs.systemd.get(*other).is_some_and(Observed::has_failed))
+        {
+            (self.installed.started, self.start_error) =
+                (false, Some((format!("it requires {other}, which has failed"), now)));
+        }
         if self.activation.as_ref().is_none_or(|(known, _)| *known != observed.activation) {
             self.activation = Some((observed.activation.clone(), now));
         }
@@ -47,7 +60,7 @@ impl Entry {
             self.activation.as_ref().is_some_and(|(_, since)| inputs.now >= *since + STABLE_AFTER);
         match observed.active.as_str() {
             _ if !is_launched => ready,
-            "inactive" if has_exited && self.is_oneshot => ready,
+            "inactive" if has_exited && self.may_finish => ready,
             "inactive" if has_exited => (Health::Failed, "it is not running".to_owned()),
             _ if has_exited => (Health::Failed, format!("it exited with the result `{}`", observed.result)),
             "active" | "reloading" | "refreshing" if is_stable => {

@@ -17,7 +17,9 @@ use super::messages::Assignment;
 use super::requirements::{Requirements, resolve_specifiers, words};
 use super::rows::Phase;
 use super::services::{LocalService, ServiceMatcher};
+use super::validation::{check_name, is_yes};
 use crate::unit_file::{hash, unit_options};
+use crate::unit_name::is_template;
 
 /// The time for proxies to notice a withdrawn service and to finish short requests.
 const WITHDRAWAL: Duration = Duration::from_secs(2);
@@ -39,6 +41,10 @@ pub struct Observed {
 }
 
 impl Observed {
+    fn has_failed(&self) -> bool {
+        self.active == "failed" || self.sub.starts_with("auto-restart")
+    }
+
     pub fn is_down(&self) -> bool {
         !self.has_job && ["inactive", "failed"].contains(&self.active.as_str())
     }
@@ -52,7 +58,7 @@ pub struct Inputs<'a> {
     /// The assignments that the machine refuses, with the reasons.
     pub refusals: &'a BTreeMap<String, String>,
     pub has_lease: bool,
-    /// The state of the installed units.
+    /// The state of [`Executor::units_to_observe`].
     pub systemd: &'a BTreeMap<String, Observed>,
     /// `None` if the agent does not respond.
     pub services: Option<&'a [LocalService]>,
@@ -62,6 +68,8 @@ pub struct Inputs<'a> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Actions {
     pub stop: BTreeSet<String>,
+    /// The units in `stop` whose lease has expired.
+    pub expired: BTreeSet<String>,
     pub start: BTreeSet<String>,
     /// The exclusive units that may run.
     pub leased: BTreeSet<String>,
@@ -91,7 +99,8 @@ struct Entry {
     rules: Requirements,
     matcher: ServiceMatcher,
     hash: String,
-    is_oneshot: bool,
+    /// Whether the unit is inactive after a successful run.
+    may_finish: bool,
     /// The units together with which systemd stops this one.
     bound_to: Vec<String>,
     stage: Option<Stage>,
@@ -100,27 +109,28 @@ struct Entry {
     start_error: Option<(String, Duration)>,
     /// Whether the last step changed the unit, so that the observed state is outdated.
     is_changing: bool,
+    /// Whether the result of the last start job is still unknown.
+    is_starting: bool,
 }
 
 impl Entry {
     fn new(installed: Installed) -> Self {
         let (name, text) = (&installed.assignment.unit.name, &installed.assignment.unit.text);
         let options = unit_options(text);
+        let last = |key| options.iter().rfind(|option| option.key == key).map_or("", |option| &option.value);
         let bindings =
             options.iter().filter(|option| ["BindsTo", "Requires", "PartOf"].contains(&option.key.as_str()));
         Self {
             rules: Requirements::read(name, text).unwrap_or_default(),
             matcher: ServiceMatcher::of(name, text),
             hash: hash(text),
-            is_oneshot: options
-                .iter()
-                .rfind(|option| option.key == "Type")
-                .is_some_and(|option| option.value == "oneshot"),
+            may_finish: last("Type") == "oneshot" && !is_yes(last("RemainAfterExit")),
             bound_to: bindings.flat_map(|option| words(&resolve_specifiers(name, &option.value))).collect(),
             stage: None,
             activation: None,
             start_error: None,
             is_changing: true,
+            is_starting: false,
             installed,
         }
     }
@@ -184,6 +194,17 @@ impl Executor {
         self.entries.values().map(|entry| &entry.installed)
     }
 
+    /// The installed units, and the requirements of those that are starting.
+    pub fn units_to_observe(&self) -> BTreeSet<String> {
+        let required =
+            self.entries.values().filter(|entry| entry.is_starting).flat_map(|entry| &entry.bound_to);
+        required
+            .filter(|name| check_name(name).is_ok() && !is_template(name))
+            .chain(self.entries.keys())
+            .cloned()
+            .collect()
+    }
+
     /// Whether the next step is likely to make progress soon.
     pub fn is_busy(&self) -> bool {
         self.entries.values().any(|entry| entry.is_changing || entry.stage.is_some())
@@ -203,10 +224,13 @@ impl Executor {
         let has_lease = has_lease || mutants::is(Mutant::LeaseIgnored);
         self.entries.retain(|name, entry| {
             let Some(observed) = inputs.systemd.get(name) else { return true };
-            entry.observe(observed, inputs.now);
+            entry.observe(observed, inputs);
             if entry.rules.exclusive && !has_lease {
                 entry.installed.started = false;
-                actions.stop.extend((!observed.is_down()).then(|| name.clone()));
+                if !observed.is_down() {
+                    actions.stop.insert(name.clone());
+                    actions.expired.insert(name.clone());
+                }
                 return true;
             }
             actions.leased.extend(entry.rules.exclusive.then(|| name.clone()));
@@ -215,7 +239,8 @@ impl Executor {
             if let Some(next) = &mut next {
                 let (current, is_refused) = (&entry.installed.assignment, inputs.refusals.contains_key(name));
                 // A forged version must not take down the genuine one.
-                if next.held || is_refused {
+                // A held version may keep running, but never starts again.
+                if is_refused || (next.held && entry.installed.started) {
                     (next.unit, next.restarts) = (current.unit.clone(), current.restarts);
                 }
                 if entry.stage.is_none() && !entry.must_stop_for(next) {
@@ -263,6 +288,7 @@ impl Executor {
         for (name, entry) in &mut self.entries {
             if actions.start.contains(name) {
                 (entry.installed.started, entry.start_error, entry.is_changing) = (true, None, true);
+                entry.is_starting = true;
             } else if entry.bound_to.iter().any(|other| actions.start.contains(other))
                 && inputs.systemd.get(name).is_some_and(Observed::is_down)
             {

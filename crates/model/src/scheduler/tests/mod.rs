@@ -4,6 +4,7 @@ mod execution;
 mod failures;
 mod input;
 mod placement;
+mod recorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -98,6 +98,26 @@ fn drain_starts_the_new_copy_first_unless_the_unit_is_exclusive() {
 }
 
 #[test]
+fn drain_stops_no_unit_that_would_be_left_without_a_machine() {
+    let mut cluster = Cluster::of(&["a", "b", "c"]);
+    for name in ["db@1", "db@2"] {
+        cluster.start(name, "Exclusive=true\nConflicts=db@*");
+    }
+    cluster.drain("a", Drain::Move);
+    cluster.drain("b", Drain::Move);
+    cluster.confirm("a");
+    assert_eq!(["db@1", "db@2"].map(|name| cluster.nodes(name)), ["c", "b"]);
+
+    let mut cluster = Cluster::of(&["a", "b", "c"]);
+    for (name, rules) in [("z", "MachineOf=x.service y.service"), ("x", ""), ("y", "")] {
+        cluster.start(name, rules);
+    }
+    cluster.drain("a", Drain::Move);
+    cluster.confirm("b");
+    assert_eq!(["x", "y", "z"].map(|name| cluster.nodes(name)), ["b"; 3]);
+}
+
+#[test]
 fn undrain_cancels_a_move_whose_new_copy_is_not_ready() {
     let mut cluster = Cluster::of(&["a", "b"]);
     cluster.start("web", "");
@@ -127,7 +147,13 @@ fn random_changes_settle_without_a_broken_rule_or_an_idle_fitting_machine() {
                         "Global=true\nConflicts",
                         "Exclusive=true\nMachineOf",
                     ]);
-                    cluster.start(name, &format!("{key}={other}.service"));
+                    let third = chance.pick(&names);
+                    let more = if key == "Replaces" && third != name {
+                        format!("MachineOf={third}.service")
+                    } else {
+                        String::new()
+                    };
+                    cluster.start(name, &format!("{key}={other}.service\n{more}"));
                 }
                 _ => cluster.start(
                     name,

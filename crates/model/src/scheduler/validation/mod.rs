@@ -1,11 +1,13 @@
 //! Rejects the units that systemd or fleet would refuse to load, before any machine receives them.
 
+mod systemd;
+
 use std::fmt;
 
 use super::UNIT_BYTES_MAX;
 use super::requirements::{Requirements, RequirementsError, is_pattern, is_true, words};
 use super::rows::ParsedUnit;
-use super::services::ServiceMatcher;
+use super::services::{ServiceMatcher, containers};
 use crate::unit_file::{self, LINE_BYTES_LIMIT, Position, Remark, UnitOption, resolve_specifiers};
 use crate::unit_name;
 
@@ -13,7 +15,7 @@ use crate::unit_name;
 const NAME_BYTES_MAX: usize = 200;
 /// The number of values in `[X-Fleet]`. The leader compares each of them with the other units.
 const RULES_MAX: usize = 64;
-const SECTIONS: [&str; 11] = [
+const SECTIONS: [&str; 12] = [
     "Unit",
     "Install",
     "X-Fleet",
@@ -25,19 +27,8 @@ const SECTIONS: [&str; 11] = [
     "Automount",
     "Swap",
     "Slice",
+    "Target",
 ];
-const COMMANDS: [&str; 7] =
-    ["ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload", "ExecStop", "ExecStopPost"];
-/// The letters that may follow `%` in systemd 257 (systemd.unit(5)).
-const SPECIFIERS: &str = "aAbBcCdDEfgGhHiIjJlLmMnNopPqrRsStTuUvVwWyY";
-/// For each type: its section, the prefixes of which one option must have one, and an example.
-const REQUIRED: [(&str, &str, &[&str], &str); 4] = [
-    ("timer", "Timer", &["On"], "OnCalendar"),
-    ("socket", "Socket", &["Listen"], "ListenStream"),
-    ("path", "Path", &["Path", "DirectoryNotEmpty"], "PathChanged"),
-    ("mount", "Mount", &["What"], "What"),
-];
-
 /// The reason includes the fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnitError {
@@ -74,6 +65,14 @@ impl Options {
     fn all(&self, section: &str, key: &str) -> Vec<&Entry> {
         let found: Vec<&Entry> = self.section(section).filter(|(_, option)| option.key == key).collect();
         found.rsplit(|(_, option)| option.value.is_empty()).next().unwrap_or_default().to_vec()
+    }
+
+    /// The assignment with the second command. A bare `;` separates commands within a line.
+    fn second_command(&self, key: &str) -> Option<&Entry> {
+        let all = self.all("Service", key);
+        let has_two =
+            |(_, option): &&&Entry| systemd::unquoted(&option.value).is_ok_and(|bare| bare.contains(" ; "));
+        all.first().filter(has_two).or(all.get(1)).copied()
     }
 
     /// The effective assignment in `[Service]`, if its value is one of these.
@@ -125,22 +124,14 @@ pub fn parse_unit(name: &str, text: &str) -> Result<ParsedUnit, UnitError> {
         return refuse(None, "the unit has no options: check that this is the right file");
     }
     let kind = name.rsplit('.').next().unwrap_or_default();
-    if kind == "service" {
-        check_service(&options)?;
-    }
-    if let Some((_, section, prefixes, example)) = REQUIRED.iter().find(|(known, ..)| *known == kind)
-        && !options
-            .section(section)
-            .any(|(_, option)| prefixes.iter().any(|prefix| option.key.starts_with(prefix)))
-    {
-        return refuse(
-            options.section(section).next(),
-            format!("[{section}] needs an option such as {example}="),
-        );
-    }
+    systemd::check(name, kind, &options)?;
     let rules = read_rules(name, text, &options)?;
     if rules.exclusive {
         check_exclusive(kind, &options)?;
+        if containers(name, text).iter().any(|container| container.name.is_none()) {
+            let reason = "the container of an exclusive unit needs a --name without variables, so that it can be killed";
+            return refuse(options.all("Service", "ExecStart").pop(), reason);
+        }
     }
     Ok(ParsedUnit { rules, hash: unit_file::hash(text), services: ServiceMatcher::of(name, text).names })
 }
@@ -171,71 +162,6 @@ fn syntax_error(remark: Remark<'_>) -> Option<String> {
             _ => "a section header must look like `[Service]`, with nothing after it".to_owned(),
         },
     })
-}
-
-/// The conditions of systemd.service(5).
-fn check_service(options: &Options) -> Result<(), UnitError> {
-    let starts = options.all("Service", "ExecStart");
-    let has = |section, key| !options.all(section, key).is_empty();
-    let is_oneshot =
-        options.service_has("Type", &["oneshot"]).is_some() || (starts.is_empty() && !has("Service", "Type"));
-    let remains =
-        options.all("Service", "RemainAfterExit").pop().is_some_and(|(_, option)| is_true(&option.value));
-    let needs_no_start =
-        is_oneshot && (has("Unit", "SuccessAction") || (remains && has("Service", "ExecStop")));
-    if starts.is_empty() && !needs_no_start {
-        return refuse(
-            options.section("Service").next(),
-            "[Service] has no ExecStart=: add the command to run",
-        );
-    }
-    if starts.len() > 1 && !is_oneshot {
-        return refuse(Some(starts[1]), "only Type=oneshot allows a second ExecStart=: use ExecStartPre=");
-    }
-    if let Some(entry) = options.service_has("Restart", &["always", "on-success"]).filter(|_| is_oneshot) {
-        return refuse(Some(entry), "Type=oneshot does not allow this value of Restart=: use on-failure");
-    }
-    if let Some(entry) = options.service_has("Type", &["dbus"]).filter(|_| !has("Service", "BusName")) {
-        return refuse(Some(entry), "Type=dbus needs BusName=");
-    }
-    for entry @ (_, UnitOption { key, value, .. }) in
-        options.section("Service").filter(|(_, option)| !option.value.is_empty())
-    {
-        if key == "WorkingDirectory" && value != "~" && !value.starts_with(['/', '-', '%']) {
-            return refuse(Some(entry), "WorkingDirectory= needs an absolute path, without quotes");
-        }
-        if let Some(reason) = COMMANDS.contains(&key.as_str()).then(|| command_error(value)).flatten() {
-            return refuse(Some(entry), reason);
-        }
-    }
-    Ok(())
-}
-
-fn command_error(line: &str) -> Option<String> {
-    let mut quote = None;
-    let mut characters = line.chars().peekable();
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => drop(characters.next_if(|next| *next != '%')),
-            '"' | '\'' if quote.is_none() => quote = Some(character),
-            _ if quote == Some(character) => quote = None,
-            '%' => {
-                let next = characters.next_if(|next| *next == '%' || next.is_ascii_alphanumeric());
-                if let Some(letter) = next.filter(|letter| *letter != '%' && !SPECIFIERS.contains(*letter)) {
-                    return Some(format!("systemd has no specifier %{letter}: write %% for a percent sign"));
-                }
-            }
-            _ => {}
-        }
-    }
-    if let Some(quote) = quote {
-        return Some(format!("the command has an opening {quote} without a closing one"));
-    }
-    let first = unit_file::command_words(line).into_iter().next().unwrap_or_default();
-    let program = first.trim_start_matches(['-', '@', ':', '+', '!', '|']);
-    let is_relative = program.contains('/') && !program.starts_with(['/', '%']);
-    (is_relative || program.is_empty() || program.ends_with('/'))
-        .then(|| format!("`{first}` is not the absolute path of a program: write it like /usr/bin/docker"))
 }
 
 fn read_rules(name: &str, text: &str, options: &Options) -> Result<Requirements, UnitError> {
@@ -280,13 +206,22 @@ fn check_exclusive(kind: &str, options: &Options) -> Result<(), UnitError> {
             "Exclusive= is only for services: set it in the service that this unit starts",
         );
     }
-    let slow =
-        options.all("Service", "TimeoutStopSec").pop().or(options.all("Service", "ExecStop").get(1).copied());
+    let seconds = super::STOP_TIMEOUT.as_secs();
+    let is_short =
+        |value: &str| value.trim_end_matches('s').parse().is_ok_and(|found| (1..=seconds).contains(&found));
+    let slow = options.all("Service", "TimeoutStopSec").pop().filter(|(_, option)| !is_short(&option.value));
     let surviving = options.service_has("KillMode", &["none", "process"]);
-    let unkilled = options.all("Service", "SendSIGKILL").pop().filter(|(_, option)| !is_true(&option.value));
-    let refusing = options.all("Unit", "RefuseManualStop").pop();
-    slow.or(surviving).or(unkilled).or(refusing).map_or(Ok(()), |entry| {
-        let seconds = super::STOP_TIMEOUT.as_secs();
-        refuse(Some(entry), format!("an exclusive unit has one ExecStop= at most, and is killed after {seconds}s: remove this line"))
-    })
+    let unkilled = options.all("Service", "SendSIGKILL").pop().filter(|(_, option)| !is_yes(&option.value));
+    let reason = format!(
+        "an exclusive unit has one ExecStop= at most, and is killed after {seconds}s: remove this line"
+    );
+    slow.or(options.second_command("ExecStop"))
+        .or(surviving)
+        .or(unkilled)
+        .map_or(Ok(()), |entry| refuse(Some(entry), reason))
+}
+
+/// Parses a boolean as systemd does.
+pub(super) fn is_yes(value: &str) -> bool {
+    is_true(value) || value.eq_ignore_ascii_case("y")
 }
