@@ -115,6 +115,13 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
     }
     if program.as_deref() == Some("fleetctl") {
         as_fleetctl(&mut args);
+    } else if args.get(1).is_some_and(|command| command == "fleet") {
+        // The agent's hints name this flag with one dash.
+        for arg in
+            args.iter_mut().take_while(|arg| *arg != "ssh").filter(|arg| arg.starts_with("-token-file"))
+        {
+            arg.insert(0, '-');
+        }
     }
     let running = args.get(1).and_then(|own| RUNNING_COMMANDS.iter().find(|(command, _)| own == command));
     if let Some((_, switches)) = running {

@@ -26,8 +26,8 @@ impl Machine {
     }
 
     /// Enables and starts the executor. Metadata is written only if the machine's entry in the list has any, so
-    /// that naming a machine without its metadata moves no units.
-    pub fn start_scheduler(&self, facts: &Facts) -> anyhow::Result<()> {
+    /// that naming a machine without its metadata moves no units. Returns whether the metadata has changed.
+    pub fn start_scheduler(&self, facts: &Facts) -> anyhow::Result<bool> {
         if self.connection.look(&[self.program(), "scheduler", "--help"])?.code != 0 {
             return Err(fault(
                 "the machine's binary has no scheduler",
@@ -36,9 +36,8 @@ impl Machine {
         }
         let metadata: String =
             self.target.metadata.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
-        if !metadata.is_empty() {
-            self.put_file_if_other(METADATA_FILE, metadata.as_bytes(), MODE)?;
-        }
+        let is_changed =
+            !metadata.is_empty() && self.put_file_if_other(METADATA_FILE, metadata.as_bytes(), MODE)?;
         let spec = Spec {
             fleet: false,
             binary: format!("path={}", self.program()).parse()?,
@@ -50,6 +49,6 @@ impl Machine {
         if self.survey.all_units().all(|unit| unit.name != SCHEDULER) {
             self.put_units(&units)?;
         }
-        self.enable(&units, "start")
+        self.enable(&units, "start").map(|()| is_changed)
     }
 }

@@ -61,7 +61,11 @@ impl SigningKey {
         };
         // ssh-keygen needs a `.pub` file next to a PEM key, and cloud providers hand out such keys without one.
         let mut key = write("key.pub", &self.public.to_string())?;
-        if let Some(file) = &self.private_file {
+        if let Some(file) =
+            self.private_file.as_ref().filter(|file| file.with_added_extension("pub").exists())
+        {
+            key.clone_from(file);
+        } else if let Some(file) = &self.private_file {
             key.set_extension("");
             std::os::unix::fs::symlink(file.canonicalize()?, &key)
                 .context("cannot link to the signing key")?;

@@ -3,10 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
+use corediscover_fleet::model::signature::signer_of;
+use corediscover_model::scheduler::executor::Installed;
 use corediscover_model::scheduler::rows::SignedUnit;
+use corediscover_model::scheduler::signer::parse_file;
 
 use crate::signing::SigningKey;
 use crate::trust::Trust;
+use crate::unit_files::RECORDS_FORMAT;
 
 fn new_key(directory: &Path, kind: &str) -> SigningKey {
     let path = directory.join(kind);
@@ -81,4 +85,29 @@ fn unsigned_altered_foreign_and_older_units_are_refused() {
     }
     assert_eq!(trust.accept(&good, &signers), Ok(()), "a refused version does not count as seen");
     assert!(trust.join("theirs").is_err());
+}
+
+#[test]
+fn files_and_signatures_of_format_1_stay_valid() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/protocol-6/executor");
+    let read = |name| std::fs::read_to_string(directory.join(name)).unwrap();
+    let records: Vec<Installed> = RECORDS_FORMAT.decode(read("records.json").as_bytes()).unwrap();
+    let [Installed { assignment, started: true }] = &records[..] else { panic!("{records:?}") };
+    let mut trust = Trust::open(&directory).unwrap();
+    assert!(trust.is_saved(&assignment.unit));
+    assert_eq!(trust.accept(&assignment.unit, &parse_file(&read("allowed_signers")).unwrap()), Ok(()));
+}
+
+/// The fixtures were made without hardware. `ssh-keygen -Y check-novalidate` of OpenSSH 9.2 accepts them.
+#[test]
+fn signatures_of_security_keys_are_verified() {
+    for name in ["sk_ed25519", "sk_ecdsa"] {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/ssh").join(name);
+        let key = SigningKey::read(&path.with_extension("pub")).unwrap().public;
+        let signature = std::fs::read_to_string(path.with_extension("sig")).unwrap();
+        assert_eq!(
+            ["message", "altered"].map(|text| signer_of(&signature, text)),
+            [Some(key.key().to_vec()), None]
+        );
+    }
 }

@@ -65,14 +65,14 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         Ok((explanation, added.err()))
     })?;
     let related = block_on(async { Ok(units::related(&client, name, &explanation.subject).await) })?;
-    let related = related.unwrap_or_else(|error| {
-        output.note(&format!("could not read the scheduler's units: {error}"));
-        Overview::default()
-    });
-    // A name such as `web@1` or `backup.timer` is not meant to be in DNS.
-    let is_unit = explanation.kind == Kind::Nothing
-        && name.contains(['@', '.'])
-        && related.units.contains_key(&whole_name(name));
+    let related =
+        connection::explain(related, "could not read the scheduler's units").unwrap_or_else(|error| {
+            output.note(&crate::hint::answer(&error));
+            Overview::default()
+        });
+    // A name such as `web@1`, or that of a unit without services, is not meant to be in DNS.
+    let unit = related.units.get(&whole_name(name)).filter(|_| explanation.kind == Kind::Nothing);
+    let is_unit = unit.is_some_and(|unit| name.contains(['@', '.']) || unit.services.is_empty());
     output.data(&if args.json {
         serde_json::to_string_pretty(&Document { explanation: &explanation, units: &related.units })? + "\n"
     } else if is_unit {

@@ -66,7 +66,7 @@ pub(super) struct MachineArgs {
     token_file: Option<PathBuf>,
     /// SSH key that signs the scheduler's units [default: the first allowed one of --identity, ~/.ssh/id_* and
     /// the SSH agent's keys].
-    #[arg(long, value_name = "FILE", global = true, env = "COREDISCOVER_SIGNING_KEY")]
+    #[arg(long, value_name = "FILE", global = true, env = "COREDISCOVER_SIGNING_KEY", value_parser = path_or_nothing())]
     pub(super) signing_key: Option<PathBuf>,
     /// Use the scheduler through the HTTP API of this agent instead of SSH [default without machines: the local
     /// agent].

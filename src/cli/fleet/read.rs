@@ -4,7 +4,7 @@
 use serde::Serialize;
 
 use super::machines::MachineArgs;
-use super::scheduled::{Backend, Mode, control};
+use super::scheduled::{Backend, Mode, control, reach_holders};
 use super::{Fleet, report_failure, whole};
 use crate::cli::{EXIT_FAILED, Output};
 use crate::fleet::Machine;
@@ -58,10 +58,10 @@ struct Row {
 }
 
 pub(super) fn status(machines: &MachineArgs, args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let mut fleet = Fleet::reach(machines, output)?;
     if args.units.is_empty() {
-        return whole::status(&mut fleet, args.json, output);
+        return whole::status(&mut Fleet::reach(machines, output)?, args.json, output);
     }
+    let mut fleet = reach_holders(machines, &args.units, output)?;
     let (found, fine) = find(&fleet, &args.units, output);
     if args.json {
         let mut rows = Vec::new();
@@ -138,7 +138,7 @@ pub(super) fn cat(machines: &MachineArgs, args: CatArgs, output: &mut Output) ->
 
 /// Runs `journal`. If several machines have the unit, prints each log under the machine's name.
 pub(super) fn journal(machines: &MachineArgs, args: JournalArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let fleet = Fleet::reach(machines, output)?;
+    let fleet = reach_holders(machines, std::slice::from_ref(&args.unit), output)?;
     let unit = whole_name(&args.unit);
     let (found, mut fine) = find(&fleet, std::slice::from_ref(&unit), output);
     if args.follow && found.len() > 1 {

@@ -33,7 +33,7 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
     let machine = if let Some(unit) = &args.unit {
         // `--unit` selects the machine, so clap's MACHINE is the command's first word.
         words.splice(0..0, args.machine);
-        fleet = Fleet::reach(machines, output)?;
+        fleet = super::scheduled::reach_holders(machines, std::slice::from_ref(unit), output)?;
         let places = holders(&fleet.known(), &whole_name(unit));
         one(unit, &places.iter().map(|number| &fleet.machines[*number]).collect::<Vec<_>>())?
     } else {

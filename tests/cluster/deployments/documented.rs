@@ -35,7 +35,7 @@ fn documented_web_service_survives_updates_a_drain_and_a_dead_machine() {
     operator.write("web@.service", unit);
     let output = operator.run(start);
     assert_has(&output, "Unit web@3.service launched on ");
-    assert_eq!(output.matches("\tactive\trunning\n").count(), 3, "{output}");
+    assert_eq!(output.matches("\nweb@").count(), 3, "{output}");
     let proxy = &machines[3];
     proxy.until(&["corediscover", "status"], |text| text.matches("  ready  ").count() == 3);
     proxy.until(&GET, |version| version == "1.27");

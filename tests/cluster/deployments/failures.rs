@@ -1,5 +1,7 @@
 //! Partitions and freezes machines, and stops their agents and executors.
 
+use serde_json::Value;
+
 use super::{Workstation, boot, holder, main_pid, others};
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::story::import_busybox;
@@ -102,6 +104,15 @@ fn units_keep_running_without_their_agent_executor_or_quorum() {
     stopped.run(&["systemctl", "stop", "corediscover-agent"]);
     let next = until_taken_over(&machines, stopped);
     next.until(&["corediscover", "status"], |text| text.contains("agent-stopped"));
+    let metrics: Value =
+        serde_json::from_str(&next.run(&["curl", "-fsS", "http://127.0.0.1:8500/v1/agent/metrics"])).unwrap();
+    let is_offline = |gauge: &&Value| {
+        gauge["Name"].as_str().unwrap().ends_with("scheduler.online") && gauge["Value"] == 0.0
+    };
+    assert_eq!(
+        metrics["Gauges"].as_array().unwrap().iter().find(is_offline).unwrap()["Labels"]["node"],
+        stopped.name
+    );
     for machine in others(&machines, next) {
         machine.run(&["systemctl", "stop", "corediscover-agent"]);
     }

@@ -22,6 +22,10 @@ fn running_cluster_adopts_units_changes_signers_and_drains_before_a_removal() {
     operator.run("fleetctl adopt old");
     two.run(&["test", "!", "-e", "/etc/systemd/system/old.service"]);
 
+    assert_has(&operator.run("fleetctl --machines host-1 status old"), "active (running)");
+    let typo = "mkdir typo; (cat old.service; echo MachineOf=bd.service) >typo/old.service; fleetctl start --replace typo/old";
+    assert_has(&operator.expect(1, typo), "host-2: it does not have bd.service");
+
     operator.write_unit("job@", "MachineMetadata=role=web");
     let on_two = format!("on {}.../{}", &two.machine_id()[..8], two.address);
     assert_eq!(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::platform::Platform;
+use corediscover_host::runtime::compute;
 use corediscover_model::catalog::tables::reboot_lock::RebootLock;
 use corediscover_model::catalog::{Command, Listed as _, TableCommand};
 use corediscover_model::membership::{MemberList, MemberStatus};
@@ -31,6 +32,8 @@ use crate::telemetry::SCHEDULER_MOVES;
 const TICK: Duration = Duration::from_millis(1024);
 /// Debounce delay after a change to the table.
 const SETTLE: Duration = Duration::from_millis(50);
+/// With more units, planning can take long enough to delay Raft's heartbeats.
+const UNITS_MANY: usize = 200;
 
 pub(crate) struct Scheduler {
     server: Server,
@@ -161,7 +164,8 @@ impl Scheduler {
             return;
         }
         let time = context.platform.wall_seconds();
-        let Some(decision) = decide(table, &inputs.1, |node| catalog.node(node).is_some(), time) else {
+        let planning = || decide(table, &inputs.1, |node| catalog.node(node).is_some(), time);
+        let Some(decision) = compute(table.units.len() > UNITS_MANY, planning).await else {
             *settled = Some(inputs);
             return;
         };

@@ -21,7 +21,7 @@ pub(super) fn of(overview: &Overview) -> Vec<Alarm> {
         alarms.push(alarm(
             "the scheduler has suspended rescheduling".to_owned(),
             "more than half of the machines do not respond, which may be a network fault",
-            format!("corediscover fleet drain {}  # only if these machines are lost", command_line(&nodes)),
+            format!("corediscover fleet drain {} # only if these machines are lost", command_line(&nodes)),
         ));
     }
     of_machines(overview, &mut alarms);
@@ -36,7 +36,7 @@ fn of_machines(overview: &Overview, alarms: &mut Vec<Alarm>) {
             alarm(
                 format!("the units on {node} are not supervised"),
                 &cause,
-                format!("systemctl status {unit}  # on {node}"),
+                format!("systemctl status {unit} # on {node}"),
             )
         };
         alarms.extend(match machine.presence {
@@ -46,7 +46,7 @@ fn of_machines(overview: &Overview, alarms: &mut Vec<Alarm>) {
                 alarm(
                     format!("{node} accepts no units"),
                     problem,
-                    format!("journalctl -u corediscover-scheduler  # on {node}"),
+                    format!("journalctl -u corediscover-scheduler # on {node}"),
                 )
             }),
             _ => continue,
@@ -69,7 +69,7 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
         if let Some(reasons) = unit.exclusions() {
             let symptom =
                 if unit.current().next().is_some() { "cannot leave its machine" } else { "is not running" };
-            let fix = "corediscover fleet list-machines  # add or undrain a machine, or change [X-Fleet]";
+            let fix = "corediscover fleet list-machines # add or undrain a machine, or change [X-Fleet]";
             alarms.push(alarm(format!("{name} {symptom}"), &reasons, fix.to_owned()));
         }
         if unit.current().any(|(_, copy)| copy.held) {
@@ -81,7 +81,7 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
                 Health::Failed => (format!("{name} has failed on {node}"), fleet("journal", name)),
                 Health::Refused => (
                     format!("{node} refuses {name}"),
-                    fleet("start --replace", name) + "  # in the directory of its file",
+                    fleet("start --replace", name) + " # in the directory of its file",
                 ),
                 Health::Pending | Health::Ready => continue,
             };

@@ -14,6 +14,7 @@ use crate::hint::{WithHint as _, fault};
 use crate::model::scheduler::change::{Change, Submission};
 use crate::model::scheduler::messages::Health;
 use crate::model::scheduler::overview::{CopyView, MachineView, Overview};
+use crate::model::scheduler::requirements::Requirements;
 use crate::model::scheduler::rows::{Phase, SignedUnit};
 use crate::model::scheduler::validation::parse_unit;
 use crate::model::unit_file::template_of;
@@ -136,14 +137,8 @@ impl Deployment<'_> {
         let has_copy = |test: fn(&CopyView) -> bool| view.is_some_and(|view| view.copies.values().any(test));
         match stored.filter(|_| current == Phase::Launched) {
             Some(stored) if self.options.desired == Phase::Launched && self.options.wait.is_some() => {
-                let fits = |machine: &MachineView| {
-                    parsed.rules.objection(&machine.machine_id, &machine.metadata).is_none()
-                };
-                if stored.text != next.unit.text && !self.overview.machines.values().any(fits) {
-                    return Err(fault(
-                        "no machine matches its new MachineID= or MachineMetadata=",
-                        "`corediscover fleet list-machines` shows both",
-                    ));
+                if stored.text != next.unit.text {
+                    self.check_fit(name, &parsed.rules)?;
                 }
                 // Signing a refused version again could bring back one that was replaced long ago.
                 let is_genuine = signing_keys(stored, &self.overview.cluster).is_ok()
@@ -167,6 +162,41 @@ impl Deployment<'_> {
         }
         self.update_template(requested);
         Ok(())
+    }
+
+    /// Fails if the new rules exclude every machine, before the leader would stop the running copy.
+    fn check_fit(&self, name: &str, rules: &Requirements) -> anyhow::Result<()> {
+        let units = &self.overview.units;
+        let objection = |(node, machine): (&String, &MachineView)| {
+            let is_there = |other: &&String| {
+                *other != name && units.get(*other).is_some_and(|unit| unit.copies.contains_key(node))
+            };
+            let peer = || {
+                rules
+                    .machine_of
+                    .iter()
+                    .find(|peer| !is_there(peer))
+                    .map(|peer| format!("it does not have {peer} (MachineOf)"))
+            };
+            let rival = || {
+                units
+                    .keys()
+                    .filter(|other| rules.conflicts_with(other))
+                    .find(is_there)
+                    .map(|other| format!("it has {other} (Conflicts)"))
+            };
+            Some(format!(
+                "{node}: {}",
+                rules.objection(&machine.machine_id, &machine.metadata).or_else(peer).or_else(rival)?
+            ))
+        };
+        match self.overview.machines.iter().map(objection).collect::<Option<Vec<_>>>() {
+            Some(reasons) => Err(fault(
+                format!("no machine can run the new version: {}", reasons.join("; ")),
+                "correct its [X-Fleet] section, or first start the units that it names",
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The version to sign, or `None` if the stored one stays.

@@ -11,18 +11,24 @@ pub(super) mod signers;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use anyhow::Context as _;
 use serde::de::DeserializeOwned;
 
 use super::Fleet;
-use super::machines::MachineArgs;
+use super::machines::{MachineArgs, SelectedMachines};
 use crate::cli::Output;
 use crate::cli::scheduler::Request;
 use crate::client::Client;
 use crate::fleet::Machine;
 use crate::hint::fault;
+use crate::model::fleet::machines::Target;
+use crate::model::fleet::schedule::{holders, whole_name};
+use crate::model::fleet::scheduled::place;
+use crate::model::fleet::tables::Place;
 use crate::model::scheduler::change::Change;
+use crate::model::scheduler::messages::Health;
 use crate::model::scheduler::overview::{NAMES_MAX, Overview};
 use crate::model::scheduler::rows::SignedUnit;
 
@@ -152,10 +158,71 @@ impl<'a> Cluster<'a> {
     }
 }
 
+/// Connects to the listed machines, and to the machines of those scheduled units that none of them has.
+pub(super) fn reach_holders(
+    args: &MachineArgs,
+    units: &[String],
+    output: &mut Output,
+) -> anyhow::Result<Fleet> {
+    let agent = args.agent()?;
+    let mut fleet = match agent {
+        Some(_) => Fleet { machines: Vec::new(), failed: Vec::new() },
+        None => Fleet::reach(args, output)?,
+    };
+    let names = units.iter().map(|unit| whole_name(unit));
+    let missing: Vec<String> = names.filter(|name| holders(&fleet.known(), name).is_empty()).collect();
+    if missing.is_empty() || args.no_scheduler || (agent.is_none() && !fleet.has_scheduler()) {
+        return Ok(fleet);
+    }
+    let overview = agent.as_ref().map_or_else(|| Cluster::through(&fleet), Cluster::Agent).overview()?;
+    let user = fleet.machines.first().map(|machine| machine.connection.user.clone());
+    let mut targets = BTreeMap::new();
+    for (name, unit) in missing.iter().filter_map(|name| overview.units.get_key_value(name)) {
+        for (node, _) in unit.current() {
+            let Place { id, ip, .. } = place(&overview, node);
+            // The table is not trusted, and a host name could reach a `ProxyCommand`.
+            if ip.parse::<IpAddr>().is_ok()
+                && fleet.machines.iter().all(|machine| machine.survey.machine_id != id)
+            {
+                output.note(&format!("{name} is on {node}; connecting to {ip}"));
+                let target = Target {
+                    name: ip.clone(),
+                    user: user.clone(),
+                    host: ip,
+                    port: None,
+                    vagrant: None,
+                    metadata: BTreeMap::new(),
+                };
+                targets.insert(node, target);
+            }
+        }
+    }
+    let more = Fleet::reach_these(
+        &SelectedMachines { targets: targets.into_values().collect(), failed: Vec::new() },
+        args,
+        output,
+    )?;
+    if !more.failed.is_empty() {
+        output.note(
+            "note: name that machine with --machines, or use `systemctl status` and `journalctl -u` there",
+        );
+    }
+    fleet.machines.extend(more.machines);
+    fleet.failed.extend(more.failed);
+    Ok(fleet)
+}
+
 /// Prints the problems that fleetctl's tables have no column for.
 pub(super) fn note_alarms(overview: &Overview, output: &mut Output) {
     for alarm in &overview.alarms {
         output.note(&format!("WARNING: {}: {}", alarm.message, alarm.cause));
+    }
+    for (name, unit) in &overview.units {
+        for (node, copy) in
+            unit.current().filter(|(_, copy)| copy.up_to_date && copy.state.health == Health::Pending)
+        {
+            output.note(&format!("note: {name} is not ready on {node}: {}", copy.state.detail));
+        }
     }
     for (node, machine) in overview.machines.iter().filter(|(_, machine)| !machine.unmanaged.is_empty()) {
         let names: Vec<&str> = machine.unmanaged.iter().map(String::as_str).collect();

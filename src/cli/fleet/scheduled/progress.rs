@@ -136,6 +136,13 @@ pub(super) fn finish(
             format!(
                 "the scheduler places it as soon as a machine fits; `corediscover fleet destroy {name}` removes it"
             )
+        } else if overview
+            .units
+            .get(name)
+            .is_some_and(|unit| unit.current().any(|(_, copy)| copy.state.health == Health::Refused))
+        {
+            "remove the cause on that machine, or sign the file with an allowed key by adding --replace"
+                .to_owned()
         } else {
             format!(
                 "the change stays in effect; see `corediscover fleet list-units` and `corediscover fleet journal {name}`"

@@ -23,6 +23,9 @@ pub(super) fn run(
     wait: Duration,
     output: &mut Output,
 ) -> anyhow::Result<bool> {
+    if !updates.is_empty() {
+        output.note("note: an interrupted update is not undone; run the command again, with the new file or the previous one");
+    }
     let mut rollout = Rollout { cluster, wait, output };
     for (number, update) in updates.iter().enumerate() {
         let name = &update.next.unit.name;

@@ -37,15 +37,23 @@ pub(in crate::cli::fleet) fn start(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
-    let set_up = |number: usize, machine: &Machine| {
-        let is_new = !machine.survey.has_scheduler || machine.read_signers()?.is_empty();
-        let is_added = is_new && signers::add(machine, keys)?;
-        machine.start_scheduler(&facts[number]).map(|()| is_added)
-    };
     let names: Vec<String> =
         keys.iter().map(|key| format!("{} ({})", key.fingerprint(), key.name())).collect();
-    let describe =
-        |is_added: &bool| is_added.then(|| format!("runs units that are signed by {}", names.join(" or ")));
+    let set_up = |number: usize, machine: &Machine| {
+        let mut changes = Vec::new();
+        let is_new = !machine.survey.has_scheduler || machine.read_signers()?.is_empty();
+        if is_new && signers::add(machine, keys)? {
+            changes.push(format!("runs units that are signed by {}", names.join(" or ")));
+        }
+        if machine.start_scheduler(&facts[number])? {
+            let pairs: Vec<String> =
+                machine.target.metadata.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            changes
+                .push(format!("set its metadata to {}; units that do not match it leave", pairs.join(",")));
+        }
+        Ok(changes)
+    };
+    let describe = |changes: &Vec<String>| (!changes.is_empty()).then(|| changes.join("; "));
     let started: Vec<usize> =
         fleet.on(&all, set_up, describe, output).into_iter().map(|(number, _)| number).collect();
     if started.is_empty() {

@@ -54,7 +54,8 @@ pub(super) fn own_key(
     args: &MachineArgs,
     is_allowed: impl Fn(&Signer) -> bool,
 ) -> anyhow::Result<SigningKey> {
-    let candidates: Box<dyn Iterator<Item = SigningKey>> = match &args.signing_key {
+    let given = args.signing_key.as_ref().filter(|path| !path.as_os_str().is_empty());
+    let candidates: Box<dyn Iterator<Item = SigningKey>> = match given {
         Some(path) => Box::new(std::iter::once(SigningKey::read(path)?)),
         None => Box::new(
             args.key_files()
@@ -170,7 +171,7 @@ pub(in crate::cli::fleet) fn run(
         return Ok(fleet.code());
     }
     output.note(&format!(
-        "error: {} did not confirm the change; run the command again for these machines",
+        "error: {} did not get the change, because only listed and reachable machines do; run the command again with them in --machines",
         nodes.join(", ")
     ));
     Ok(EXIT_FAILED)

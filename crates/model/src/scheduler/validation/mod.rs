@@ -15,6 +15,8 @@ use crate::unit_name;
 const NAME_BYTES_MAX: usize = 200;
 /// The number of values in `[X-Fleet]`. The leader compares each of them with the other units.
 const RULES_MAX: usize = 64;
+const RULES: [&str; 7] =
+    ["Global", "MachineID", "MachineOf", "MachineMetadata", "Conflicts", "Replaces", "Exclusive"];
 const SECTIONS: [&str; 12] = [
     "Unit",
     "Install",
@@ -125,6 +127,7 @@ pub fn parse_unit(name: &str, text: &str) -> Result<ParsedUnit, UnitError> {
     }
     let kind = name.rsplit('.').next().unwrap_or_default();
     systemd::check(name, kind, &options)?;
+    check_rule_names(&options)?;
     let rules = read_rules(name, text, &options)?;
     if rules.exclusive {
         check_exclusive(kind, &options)?;
@@ -164,6 +167,27 @@ fn syntax_error(remark: Remark<'_>) -> Option<String> {
     })
 }
 
+/// fleet ignores a misspelt or misplaced rule, so the unit would run without the rule that its author relies on.
+fn check_rule_names(options: &Options) -> Result<(), UnitError> {
+    for entry @ (_, UnitOption { section, key, .. }) in &options.0 {
+        let is_rule = RULES.contains(&key.as_str());
+        if is_rule && !section.starts_with("X-") && (section != "Unit" || key != "Conflicts") {
+            return refuse(
+                Some(entry),
+                format!("{key}= has no effect in [{section}]: move it below [X-Fleet]"),
+            );
+        }
+        let is_similar = |rule: &&str| strsim::osa_distance(&rule.to_lowercase(), &key.to_lowercase()) <= 1;
+        if section == "X-Fleet"
+            && !is_rule
+            && let Some(rule) = RULES.into_iter().find(is_similar)
+        {
+            return refuse(Some(entry), format!("there is no rule {key}=: write {rule}="));
+        }
+    }
+    Ok(())
+}
+
 fn read_rules(name: &str, text: &str, options: &Options) -> Result<Requirements, UnitError> {
     let mut count = 0;
     for entry @ (_, UnitOption { key, value, .. }) in options.section("X-Fleet") {
@@ -175,7 +199,10 @@ fn read_rules(name: &str, text: &str, options: &Options) -> Result<Requirements,
         let is_false = ["false", "no", "0", "off", "f"].iter().any(|word| value.eq_ignore_ascii_case(word));
         let is_other_unit = |other: &String| other != name && unit_name::fault(other).is_none();
         let reason = match key.as_str() {
-            "Exclusive" if !is_true(value) && !is_false => "must be true or false",
+            "Exclusive" | "Global" if !is_true(value) && !is_false => "must be true or false",
+            "MachineID" if !values.concat().bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+                "needs a machine-id from `corediscover fleet list-machines --full`, not a host name"
+            }
             "Conflicts" | "X-Conflicts" if !values.iter().all(|word| is_pattern(word)) => {
                 "needs patterns such as web@*.service"
             }
