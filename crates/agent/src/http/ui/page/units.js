@@ -35,7 +35,7 @@ const cells = row => [
   row.move && h('span', { title: moved(row.move) }, moved(row.move)),
 ];
 
-const alarm = ({ Message, Cause }) => h('li', null, state('critical', 'problem'), ' ', plain(Message),
+const alarm = ({ Message, Cause }) => h('li', null, state('critical', 'problem'), ' ', plain(Message), ':',
   h('p', { class: 'quiet said' }, sentence(Cause)));
 
 export function units(main, _, query) {
