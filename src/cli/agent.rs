@@ -299,7 +299,8 @@ impl Args {
             };
             let of_machine = self.settings.as_deref().map(settings_file::for_agent).transpose()?;
             let merged = merged.merge(self.fragment()?).merge(of_machine.unwrap_or_default()).merge(decided);
-            Settings::check(merged, &crate::host::name()?)
+            let dns_on_port_53 = ConsulImage::is_active() && merged.port_dns.is_none();
+            Ok(Settings { dns_on_port_53, ..Settings::check(merged, &crate::host::name()?)? })
         };
         read().map_err(|error| advise_if_none(error, CONFIGURATION_ADVICE))
     }

@@ -26,6 +26,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("claims", machines::claims),
     ("config_file", texts::config_file),
     ("config_hcl", texts::config_hcl),
+    ("consul_snapshot", crate::model::snapshot_file::fuzz_consul),
     ("containers", crate::registrator::fuzz::containers),
     ("dns_answer", crate::agent::dns::fuzz::recursors_answer),
     ("dns_message", crate::agent::dns::fuzz::message),

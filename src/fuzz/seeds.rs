@@ -97,6 +97,7 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         "rpc_greetings" => rpc::fuzz::greeting_seeds(),
         "rpc_messages" => consensus::fuzz::message_seeds(),
         "snapshot" => consensus::fuzz::snapshot_seeds(),
+        "consul_snapshot" => crate::model::snapshot_file::fuzz_consul_seeds(),
         "snapshot_file" => crate::model::snapshot_file::fuzz_seeds(),
         "template" => crate::model::template::fuzz::seeds(),
         "template_config" => texts(&[

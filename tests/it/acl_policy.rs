@@ -166,10 +166,7 @@ fn consul_server_data_directory_is_rejected_and_left_untouched() {
             machine.start();
             assert_eq!(machine.ended(), Some(1));
             let log = machine.log();
-            assert!(
-                [file, "operator export", "operator import"].iter().all(|text| log.contains(text)),
-                "{log}"
-            );
+            assert!([file, "corediscover migrate"].iter().all(|text| log.contains(text)), "{log}");
             assert_eq!(fs::read_dir(machine.data()).unwrap().count(), 1);
         }
     }

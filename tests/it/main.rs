@@ -17,6 +17,7 @@ mod certificates;
 mod checks;
 mod cli;
 mod cluster;
+mod cluster_ca;
 mod commands;
 mod compatibility;
 mod consul_answers;

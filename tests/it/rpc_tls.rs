@@ -70,7 +70,7 @@ fn configuration(path: &Path, text: &Value) -> String {
     path.display().to_string()
 }
 
-fn wait_for_log(machine: &Machine, words: &str) {
+pub(crate) fn wait_for_log(machine: &Machine, words: &str) {
     eventually(TIMEOUT, &format!("{} logs `{words}`", machine.name), || {
         machine.log().contains(words).then_some(())
     });

@@ -9,6 +9,7 @@ pub mod diff;
 pub mod duration;
 pub mod glob;
 pub mod host_facts;
+pub mod import;
 pub mod installation;
 pub mod limits;
 pub mod lines;

@@ -82,7 +82,7 @@ fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
     fs::write(dir.path().join("agent.hcl"), "server = true\nports {\n  dns = nought\n}\n").unwrap();
     fs::remove_file(&file).unwrap();
     let named = dir.path().display().to_string();
-    with(&["-config-dir", &named], 2, &["agent.hcl", "line 3, column 9: `nought` is not a value", "hint: "]);
+    with(&["-config-dir", &named], 2, &["agent.hcl", "line 3, column 9: this word is not a value", "hint: "]);
     with(&["-hcl", "server = = 1"], 2, &["-hcl", "line 1, column 10"]);
 }
 

@@ -107,6 +107,7 @@ pub(super) const INTENTIONAL: &[Difference] = &[
     ("acl-policies", 10, "body.ModifyIndex: {{index:4}} is the same as {{index:3}}", NO_CHANGE),
     ("acl-policies", 11, "X-Consul-Index: {{index:4}} is the same as {{index:3}}", NO_CHANGE),
     ("acl-policies", 11, "body.ModifyIndex: {{index:4}} is the same as {{index:3}}", NO_CHANGE),
+    ("acl-policies", 17, "status: expected 500, got 200", NEWER_CONSUL),
     ("acl-policies", 18, "body: expected \"Failed to parse ACL rules: At", NO_SILENT_RULE),
     ("acl-policies", 19, "body: expected \"Invalid key policy", NO_SILENT_RULE),
     ("acl-policies", 20, "status: expected 200, got 500", NO_SILENT_RULE),

@@ -59,11 +59,7 @@ fn play_one(file: &Path) -> Vec<String> {
     } else {
         formed(&[&machine], 1);
     }
-    // A new leader writes the server table and then the protocol version. If these writes happened between
-    // two steps, they would raise the index of a snapshot.
-    eventually(TIMEOUT, "the new cluster finishes its initial writes", || {
-        machine.log().contains("raised the cluster's protocol version").then_some(())
-    });
+    wait_for_initial_writes(&machine, &scenario);
 
     let mut missing: Vec<&Difference> = INTENTIONAL.iter().filter(|(of, ..)| *of == name).collect();
     let (mut seen, mut wrong) = (Bindings::default(), Vec::new());
@@ -92,6 +88,25 @@ fn play_one(file: &Path) -> Vec<String> {
     });
     wrong.extend(gone);
     wrong
+}
+
+/// Waits for the writes that a new cluster makes by itself, in any order. Between two steps, they would raise an index.
+fn wait_for_initial_writes(machine: &Machine, scenario: &Scenario) {
+    let mut messages = vec!["bootstrapped with 1 servers", "raised the cluster's protocol version"];
+    if scenario.agent.iter().any(|flag| flag == "-dev") {
+        messages.push("wrote the cluster CA");
+    }
+    for message in messages {
+        eventually(TIMEOUT, &format!("the agent logs {message:?}"), || {
+            machine.log().contains(message).then_some(())
+        });
+    }
+    // The coordinate is written once, after 15 s. It only matters to a snapshot, whose index covers all tables.
+    if scenario.name == "snapshot" {
+        eventually(TIMEOUT, "the agent writes its coordinate", || {
+            machine.get("/v1/coordinate/nodes")?.get(0).cloned()
+        });
+    }
 }
 
 /// Waits until the leader has written the built-in ACL data and its own node. One recorded agent has no

@@ -46,6 +46,7 @@ use self::policy_file::Remembered;
 pub(crate) use self::readable::{Readable, Reading, Subject};
 use self::security::LocalTokens;
 use self::store::Store;
+pub(crate) use self::store::persist_tokens;
 use self::tokens::OwnTokens;
 pub use self::tokens::TokenKind;
 pub use self::upkeep::begun;
@@ -200,6 +201,14 @@ impl Acl {
             None => Ok(Caller::anybody(Secret::default())),
             Some(acl) => acl.own(kind).await,
         }
+    }
+
+    /// The secret with which the agent acts for its node; empty if it has none.
+    pub(crate) fn agent_token(&self) -> Secret {
+        self.0
+            .as_ref()
+            .map(|acl| acl.tokens.first_of(&[TokenKind::Agent, TokenKind::Default]))
+            .unwrap_or_default()
     }
 
     /// Replaces one of the agent's tokens.

@@ -72,3 +72,11 @@ impl Store {
         Ok(())
     }
 }
+
+/// Replaces the tokens that were set through the API. The agent's ACLs must not have been created yet.
+pub(crate) fn persist_tokens(
+    data_dir: &Path,
+    tokens: impl Iterator<Item = (TokenKind, Secret)>,
+) -> anyhow::Result<()> {
+    Store::open(Some(data_dir), true)?.0.change(|stored| stored.tokens = tokens.collect())
+}

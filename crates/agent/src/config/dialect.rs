@@ -46,10 +46,13 @@ impl Dialect {
                 );
             }
         };
+        // The name can also be that of an environment variable or a flag.
+        let is_json_file = Self::of(Path::new(name)) == Some(Self::Json);
+        let alternative = if is_json_file { ", or name the file *.hcl if it is HCL" } else { "" };
         let (value, lines) =
-            json::parse(text, repeated).with_context(|| format!("failed to parse {name}")).hint(
-                "use a JSON object with Consul's configuration keys, or name the file *.hcl if it is HCL",
-            )?;
+            json::parse(text, repeated)
+                .with_context(|| format!("failed to parse {name}"))
+                .hint(format_args!("use a JSON object with Consul's configuration keys{alternative}"))?;
         let Value::Object(object) = value else { bail!("failed to parse {name}: expected a JSON object") };
         Ok((object, lines))
     }

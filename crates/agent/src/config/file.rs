@@ -80,6 +80,9 @@ impl Reader<'_> {
         match support {
             Support::Works => match self.fragment.read(name, item) {
                 Ok(true) if name == "encrypt" => self.fragment.encrypt.stands_at(self.file, item.line()),
+                Ok(true) if name == "auto_encrypt.tls" => {
+                    self.protects(name, self.fragment.connect.tls == Some(true), item);
+                }
                 Ok(true) => {}
                 Ok(false) => self.setting(name, item),
                 Err(wrong) => self.error(item, &format!("{name}: {wrong}")),
@@ -89,8 +92,9 @@ impl Reader<'_> {
             }
             _ if !item.asks_for_something() => {}
             Support::NoEffect => self.without_effect.push(name),
-            Support::Protects(_) => self.protects(name, true, item),
-            Support::NotSupported(reason) => self.error(item, &format!("{name} is not supported: {reason}")),
+            Support::Protects(reason) | Support::NotSupported(reason) => {
+                self.error(item, &format!("{name} is not supported: {reason}"));
+            }
         }
     }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::item::{Converted, Item};
 use super::{
-    AclFragment, AutopilotFragment, Definition, EncryptFragment, HttpFragment, LogFragment,
+    AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment,
     TelemetryFragment, TlsFragment, WatchDefinition,
 };
 
-/// An unsupported security key that appears in the configuration.
+/// A security key in the configuration that release 0.1 ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protection {
     /// Whether its value enables the security feature.
@@ -80,10 +80,11 @@ pub struct Fragment {
     pub soa_retry: Option<i64>,
     pub soa_expire: Option<i64>,
     pub soa_min_ttl: Option<i64>,
-    /// Security keys that are set but not supported.
+    /// Security keys that release 0.1 ignored.
     pub protection: BTreeMap<&'static str, Protection>,
     pub encrypt: EncryptFragment,
     pub tls: TlsFragment,
+    pub connect: ConnectFragment,
     pub acl: AclFragment,
     pub autopilot: AutopilotFragment,
     pub http: HttpFragment,
@@ -110,6 +111,7 @@ impl Fragment {
         let optional = |read: Converted<bool>| if is_blank { Ok(read.unwrap_or(true)) } else { read };
         Ok(self.tls.read(name, item)?
             || optional(self.encrypt.read(name, item))?
+            || optional(self.connect.read(name, item))?
             || optional(self.acl.read(name, item))?
             || optional(self.autopilot.read(name, item))?
             || optional(self.http.read(name, item))?
@@ -129,6 +131,7 @@ impl Fragment {
             limits_http_max_conns_per_client limits_kv_max_value_size limits_rpc_max_conns_per_client ui soa_refresh soa_retry soa_expire soa_min_ttl);
         self.encrypt = self.encrypt.merge(later.encrypt);
         self.tls = self.tls.merge(later.tls);
+        self.connect = self.connect.merge(later.connect);
         self.acl = self.acl.merge(later.acl);
         self.autopilot = self.autopilot.merge(later.autopilot);
         self.http = self.http.merge(later.http);

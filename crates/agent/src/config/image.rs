@@ -6,6 +6,7 @@ use std::env::{self, VarError};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use corediscover_host::files::read_text;
 use corediscover_host::hint::fault;
 use corediscover_host::interfaces;
 
@@ -19,7 +20,11 @@ const IN_IMAGE: &str = "COREDISCOVER_IN_IMAGE";
 const LOCAL_CONFIG: &str = "CONSUL_LOCAL_CONFIG";
 /// Consul's image writes `CONSUL_LOCAL_CONFIG` to this file, so the name decides its precedence among the files.
 const LOCAL_CONFIG_FILE: &str = "local.json";
+const CONSUL_CONFIG: &str = "/consul/config";
 const OWN_CONFIG: &str = "/config";
+/// The image's own file in that directory, and its content.
+const DEFAULTS_FILE: &str = "/config/agent.json";
+const DEFAULTS: &str = include_str!("../../../../units/image/agent.json");
 const OWN_DATA: &str = "/data";
 /// A data directory that contains any of these entries has been used by an agent.
 const STATE: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];
@@ -43,7 +48,7 @@ impl ConsulImage {
             return Ok(None);
         }
         Ok(Some(Self {
-            config_dir: directory("CONSUL_CONFIG_DIR", "/consul/config")?,
+            config_dir: directory("CONSUL_CONFIG_DIR", CONSUL_CONFIG)?,
             data_dir: directory("CONSUL_DATA_DIR", "/consul/data")?,
             local_config: variable(LOCAL_CONFIG)?,
         }))
@@ -59,12 +64,18 @@ impl ConsulImage {
         hcl: Fragment,
         has_data_flag: bool,
     ) -> anyhow::Result<Fragment> {
-        let without_consul = read_paths(paths, dialect)?;
-        let previous_data = hcl.data_dir.clone().or_else(|| without_consul.data_dir.clone());
+        // Consul's image has the directory even if nothing is mounted there, and writes the variable to the file.
+        let (directory, is_absent) = (Path::new(CONSUL_CONFIG), !exists(Path::new(CONSUL_CONFIG))?);
+        let is_implied = |path: &PathBuf| {
+            is_absent && path == directory
+                || self.local_config.is_some() && *path == directory.join(LOCAL_CONFIG_FILE)
+        };
+        let paths: Vec<PathBuf> = paths.iter().filter(|path| !is_implied(path)).cloned().collect();
+        let previous_data = hcl.data_dir.clone().or(read_paths(&paths, dialect)?.data_dir);
         let mut merged = if self.config_dir.is_none() && self.local_config.is_none() {
-            without_consul
+            read_over_defaults(&paths, dialect)?
         } else {
-            self.read_files(paths, dialect)?
+            self.read_files(&paths, dialect)?
         }
         .merge(hcl);
         if !has_data_flag {
@@ -82,7 +93,7 @@ impl ConsulImage {
         // twice.
         let position = given.iter().position(|path| Some(path) == self.config_dir.as_ref());
         let (before, after) = position.map_or((&[][..], &given[..]), |at| (&given[..at], &given[at + 1..]));
-        let mut merged = read_paths(&own, dialect)?.merge(read_paths(before, dialect)?);
+        let mut merged = read_over_defaults(&own, dialect)?.merge(read_paths(before, dialect)?);
         let mut local =
             self.local_config.as_deref().map(|json| parse_file(LOCAL_CONFIG, Dialect::Json, json));
         for file in self.config_dir.as_deref().map(files_of).transpose()?.unwrap_or_default() {
@@ -114,6 +125,24 @@ impl ConsulImage {
         merged.data_dir = Some(if keeps_previous { previous } else { wanted });
         Ok(())
     }
+}
+
+/// Like [`read_paths`], but all other files take precedence over the image's defaults.
+fn read_over_defaults(paths: &[PathBuf], dialect: Option<Dialect>) -> anyhow::Result<Fragment> {
+    let mut merged = Fragment::default();
+    for path in paths {
+        if path != Path::new(OWN_CONFIG) || !path.is_dir() {
+            merged = merged.merge(read_paths(std::slice::from_ref(path), dialect)?);
+            continue;
+        }
+        for file in files_of(path)? {
+            let fragment = read_entry(&file, dialect)?;
+            // A user may have mounted another file there.
+            let is_default = file == Path::new(DEFAULTS_FILE) && read_text(&file)? == DEFAULTS;
+            merged = if is_default { fragment.merge(merged) } else { merged.merge(fragment) };
+        }
+    }
+    Ok(merged)
 }
 
 fn has_state(directory: &Path) -> anyhow::Result<bool> {

@@ -3,14 +3,12 @@
 //! The parser, its messages and the test of `docs/compatibility.md` all use this table. A group that has no
 //! row itself, such as `ports`, has a row for each of its keys.
 
-use Support::{NoEffect, NotSupported, Protects, Works};
+use Support::{NoEffect, NotSupported, Works};
 pub(super) use corediscover_model::configuration::table::Row;
 pub use corediscover_model::configuration::table::Support;
 use corediscover_model::configuration::table::{self, Keys};
 
 const ONE_DATACENTER: &str = "clusters have a single datacenter";
-const NO_AUTOMATIC_CERTIFICATES: &str =
-    "servers do not issue certificates to clients (configure certificates in `tls.internal_rpc`)";
 const NO_CLOUD: &str = "list the addresses in `retry_join`";
 
 /// Every key and its level of support. Nested keys are written as dotted paths.
@@ -278,10 +276,10 @@ pub const KEYS: Keys = &[
     ("tls.internal_rpc.tls_cipher_suites", NoEffect),
     ("tls.internal_rpc.use_auto_cert", NoEffect),
     ("tls.grpc", NoEffect),
-    ("auto_encrypt.tls", Protects(NO_AUTOMATIC_CERTIFICATES)),
-    ("auto_encrypt.allow_tls", NoEffect),
-    ("auto_encrypt.dns_san", NoEffect),
-    ("auto_encrypt.ip_san", NoEffect),
+    ("auto_encrypt.tls", Works),
+    ("auto_encrypt.allow_tls", Works),
+    ("auto_encrypt.dns_san", Works),
+    ("auto_encrypt.ip_san", Works),
     ("auto_config", NotSupported("servers do not distribute configuration to clients")),
     // Logging and telemetry.
     ("log_level", Works),
@@ -334,7 +332,7 @@ pub const KEYS: Keys = &[
     ("auto_reload_config", NoEffect),
     ("reap", NoEffect),
     // Service mesh, Consul Enterprise and HashiCorp's hosted services.
-    ("connect", NoEffect),
+    ("connect", Works),
     ("config_entries", NoEffect),
     ("enable_central_service_config", NoEffect),
     ("default_intention_policy", NoEffect),

@@ -1,8 +1,7 @@
-//! Rejects security settings that are configured but not supported, so that an agent never runs unprotected
-//! while its operator believes it is secured.
+//! Keeps machines working that were upgraded from release 0.1, which ignored some security keys.
 //!
-//! Release 0.1 accepted these keys with a warning, and machines upgraded from it must still start. The data
-//! directory therefore records whether its agent has ever started without such keys.
+//! Enforcing such a key after an upgrade could cut the machine off from its cluster. The data directory therefore
+//! records whether its agent has ever started without those keys.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -11,47 +10,26 @@ use std::path::Path;
 use corediscover_host::data_dir::has_cluster_state;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::files::{self, MODE_PRIVATE};
-use corediscover_host::hint::fault;
 use corediscover_model::acl::{Announcement, Enforcement};
 use corediscover_model::election::INCARNATION_FILE;
 
 use super::Settings;
 use super::fragment::Protection;
-use super::keys::{KEYS, Support};
 
 /// File in the data directory that contains [`REQUIRED`] or [`IGNORED`].
 pub const PROTECTION_FILE: &str = "protection";
-/// Unsupported security keys are rejected.
+/// Security keys are enforced.
 const REQUIRED: &str = "required\n";
-/// Unsupported security keys are ignored, because the agent has run with them since release 0.1.
+/// Security keys are ignored, because the agent has run with them since release 0.1.
 const IGNORED: &str = "ignored\n";
 
-/// Returns the keys in `asked` that enable an unsupported security feature.
-///
-/// # Errors
-/// Fails if there are such keys, unless the data directory is from release 0.1.
+/// Returns the keys in `asked` that are ignored because the data directory is from release 0.1.
 pub(super) fn ignored(
     asked: &BTreeMap<&'static str, Protection>,
     data_dir: Option<&Path>,
-) -> anyhow::Result<Vec<&'static str>> {
-    let keys: Vec<&str> = asked.iter().filter(|(_, found)| found.asks).map(|(key, _)| *key).collect();
-    let Some(first) = keys.first() else { return Ok(keys) };
-    if data_dir.is_some_and(ran_without) {
-        return Ok(keys);
-    }
-    let reason = KEYS.iter().find_map(|(key, support)| match support {
-        Support::Protects(reason) if key == first => Some(*reason),
-        _ => None,
-    });
-    Err(fault(
-        format!(
-            "{}: {} is not supported: {}",
-            asked[first].place,
-            keys.join(", "),
-            reason.unwrap_or_default()
-        ),
-        "remove the key and restrict access to the agent's ports with a firewall",
-    ))
+) -> Vec<&'static str> {
+    let keys = asked.iter().filter(|(_, found)| found.asks && data_dir.is_some_and(ran_without));
+    keys.map(|(key, _)| *key).collect()
 }
 
 /// Whether this data directory was created by release 0.1 and its agent has ignored security keys ever since.
@@ -114,8 +92,8 @@ impl Settings {
         }
         if !self.ignored_protection.is_empty() {
             tracing::error!(
-                "this agent is open to anyone who can reach it: {} is not supported and has no effect. The \
-                 agent starts with this configuration only because the machine was upgraded from release 0.1",
+                "this agent is open to anyone who can reach it: {} has no effect, because the machine was \
+                 upgraded from release 0.1. To enable it, start the agent once without the key, and then add it again",
                 self.ignored_protection.join(", ")
             );
         }

@@ -51,6 +51,8 @@ impl Settings {
                 https "client_addr"
                 dns "client_addr"
                 ports "ports"
+            dns_on_port_53 "ports"
+            connect "connect or auto_encrypt"
                 acl "acl"
                 retry_join "retry_join"
                 retry_interval "retry_interval"

@@ -18,7 +18,7 @@ use super::fragment::Fragment;
 use super::protection;
 use super::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
 use super::tls::{Tls, TlsContext};
-use super::{Acl, CheckPolicy, Definition, Encrypt, HttpRules, WatchDefinition};
+use super::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
 use crate::formation::members;
 use crate::telemetry;
 
@@ -156,9 +156,13 @@ pub struct Settings {
     pub tls: Tls,
     /// The cluster key.
     pub encrypt: Encrypt,
+    /// The cluster CA.
+    pub connect: Connect,
     pub acl: Acl,
     /// Addresses that DNS listens on.
     pub dns: Vec<IpAddr>,
+    /// Whether DNS also listens on port 53 if that is free. This is the default in the container image.
+    pub dns_on_port_53: bool,
     pub ports: Ports,
     /// Addresses of agents to join.
     pub retry_join: Vec<String>,
@@ -223,7 +227,7 @@ pub struct Settings {
     pub watches: Vec<WatchDefinition>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// Unsupported security keys that are ignored because this machine was upgraded from release 0.1.
+    /// Security keys that are ignored because this machine was upgraded from release 0.1.
     pub ignored_protection: Vec<&'static str>,
 }
 
@@ -251,7 +255,8 @@ impl Settings {
         // With `-server-at` all machines have the same flags, so clients must ignore `-bootstrap-expect`.
         let expect = fragment.bootstrap_expect.filter(|_| named != Some(false));
         let (bootstrap, expect) = bootstrap_settings(fragment.bootstrap, expect, server, dev, &mut warnings)?;
-        let ignored_protection = protection::ignored(&fragment.protection, data_dir.as_deref())?;
+        let ignored_protection = protection::ignored(&fragment.protection, data_dir.as_deref());
+        let connect = fragment.connect.check(dev, !server && ignored_protection.is_empty(), &mut warnings);
         if fragment.node_meta.len() > NODE_META_PAIRS_MAX {
             bail!("node_meta cannot contain more than {NODE_META_PAIRS_MAX} key/value pairs");
         }
@@ -261,7 +266,8 @@ impl Settings {
         let alt_domain =
             fragment.alt_domain.as_deref().filter(|text| !text.is_empty()).map(zone).transpose()?;
         let datacenter = datacenter_of(fragment.datacenter)?;
-        let tls = fragment.tls.check(TlsContext::of(&ports, server, &datacenter, &domain), &mut warnings)?;
+        let context = TlsContext::of(&ports, server, &connect, &datacenter, &domain);
+        let tls = fragment.tls.check(context, &mut warnings)?;
         Ok(Self {
             node_name,
             node_id: fragment.node_id,
@@ -281,9 +287,11 @@ impl Settings {
             http,
             https,
             tls,
+            connect,
             encrypt: fragment.encrypt.check(dev, &mut warnings)?,
             acl: fragment.acl.check(&mut warnings),
             dns,
+            dns_on_port_53: false,
             ports,
             retry_join: fragment.retry_join,
             retry_interval: fragment.retry_interval.unwrap_or(RETRY_INTERVAL),

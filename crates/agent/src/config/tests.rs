@@ -192,7 +192,8 @@ fn omitted_weight_defaults_to_one() {
 fn errors_in_hcl_name_file_line_and_column() {
     let message = |text| format!("{:#}", parse_file("a.hcl", Dialect::Hcl, text).unwrap_err());
     assert!(
-        message("server = yes").contains("failed to parse a.hcl: line 1, column 10: `yes` is not a value")
+        message("server = yes")
+            .contains("failed to parse a.hcl: line 1, column 10: this word is not a value")
     );
     assert!(message("srever = true").contains("invalid config key srever"), "{}", message("srever = true"));
 }

@@ -8,8 +8,8 @@ use corediscover_host::tls::cipher_suite;
 use corediscover_model::names::Datacenter;
 use rustls::CipherSuite;
 
-use super::Ports;
 use super::item::{Converted, Item};
+use super::{Connect, Ports};
 
 /// The settings for one kind of connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -96,13 +96,27 @@ pub(super) struct TlsContext<'a> {
     /// Whether the agent has a port for HTTPS.
     serves_https: bool,
     is_server: bool,
+    /// Whether the agent obtains its certificate with `auto_encrypt`.
+    is_automatic: bool,
     datacenter: &'a str,
     domain: &'a str,
 }
 
 impl<'a> TlsContext<'a> {
-    pub(super) fn of(ports: &Ports, is_server: bool, datacenter: &'a Datacenter, domain: &'a str) -> Self {
-        Self { serves_https: ports.https.is_some(), is_server, datacenter: datacenter.as_str(), domain }
+    pub(super) fn of(
+        ports: &Ports,
+        is_server: bool,
+        connect: &Connect,
+        datacenter: &'a Datacenter,
+        domain: &'a str,
+    ) -> Self {
+        Self {
+            serves_https: ports.https.is_some(),
+            is_server,
+            is_automatic: connect.requests_certificate,
+            datacenter: datacenter.as_str(),
+            domain,
+        }
     }
 }
 
@@ -257,11 +271,15 @@ impl TlsFragment {
 
 /// Validates the settings for connections between agents; returns `None` if they use no certificates.
 fn check_rpc(keys: &Keys, around: TlsContext<'_>) -> anyhow::Result<Option<RpcTls>> {
-    let verify_incoming = keys.verify_incoming == Some(true);
+    // A client with `auto_encrypt` is never promoted, so it accepts no connections.
+    let verify_incoming = keys.verify_incoming == Some(true) && !around.is_automatic;
     let names_count = keys.verify_server_hostname == Some(true);
     // As in Consul, verifying the host name implies verifying the certificate.
-    let verify_outgoing = names_count || keys.verify_outgoing == Some(true);
-    if !verify_incoming && !verify_outgoing {
+    let verify_outgoing = names_count
+        || keys.verify_outgoing == Some(true)
+        // The request for a certificate contains a token.
+        || (around.is_automatic && !keys.authorities().is_empty());
+    if !verify_incoming && !verify_outgoing && !around.is_automatic {
         // An incomplete certificate/key pair may be meant for HTTPS, whose validation reports the error.
         let certificate = keys.certificate().ok().flatten();
         let authorities = keys.authorities();
@@ -426,7 +444,7 @@ mod tests {
             ),
             (r#"{"verify_outgoing": true}"#, "VerifyOutgoing set, and no CA certificate provided!"),
             (r#"{"verify_outgoing": true, "ca_file": "a"}"#, "tls cert create -server"),
-            (r#"{"auto_encrypt": {"tls": true}}"#, "servers do not issue certificates"),
+            (r#"{"connect": {"ca_config": {"LeafCertTTL": "1s"}}}"#, "between 10s and 8760h"),
             (r#"{"verify_incoming_https": true}"#, "VerifyIncoming set, and no CA certificate provided!"),
             (r#"{"cert_file": "c"}"#, "cert_file and key_file must be set together"),
             (r#"{"tls": {"https": {"cert": "c"}}}"#, "invalid config key tls.https.cert"),

@@ -191,7 +191,7 @@ fn agent_upgraded_from_0_1_ignores_acls_until_they_are_bootstrapped() {
 }
 
 #[test]
-fn data_directory_from_0_1_tolerates_unsupported_security_keys_until_removed() {
+fn data_directory_from_0_1_ignores_auto_encrypt_until_it_has_started_without_it() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().to_owned();
     let settings = |asks: bool| {
@@ -200,18 +200,18 @@ fn data_directory_from_0_1_tolerates_unsupported_security_keys_until_removed() {
         let fragment = parse_file("a", Dialect::Json, &text).unwrap();
         Settings::check(fragment.merge(Fragment { data_dir, ..Fragment::default() }), "host")
     };
-    assert!(settings(true).is_err(), "a new machine");
+    assert!(settings(true).unwrap().connect.requests_certificate, "a new machine");
     for file in ["peers.json", "incarnation"] {
         write_atomic(&data_dir.join(file), b"", MODE_PRIVATE).unwrap();
     }
     for _ in 0..2 {
         let old = settings(true).unwrap();
         assert_eq!(old.ignored_protection, ["auto_encrypt.tls"]);
+        assert!(!old.connect.requests_certificate);
         remember_protection(&old, false);
     }
     remember_protection(&settings(false).unwrap(), false);
-    let error = format!("{:#}", settings(true).unwrap_err());
-    assert!(error.contains("auto_encrypt.tls is not supported"), "{error}");
+    assert!(settings(true).unwrap().connect.requests_certificate);
 }
 
 #[test]

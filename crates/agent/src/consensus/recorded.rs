@@ -10,6 +10,7 @@ use corediscover_model::catalog::tables::acl::{
     AclEnforcement, AclPolicyCommand, AclRoleCommand, AclSecurity, AclTokenCommand, AclTokens, Grants, Link,
     NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token,
 };
+use corediscover_model::catalog::tables::cluster_ca::ClusterCa;
 use corediscover_model::catalog::tables::config_entries::ConfigEntryCommand;
 use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
 use corediscover_model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
@@ -18,8 +19,8 @@ use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLockCommand}
 use corediscover_model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
 use corediscover_model::catalog::{
     Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead,
-    KvRows, KvWrite, NodeRegistration, Purpose, Registration, Reply, RowVerb, ServersCommand, Settlement,
-    Status, TableCommand, TxnOp,
+    KvRows, KvWrite, NodeRegistration, Purpose, Registration, Reply, RowVerb, ServerQuery, ServerRows,
+    ServersCommand, Settlement, Status, TableCommand, TxnOp,
 };
 use corediscover_model::protocol;
 use openraft::EntryPayload;
@@ -30,6 +31,8 @@ use openraft::raft::{
 use super::network::SnapshotPiece;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft_config};
 use super::types::{LogId, TypeConfig, Vote};
+use crate::handle::{Order, OrderReply};
+use crate::rpc::enrollment::Enrollment;
 use crate::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, recorded_by, value};
 use crate::rpc::{decode, encode};
 
@@ -331,12 +334,27 @@ fn node_lookup_by_id_keeps_the_format_of_protocol_4() {
     assert!(matches!(&result, Ok(Reply::Txn(answer)) if answer.rows.len() == 1), "{result:?}");
 }
 
+#[test]
+fn cluster_ca_and_its_messages_keep_the_format_of_protocol_7() {
+    let [log, snapshot, bytes] = ["log", "catalog", "messages"].map(|name| recorded_by(7, name));
+    let command: Command = decode(&log).unwrap();
+    assert_eq!((encode(&command).unwrap(), command.protocol()), (log, 7));
+    let mut catalog = Catalog::default();
+    catalog.apply(1, &Command::Protocol { number: 7 });
+    assert_eq!(catalog.apply(2, &command).result, Ok(Reply::Bool(true)));
+    assert_eq!(Catalog::from_bytes(&snapshot).unwrap().table::<ClusterCa>(), catalog.table());
+    let messages: (Enrollment, Order, OrderReply, ServerQuery, ServerRows) = decode(&bytes).unwrap();
+    assert_eq!(encode(&messages).unwrap(), bytes);
+    let signed = corediscover_host::tls::cluster_ca::sign(catalog.table(), &messages.0.request).unwrap();
+    assert!(signed.uri.ends_with("555.consul/agent/client/dc/dc1/id/c1"), "{}", signed.uri);
+}
+
 /// All releases in a cluster must use the same timeouts: the leader serves reads locally for as long as the
 /// other servers' election timeouts guarantee that no other leader is elected.
 #[test]
 fn heartbeat_election_and_lease_times_are_fixed_by_the_protocol() {
     let times = match protocol::CURRENT {
-        1..=6 => [130, 160, 400],
+        1..=7 => [130, 160, 400],
         later => {
             panic!("protocol {later}: check that its timeouts suit protocol {}, then add it here", later - 1)
         }

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use corediscover_host::tls::cluster_ca;
 #[cfg(test)]
 use histories::mutants::{self, Mutant};
 use tokio::time::Instant;
@@ -102,6 +103,10 @@ impl ServerState {
                 Box::pin(check_keys(&config)).await.map_err(OrderError::Refused)?;
                 Ok(OrderReply::Done)
             }
+            Order::Sign(request) => match cluster_ca::sign(self.replica.load().table(), &request) {
+                Ok(certificate) => Ok(OrderReply::Signed(Box::new(certificate))),
+                Err(error) => Err(OrderError::Refused(format!("cannot sign the certificate: {error:#}"))),
+            },
             order => self.steward()?.carry_out(order).await,
         }
     }

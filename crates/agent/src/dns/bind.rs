@@ -31,6 +31,12 @@ impl Bound {
         self.sockets.iter().map(|(address, ..)| *address).collect()
     }
 
+    /// Combines the sockets of two ports.
+    pub(crate) fn and(mut self, other: Self) -> Self {
+        self.sockets.extend(other.sockets);
+        self
+    }
+
     pub(super) fn into_sockets(self) -> (Vec<UdpSocket>, Vec<TcpListener>) {
         let (udp, tcp): (Vec<_>, Vec<_>) = self.sockets.into_iter().map(|(_, udp, tcp)| (udp, tcp)).unzip();
         (udp.into_iter().flatten().collect(), tcp)

@@ -81,6 +81,11 @@ impl ClusterNode {
                 "the role saved in the data directory overrides the -server setting"
             );
             settings.server = role.server;
+            anyhow::ensure!(
+                !settings.connect.requests_certificate,
+                "this agent was promoted to a server, which cannot use auto_encrypt.tls; give it a certificate from \
+                 `corediscover tls cert create -server` instead"
+            );
         }
         let cluster = match &how {
             // A server that formed a successor cluster has newer information than the bootstrap certificate.
@@ -95,7 +100,7 @@ impl ClusterNode {
             from: Some(settings.bind),
             encryption: rpc::Encryption::new(key_store.keys().clone(), settings.encrypt.never_plain),
         };
-        link.encryption.set_certificates(rpc_certificates::read(&settings)?);
+        link.encryption.set_certificates(rpc_certificates::read(&settings, link.encryption.automatic())?);
         Ok(Self {
             node_id: settings.node_id.clone().unwrap_or_else(|| incarnation.to_string()),
             identity: rpc::Identity::on(link.clone(), raft_id, name, cluster),
@@ -231,7 +236,8 @@ impl ClusterNode {
             datacenter: settings.datacenter.to_string(),
             node_id: self.node_id.clone(),
             rpc_port: rpc.map_or(settings.ports.server, |address| address.port()),
-            spare: settings.data_dir.is_some(),
+            // Other agents would not accept a server with a certificate from `auto_encrypt`.
+            spare: settings.data_dir.is_some() && !settings.connect.requests_certificate,
             expect: settings.expect,
             bootstrap: settings.bootstrap,
             bound: None,

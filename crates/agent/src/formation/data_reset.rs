@@ -18,6 +18,7 @@ use crate::config::PROTECTION_FILE;
 use crate::keys::key_store::{KEY_RING_FILE, NextKey};
 use crate::local::{CHECKS_FOLDER, SERVICES_FOLDER};
 use crate::startup::assembly::LOCK_FILE;
+use crate::startup::consul_data::{KEPT_BY_RESET, registrations_dir};
 
 /// Name prefix of the subdirectory with the old data. A timestamp follows it.
 const ASIDE: &str = "before-";
@@ -57,24 +58,32 @@ pub fn reset(
     create_private_folder(&aside)?;
     give(&aside)?;
     let sync = |dir: &Path| sync_folder(dir).with_context(|| format!("cannot sync {}", dir.display()));
-    let put_aside = |name: &OsStr| {
-        std::fs::rename(data.join(name), aside.join(name))
-            .with_context(|| format!("cannot move {} to {}", data.join(name).display(), aside.display()))
+    let put_aside = |dir: &Path, name: &OsStr| {
+        std::fs::rename(dir.join(name), aside.join(name))
+            .with_context(|| format!("cannot move {} to {}", dir.join(name).display(), aside.display()))
     };
     if data.join(INCARNATION_FILE).exists() {
         // The incarnation moves first, and durably: a server that kept its Raft id but lost its log could vote twice.
-        put_aside(INCARNATION_FILE.as_ref())?;
+        put_aside(&data, INCARNATION_FILE.as_ref())?;
         sync(&data)?;
     }
+    let registrations = registrations_dir(&data);
+    for name in [SERVICES_FOLDER, CHECKS_FOLDER] {
+        if !keep_services && registrations.join(name).exists() {
+            put_aside(&registrations, name.as_ref())?;
+        }
+    }
+    sync(&registrations)?;
+    let kept: &[&str] =
+        if registrations == data { &[SERVICES_FOLDER, CHECKS_FOLDER] } else { &KEPT_BY_RESET };
     let entries = std::fs::read_dir(&data).with_context(|| format!("cannot list {}", data.display()))?;
     for entry in entries {
         let name = entry.with_context(|| format!("cannot list {}", data.display()))?.file_name();
         let text = name.to_string_lossy();
-        let is_service = text == SERVICES_FOLDER || text == CHECKS_FOLDER;
         // The protection file belongs to the configuration, which a reset does not change.
         let stays = text == LOCK_FILE || text == PROTECTION_FILE || text.starts_with(ASIDE);
-        if !(stays || keep_services && is_service) {
-            put_aside(&name)?;
+        if !(stays || kept.contains(&&*text)) {
+            put_aside(&data, &name)?;
         }
     }
     if !join.is_empty() {
@@ -135,6 +144,19 @@ mod tests {
         let second = reset(&data, false, &[], None).unwrap();
         assert_eq!(names(&second), ["checks", "incarnation", "peers.json", "services"]);
         assert!(aside.join("raft/log/1.log").exists(), "the data of an earlier reset stays");
+    }
+
+    #[test]
+    fn reset_leaves_the_files_of_consul() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in
+            ["incarnation", "node-id", "services/a", "corediscover/import.json", "corediscover/services/b"]
+        {
+            write(dir.path(), name);
+        }
+        let aside = reset(dir.path(), false, &[], None).unwrap();
+        assert_eq!(names(&aside), ["incarnation", "services"]);
+        assert_eq!(names(&aside.join("services")), ["b"]);
     }
 
     #[test]

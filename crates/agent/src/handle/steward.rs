@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use corediscover_model::acl::Secret;
 use corediscover_model::acl::login::{Bindings, LoginError};
+use corediscover_model::catalog::tables::cluster_ca::{SignedCertificate, SigningRequest};
 use corediscover_model::catalog::tables::sessions::Session;
 use corediscover_model::scheduler::messages::{Heartbeat, Plan};
 use corediscover_model::sync::servers::{MembershipStatus, Report};
@@ -51,6 +52,8 @@ pub enum Order {
     CheckSigningKeys { config: String },
     /// Renew the lease of a machine's executor. Requires protocol 6.
     Heartbeat { node: String, heartbeat: Box<Heartbeat> },
+    /// Sign a certificate with the cluster CA. Requires protocol 7.
+    Sign(Box<SigningRequest>),
 }
 
 impl Order {
@@ -61,6 +64,7 @@ impl Order {
             Self::Report
                 | Self::Standing { .. }
                 | Self::Renew(_)
+                | Self::Sign(_)
                 | Self::Heartbeat { .. }
                 | Self::VerifyLogin { .. }
                 | Self::CheckSigningKeys { .. }
@@ -98,6 +102,8 @@ pub enum OrderReply {
     Verified(Result<Box<Bindings>, LoginError>),
     /// Reply to [`Order::Heartbeat`]; `None` if the executor has the current plan.
     Plan(Option<Plan>),
+    /// Reply to [`Order::Sign`].
+    Signed(Box<SignedCertificate>),
 }
 
 /// Why a request failed.

@@ -11,8 +11,10 @@ use super::response::ApiResponse;
 use crate::handle::Topic;
 
 /// Clients, including Consul's UI, detect a disabled mesh by this message.
+pub(super) const DISABLED: &str = "Connect must be enabled in order to use this endpoint";
+
 pub(super) fn disabled(_: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
-    Err(HttpError::Internal("Connect must be enabled in order to use this endpoint".to_owned()))
+    Err(HttpError::Internal(DISABLED.to_owned()))
 }
 
 /// Lists intentions. The list is always empty.

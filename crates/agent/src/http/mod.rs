@@ -17,6 +17,7 @@ mod cache;
 mod cache_control;
 mod catalog;
 mod checked_consensus;
+mod cluster_ca;
 mod config;
 mod connection;
 mod coordinate;
@@ -31,6 +32,7 @@ mod headers;
 mod health;
 mod https;
 mod idle_timer;
+mod import;
 mod inside;
 mod internal;
 mod keyring;
@@ -124,6 +126,7 @@ struct Api {
     agent: AgentHandle,
     settings: Settings,
     cache: cache::Listings,
+    leaves: cluster_ca::Leaves,
     stop: CancellationToken,
 }
 
@@ -133,6 +136,7 @@ impl Api {
             agent: checked_consensus::for_handlers(agent),
             settings,
             cache: cache::Listings::default(),
+            leaves: cluster_ca::Leaves::default(),
             stop,
         }
     }

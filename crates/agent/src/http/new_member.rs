@@ -12,7 +12,8 @@ use crate::acl::{Caller, Denied};
 /// Routes that check permissions in the handler and read only the replica.
 const OF_THE_REPLICA: [&str; 3] = ["/v1/agent/explain", "/v1/agent/history", "/v1/operator/reboot-lock"];
 /// Routes below `/v1/agent/` that affect the cluster and whose token no server checks afterwards.
-const CHANGE_THE_CLUSTER: [&str; 3] = ["force-leave/", "maintenance", "service/maintenance/"];
+const CHANGE_THE_CLUSTER: [&str; 4] =
+    ["connect/ca/leaf/", "force-leave/", "maintenance", "service/maintenance/"];
 
 /// Whether a route concerns only this agent. Such routes follow the agent's own configuration, so that an operator can examine a new
 /// member and make it join.

@@ -17,7 +17,7 @@ use crate::acl::Caller;
 
 /// Path prefixes whose writes have no effect except through the Raft log. Any other write waits for a read
 /// barrier before its handler runs.
-const THROUGH_THE_LOG: [&str; 11] = [
+const THROUGH_THE_LOG: [&str; 12] = [
     "/v1/kv/",
     "/v1/txn",
     "/v1/catalog/",
@@ -28,6 +28,7 @@ const THROUGH_THE_LOG: [&str; 11] = [
     "/v1/coordinate/",
     "/v1/acl/",
     "/v1/snapshot",
+    "/v1/operator/import",
     "/v1/scheduler/",
 ];
 

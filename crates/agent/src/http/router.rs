@@ -216,11 +216,11 @@ routes! {
     DELETE "/v1/config/*"                       Plain   PerItem       config::delete.await;
     PUT    "/v1/config"                         Plain   PerItem       config::put.await;
     GET    "/v1/connect/intentions"             Indexed Visible       mesh::intentions.await;
-    GET    "/v1/connect/ca/roots"               Plain   Anyone        mesh::disabled;
-    GET    "/v1/connect/ca/configuration"       Plain   OperatorRead  mesh::disabled;
-    PUT    "/v1/connect/ca/configuration"       Plain   OperatorWrite mesh::disabled;
-    GET    "/v1/agent/connect/ca/roots"         Plain   Anyone        mesh::disabled;
-    GET    "/v1/agent/connect/ca/leaf/*"        Plain   Anyone        mesh::disabled;
+    GET    "/v1/connect/ca/roots"               Plain   Anyone        cluster_ca::roots.await;
+    GET    "/v1/connect/ca/configuration"       Plain   OperatorRead  cluster_ca::configuration.await;
+    PUT    "/v1/connect/ca/configuration"       Plain   OperatorWrite cluster_ca::set_configuration.await;
+    GET    "/v1/agent/connect/ca/roots"         Plain   Anyone        cluster_ca::roots.await;
+    GET    "/v1/agent/connect/ca/leaf/*"        Plain   PerItem       cluster_ca::leaf.await;
     POST   "/v1/agent/connect/authorize"        Plain   Anyone        mesh::disabled;
     GET    "/v1/discovery-chain/*"              Plain   Anyone        mesh::disabled;
     POST   "/v1/discovery-chain/*"              Plain   Anyone        mesh::disabled;
@@ -229,6 +229,7 @@ routes! {
     GET    "/v1/internal/ui/services"           Indexed Visible       internal::services.await;
     GET    "/v1/snapshot"                       Snapshot AclWrite      snapshot::save.await;
     PUT    "/v1/snapshot"                       Snapshot AclWrite      snapshot::restore.await;
+    PUT    "/v1/operator/import"                Snapshot AclWrite      import::run.await;
     PUT    "/v1/acl/bootstrap"                  Plain   Anyone        acl::bootstrap.await;
     GET    "/v1/acl/tokens"                     Indexed AclRead       acl::tokens.await;
     GET    "/v1/acl/token/self"                 Indexed PerItem       acl::own_token.await;

@@ -55,6 +55,12 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<ApiResponse,
         SnapshotFileError::TooLarge { .. } => HttpError::ResultTooLarge(error.to_string()),
         _ => internal(error),
     })?;
+    if api.agent.acl.is_in_force() && file.consul.as_ref().is_some_and(|report| !report.has_tokens) {
+        return Err(HttpError::invalid(
+            "Consul's snapshot has no usable ACL tokens, so restoring it would remove all of this cluster's, and let \
+             anyone bootstrap new ones; use `corediscover migrate`, or restore it into a cluster without ACLs",
+        ));
+    }
     let consensus = &api.agent.consensus;
     let number = file.protocol;
     if number > api.agent.replica.load().protocol() {
@@ -74,6 +80,12 @@ pub(super) async fn restore(api: &Api, request: &Request) -> Result<ApiResponse,
         }
     }
     tracing::warn!(id = file.meta.id, "restored the catalog from a snapshot");
+    if let Some(report) = &file.consul {
+        let count = report.left_out.len();
+        tracing::warn!(
+            "{count} items of Consul's snapshot were left out; `corediscover snapshot inspect` lists them"
+        );
+    }
     Ok(ApiResponse::empty())
 }
 

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
-use corediscover_host::tls::{self, Authorities, Identity, Requirements, SharedServerConfig};
+use corediscover_host::tls::{self, Authorities, AutoTls, Identity, Requirements, SharedServerConfig};
 use corediscover_model::names::is_dns_label;
 use rustls::ServerConfig;
 
@@ -20,20 +21,20 @@ pub(crate) struct Https {
 
 impl Https {
     /// Returns `None` if no HTTPS port is configured.
-    pub(crate) fn new(settings: &Settings) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn new(settings: &Settings, automatic: &Arc<AutoTls>) -> anyhow::Result<Option<Self>> {
         let Some(port) = settings.ports.https else { return Ok(None) };
-        if settings.tls.certificate.is_none() {
+        if settings.tls.certificate.is_none() && !settings.connect.requests_certificate {
             tracing::warn!(
                 "HTTPS uses a temporary self-signed certificate, which no client can verify (`curl -k`, \
                  CONSUL_HTTP_SSL_VERIFY=false): set your own with cert_file and key_file"
             );
         }
         let addresses = settings.https.iter().map(|address| SocketAddr::new(*address, port)).collect();
-        Ok(Some(Self { addresses, served: SharedServerConfig::new(Self::read(settings)?) }))
+        Ok(Some(Self { addresses, served: SharedServerConfig::new(Self::read(settings, automatic)?) }))
     }
 
     /// Reads the configured certificate, or generates one.
-    pub(crate) fn read(settings: &Settings) -> anyhow::Result<ServerConfig> {
+    pub(crate) fn read(settings: &Settings, automatic: &Arc<AutoTls>) -> anyhow::Result<ServerConfig> {
         let wanted = &settings.tls;
         let identity = match &wanted.certificate {
             Some((certificate, key)) => read_identity(certificate, key)?,
@@ -45,7 +46,11 @@ impl Https {
             newest_only: wanted.newest_only,
             cipher_suites: wanted.cipher_suites.clone(),
         };
-        tls::server(identity, requirements, PROTOCOL)
+        let mut config = tls::server(identity, requirements, PROTOCOL)?;
+        if wanted.certificate.is_none() && settings.connect.requests_certificate {
+            config.cert_resolver = automatic.clone();
+        }
+        Ok(config)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Loads the configured certificates for connections between agents.
 
+use std::sync::Arc;
+
 use corediscover_host::hint;
-use corediscover_host::tls::{self, Authorities, Identity, Trust};
+use corediscover_host::tls::{self, Authorities, AutoTls, Identity, Trust};
 use rustls::pki_types::ServerName;
 
 use crate::config::{RpcTls, Settings};
@@ -13,10 +15,14 @@ use crate::rpc::Certificates;
 ///
 /// # Errors
 /// If a file cannot be used. The error names the file and the problem.
-pub(crate) fn read(settings: &Settings) -> anyhow::Result<Option<Certificates>> {
+pub(crate) fn read(settings: &Settings, automatic: &Arc<AutoTls>) -> anyhow::Result<Option<Certificates>> {
     let Some(wanted) = &settings.tls.rpc else { return Ok(None) };
-    match read_files(wanted, settings.server) {
-        Err(error) if !wanted.verify_incoming && !wanted.verify_outgoing => {
+    match read_files(wanted, settings, automatic) {
+        Err(error)
+            if !wanted.verify_incoming
+                && !wanted.verify_outgoing
+                && !settings.connect.requests_certificate =>
+        {
             tracing::info!(
                 "not using a TLS certificate for connections between agents: {}",
                 hint::causes(&error)
@@ -27,12 +33,16 @@ pub(crate) fn read(settings: &Settings) -> anyhow::Result<Option<Certificates>> 
     }
 }
 
-fn read_files(wanted: &RpcTls, is_server: bool) -> anyhow::Result<Certificates> {
+fn read_files(
+    wanted: &RpcTls,
+    settings: &Settings,
+    automatic: &Arc<AutoTls>,
+) -> anyhow::Result<Certificates> {
     let RpcTls { certificate, authorities, verify_incoming, verify_outgoing, server_name } = wanted;
     let identity = certificate.as_ref().map(|(file, key)| Identity::read(file, key)).transpose()?;
     let authorities = if authorities.is_empty() { None } else { Some(Authorities::read(authorities)?) };
     let server_name = server_name.clone().map(ServerName::try_from).transpose()?;
-    let own_name = server_name.as_ref().filter(|_| is_server);
+    let own_name = server_name.as_ref().filter(|_| settings.server);
     if (*verify_incoming || *verify_outgoing)
         && let (Some(authorities), Some(identity)) = (&authorities, &identity)
         && let Some(objection) = authorities.objection(identity, own_name)?
@@ -49,10 +59,19 @@ fn read_files(wanted: &RpcTls, is_server: bool) -> anyhow::Result<Certificates> 
         Some(authorities) if *verify_outgoing => Trust::AnyNameOf(authorities.clone()),
         _ => Trust::Anybody,
     };
-    let connecting = tls::connecting(trust, identity.clone())?;
+    let mut connecting = tls::connecting(trust, identity.clone())?;
+    let is_automatic = settings.connect.requests_certificate;
+    if is_automatic {
+        Arc::make_mut(&mut connecting).client_auth_cert_resolver = automatic.clone();
+    }
     let verified = authorities.filter(|_| *verify_incoming);
-    let listening = identity.map(|identity| tls::listening(identity, verified)).transpose()?;
+    let enrolling = identity.clone().map(|identity| tls::listening(identity, None)).transpose()?;
+    let listening = identity
+        .map(|identity| tls::listening_with(identity, verified, Some(automatic.clone())))
+        .transpose()?;
     Ok(Certificates {
+        enrolling,
+        is_automatic,
         connecting,
         listening,
         server_name,

@@ -6,6 +6,7 @@
 mod alias_tokens;
 mod aliases;
 mod deadlines;
+mod from_consul;
 mod groups;
 mod handles;
 mod maintenance;
@@ -37,6 +38,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::from_consul::import_from_consul;
 use self::registrations::{Replaced, warn_of_shared_id};
 use self::state::{Source, State};
 pub(super) use self::store::{CHECKS_FOLDER, SERVICES_FOLDER};

@@ -61,7 +61,7 @@ pub(crate) fn start(
 }
 
 /// Whether this agent is the leader, across changes of its role.
-fn leading(mut states: watch::Receiver<AgentState>, spawner: &Spawner) -> watch::Receiver<bool> {
+pub(crate) fn leading(mut states: watch::Receiver<AgentState>, spawner: &Spawner) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(false);
     let stop = spawner.stop_token();
     spawner.start("leadership watch", async move {

@@ -378,8 +378,8 @@ impl CommandHandler for AutopilotTask {
             Order::Heartbeat { node, heartbeat } => {
                 Ok(OrderReply::Plan(self.context.scheduler.heartbeat(&node, *heartbeat).await?))
             }
-            Order::VerifyLogin { .. } | Order::CheckSigningKeys { .. } => {
-                Err(OrderError::Refused("autopilot does not verify logins".to_owned()))
+            Order::VerifyLogin { .. } | Order::CheckSigningKeys { .. } | Order::Sign(_) => {
+                Err(OrderError::Refused("autopilot does not verify logins or sign certificates".to_owned()))
             }
         }
     }
@@ -402,7 +402,8 @@ fn decides(order: &Order) -> bool {
         | Order::Renew(_)
         | Order::Heartbeat { .. }
         | Order::VerifyLogin { .. }
-        | Order::CheckSigningKeys { .. } => false,
+        | Order::CheckSigningKeys { .. }
+        | Order::Sign(_) => false,
         Order::Depart { .. } | Order::Retire(_) | Order::Replace { .. } | Order::Want(_) => true,
     }
 }

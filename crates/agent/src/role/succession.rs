@@ -249,7 +249,7 @@ impl Roles {
             };
             super::disk::succeed(&*disk, &dir, life)
         });
-        *self.life.lock() = prepared.await??;
+        *self.life.lock() = Box::pin(prepared).await??;
         let identity = machine.identity(id, Some(successor));
         let router = Arc::new(Router::default());
         let listener = Listener::bind(parts::rpc_address(settings), identity.clone(), router.clone()).await?;

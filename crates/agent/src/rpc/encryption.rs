@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
-use corediscover_host::tls::{self, Trust};
+use corediscover_host::tls::{self, AutoTls, Trust};
 use corediscover_model::key_ring::{KeyId, KeyRing};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -16,6 +16,7 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
 use super::RpcError;
+use super::enrollment::Issuer;
 use super::rejections::Rejections;
 use crate::handle::{ClusterKeys, Keys};
 
@@ -103,6 +104,10 @@ pub struct Certificates {
     pub verify_incoming: bool,
     /// Whether servers must present a certificate.
     pub verify_outgoing: bool,
+    /// Like `listening`, for clients that request their certificate and so cannot present one.
+    pub enrolling: Option<Arc<ServerConfig>>,
+    /// Whether `connecting` presents a certificate from `auto_encrypt`.
+    pub is_automatic: bool,
 }
 
 /// The encryption settings of this agent's connections. Clones share them.
@@ -119,6 +124,9 @@ struct Shared {
     /// The last logged failure for each machine.
     complaints: Mutex<BTreeMap<IpAddr, String>>,
     rejections: Rejections,
+    automatic: Arc<AutoTls>,
+    /// The reference is weak, because the issuer uses connections itself.
+    issuer: Mutex<Option<Weak<dyn Issuer>>>,
 }
 
 /// TLS with a self-signed certificate. It only encrypts; the cluster key authenticates the peer.
@@ -139,6 +147,20 @@ impl Encryption {
     pub fn set_certificates(&self, certificates: Option<Certificates>) {
         self.0.certificates.send_replace(certificates.map(Arc::new));
         self.0.rejections.clear();
+    }
+
+    /// The certificates of `auto_encrypt`, which outlast a reload.
+    pub(crate) fn automatic(&self) -> &Arc<AutoTls> {
+        &self.0.automatic
+    }
+
+    /// Lets clients request certificates for as long as `issuer` exists.
+    pub(crate) fn set_issuer(&self, issuer: Weak<dyn Issuer>) {
+        *self.0.issuer.lock() = Some(issuer);
+    }
+
+    pub(super) fn issuer(&self) -> Option<Arc<dyn Issuer>> {
+        self.0.issuer.lock().as_ref()?.upgrade()
     }
 
     pub(crate) fn rejections(&self) -> &Rejections {
@@ -243,7 +265,7 @@ impl SecurityPolicy<'_> {
     /// Whether this agent falls back to plaintext with servers that cannot encrypt.
     pub(super) fn calls_plain(&self) -> bool {
         let never = self.encryption.0.never_plain && self.keys.ring.is_some();
-        !self.keys.demanded && !never && !self.verifies_servers()
+        !self.keys.demanded && !never && !self.verifies_servers() && self.automatic().is_none()
     }
 
     /// Whether a server needs no key because its certificate was verified.
@@ -287,6 +309,21 @@ impl SecurityPolicy<'_> {
             }
             None => Ok((self.encryption.made()?.connecting.clone(), to.into())),
         }
+    }
+
+    fn automatic(&self) -> Option<&Certificates> {
+        self.certificates.as_deref().filter(|certificates| certificates.is_automatic)
+    }
+
+    /// Whether this agent must obtain its certificate before it connects.
+    pub(super) fn awaits_certificate(&self) -> bool {
+        self.automatic().is_some_and(|own| !own.connecting.client_auth_cert_resolver.has_certs())
+    }
+
+    /// The TLS configuration for clients that request a certificate.
+    pub(super) fn enrolling(&self) -> Result<Arc<ServerConfig>, RpcError> {
+        let own = self.certificates.as_ref().and_then(|certificates| certificates.enrolling.clone());
+        own.map_or_else(|| self.listening(), Ok)
     }
 
     /// The TLS configuration for incoming connections.

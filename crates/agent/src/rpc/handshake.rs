@@ -27,6 +27,9 @@ pub(super) struct Established {
 pub(super) async fn connect(address: SocketAddr, identity: &Identity) -> Result<Established, RpcError> {
     let encryption = identity.encryption();
     let terms = encryption.terms();
+    if terms.awaits_certificate() {
+        return Err(RpcError::Unreachable("this agent has no certificate from auto_encrypt yet".to_owned()));
+    }
     let met = if terms.calls_encrypted() {
         let stream = dial(address, identity).await?;
         match in_time(encrypt(stream, address.ip(), identity, &terms)).await {
@@ -45,7 +48,7 @@ pub(super) async fn connect(address: SocketAddr, identity: &Identity) -> Result<
     met
 }
 
-async fn dial(address: SocketAddr, identity: &Identity) -> Result<Stream, RpcError> {
+pub(super) async fn dial(address: SocketAddr, identity: &Identity) -> Result<Stream, RpcError> {
     tokio::time::timeout(CONNECT_WAIT, identity.connect(address))
         .await
         .map_err(|_| RpcError::Unreachable(format!("{address}: no connection within {CONNECT_WAIT:?}")))?

@@ -148,6 +148,8 @@ fn with_certificate(own: &Signer, incoming: bool, outgoing: Option<&str>) -> Lin
     };
     let link = Link::default();
     link.encryption.set_certificates(Some(Certificates {
+        enrolling: None,
+        is_automatic: false,
         connecting: tls::connecting(trust, Some(identity.clone())).unwrap(),
         listening: Some(tls::listening(identity, Some(authorities).filter(|_| incoming)).unwrap()),
         server_name: outgoing.filter(|name| !name.is_empty()).map(|name| name.to_owned().try_into().unwrap()),

@@ -20,10 +20,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::frame::{
     BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL,
-    KIND_END, KIND_ERROR, KIND_MORE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, read, write_all,
+    KIND_END, KIND_ERROR, KIND_MORE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read,
+    write_all,
 };
 use super::handshake::{Established, accept};
-use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode};
+use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode, enrollment};
 use crate::connection_limits::{Connections, Slot};
 use crate::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
 
@@ -208,8 +209,18 @@ impl Listener {
     }
 }
 
-async fn serve(stream: Stream, identity: &Identity, router: &Router, slot: &Slot) -> Result<(), RpcError> {
+async fn serve(
+    mut stream: Stream,
+    identity: &Identity,
+    router: &Router,
+    slot: &Slot,
+) -> Result<(), RpcError> {
     let lost = |error: std::io::Error| RpcError::Lost(error.to_string());
+    if let Some(issuer) = identity.encryption().issuer()
+        && in_time(async { stream.first_byte().await.map_err(lost) }).await? == enrollment::MARKER
+    {
+        return Box::pin(enrollment::serve(stream, identity, &*issuer)).await;
+    }
     // Boxed, because the handshake future is much larger than the rest.
     let met = Box::pin(accept(stream, identity, || router.formed())).await?;
     let Established { peer, ground, mut reader, writer } = met;

@@ -8,6 +8,7 @@ mod barrier;
 mod channel;
 mod connection;
 mod encryption;
+pub(crate) mod enrollment;
 mod frame;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;

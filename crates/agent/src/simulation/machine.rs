@@ -247,7 +247,7 @@ impl Machine {
         };
         let node = ClusterNode::look(self.settings(join)?, Birth::ByGossip, site, spawner.clone())?;
         let bound = node.bind().await?;
-        let running = node.start(bound).await?;
+        let running = Box::pin(node.start(bound)).await?;
         let (sender, ended) = watch::channel(None);
         let leave = CancellationToken::new();
         let (told, roles) = (leave.clone(), running.roles.clone());

@@ -174,7 +174,8 @@ pub(crate) fn local_settings(settings: &Settings, node_id: &str) -> anyhow::Resu
         // As in Consul, `lan` and `wan` are always the agent's own.
         addresses.entry(name.clone()).or_insert_with(|| address.clone());
     }
-    let mut local = local::Settings::new(node, settings.data_dir.clone());
+    let mut local =
+        local::Settings::new(node, settings.data_dir.as_deref().map(super::consul_data::registrations_dir));
     local.check_update_interval = settings.check_update_interval;
     local.remote_commands = settings.check_policy.remote_commands;
     local.output_max = settings.check_policy.output_max;
@@ -237,7 +238,7 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
         ("BindAddr", json!(settings.bind.to_string())),
         ("Bootstrap", json!(settings.bootstrap)),
         ("BootstrapExpect", json!(settings.expect.unwrap_or(0))),
-        ("ConnectEnabled", json!(false)),
+        ("ConnectEnabled", json!(settings.connect.enabled)),
         ("DNSAddrs", urls(&["tcp", "udp"], &sockets.dns)),
         ("DNSDomain", json!(format!("{}.", settings.domain))),
         ("DNSPort", port(settings.ports.dns)),

@@ -73,14 +73,18 @@ pub(crate) async fn run(
 async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
     let Parts { local, https, encryption, inspector, connectors, watches } = parts;
     let serves_https = https.is_some();
-    let reader = source.clone();
+    let (reader, automatic) = (source.clone(), encryption.automatic().clone());
     let read = runtime::spawn_blocking(move || {
         let settings = reader.read()?;
         let definitions = assembly::definitions(&settings)?;
         // If the new settings disable HTTPS, the listener keeps its certificate until the next restart.
         let renewed = serves_https && settings.ports.https.is_some();
-        let tls = renewed.then(|| Https::read(&settings)).transpose()?;
-        let certificates = rpc_certificates::read(&settings)?;
+        anyhow::ensure!(
+            settings.connect.requests_certificate == reader.settings().connect.requests_certificate,
+            "auto_encrypt.tls cannot change while the agent runs; restart the agent"
+        );
+        let tls = renewed.then(|| Https::read(&settings, &automatic)).transpose()?;
+        let certificates = rpc_certificates::read(&settings, &automatic)?;
         let of_checks = check_certificates::read(&settings)?;
         let watches = watches::prepare(&settings.watches)?;
         let loaded = LoadedFiles::read(&settings);

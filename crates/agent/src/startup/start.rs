@@ -9,14 +9,15 @@ use corediscover_host::site::Site;
 use corediscover_host::tasks::Tasks;
 
 use super::assembly::{self, Sockets};
-use super::reload;
+use super::{consul_data, reload};
 use crate::acl::PolicyFile;
-use crate::config::{Settings, Source, remember_protection};
+use crate::config::{Connect, Settings, Source, remember_protection};
 use crate::formation::cluster_node::{self, ClusterNode};
 use crate::formation::gossip_members::GossipMembers;
 use crate::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
-use crate::keys::check_certificates;
 use crate::keys::https::Https;
+use crate::keys::{auto_encrypt, check_certificates};
+use crate::leader::{CaSettings, CaTask};
 use crate::local::LocalState;
 use crate::management::acl_tasks;
 use crate::protection::Inspector;
@@ -33,7 +34,7 @@ struct Bound {
 }
 
 /// See [`Agent::start`].
-pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Agent> {
+pub(crate) async fn start(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Agent> {
     settings.log_notes();
     if let Some(reason) = &settings.advertise_reason {
         tracing::info!("advertising the address {}: {reason}", settings.advertise);
@@ -43,10 +44,12 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
     let waits_for_acls = settings.waits_for_acls();
     let lock = assembly::lock(&settings)?;
     remember_protection(&settings, waits_for_acls);
+    let consul_id = consul_data::take_over(&settings)?;
+    settings.node_id = settings.node_id.or(consul_id);
     let policy_file = PolicyFile::open(settings.data_dir.as_deref())?;
     let node = ClusterNode::look(settings, how, Site::default(), spawner.clone())?;
     let Bound { cluster, dns, http, https, sockets } = bind(&node).await?;
-    let running = node.start(cluster).await?;
+    let running = Box::pin(node.start(cluster)).await?;
     let asker = node.stranger();
     let (meets_in_etcd, keys) = (node.meets_in_etcd(), node.keys().clone());
     let encryption = node.encryption();
@@ -66,7 +69,7 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
             gossip: running.gossip.clone(),
             consensus: consensus.clone(),
             replica: replica.clone(),
-            asker,
+            asker: asker.clone(),
             spawner: spawner.clone(),
         }),
         local: local.clone(),
@@ -76,6 +79,14 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
         keys: keys.clone(),
         acl: acl.clone(),
     };
+    auto_encrypt::start(&settings, &agent, asker, &encryption, &spawner)?;
+    let Connect { enabled, leaf_ttl, cluster_id, .. } = settings.connect.clone();
+    let ca = CaTask {
+        settings: CaSettings { enabled, leaf_ttl, cluster_id },
+        replica: replica.clone(),
+        consensus: consensus.clone(),
+    };
+    spawner.start_cancellable("cluster CA", ca.run(acl_tasks::leading(running.state.clone(), &spawner)));
     let open_files_max = descriptors::raise_limit();
     local.start(replica.clone(), consensus, agent.acl.clone(), &spawner);
     let connectors = Arc::new(ArcSwap::from_pointee(check_certificates::read(&settings)?));
@@ -122,10 +133,10 @@ pub(crate) async fn start(settings: Settings, how: Birth, source: Arc<Source>) -
 async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
     let settings = &node.settings;
     let cluster = node.bind().await?;
-    let dns = settings.ports.dns.map(|port| dns::bind(&settings.dns, port)).transpose()?;
+    let dns = settings.ports.dns.map(|port| bind_dns(settings, port)).transpose()?;
     let mut http = http::bind(&assembly::http_addresses(settings)).await?;
     http.give(&settings.http_rules.sockets)?;
-    let https = Https::new(settings)?;
+    let https = Https::new(settings, node.encryption().automatic())?;
     if let Some(https) = &https {
         http.add_https(&https.addresses, &https.served).await?;
     }
@@ -137,4 +148,28 @@ async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
         https: http.https_addresses(),
     };
     Ok(Bound { cluster, dns, http, https, sockets })
+}
+
+/// With both of the image's ports, one is enough: on the host's network, a resolver often holds port 53.
+fn bind_dns(settings: &Settings, port: u16) -> anyhow::Result<dns::Bound> {
+    let bound = dns::bind(&settings.dns, port);
+    let is_recursor = |address: &std::net::IpAddr| {
+        settings.recursors.iter().any(|text| {
+            assembly::rpc_address(text, 53).is_ok_and(|recursor| recursor == (*address, 53).into())
+        })
+    };
+    if !settings.dns_on_port_53 || settings.dns.iter().any(is_recursor) {
+        return bound;
+    }
+    match (dns::bind(&settings.dns, 53), bound) {
+        (Ok(first), Ok(second)) => Ok(first.and(second)),
+        (Ok(bound), Err(error)) | (Err(error), Ok(bound)) => {
+            tracing::warn!(
+                "DNS is served on only one of the ports 53 and {port}: {}",
+                corediscover_host::hint::causes(&error)
+            );
+            Ok(bound)
+        }
+        (Err(_), Err(error)) => Err(error),
+    }
 }

@@ -11,22 +11,24 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::unsupported::{self, Unsupported};
-use super::{Authorities, provider};
+use super::{Authorities, AutoTls, provider};
 
 /// Accepts a certificate that one of the authorities has signed, or that is one of them.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     authorities: Authorities,
     signed: Arc<dyn ClientCertVerifier>,
+    /// Also accepts agents with a certificate from the cluster CA.
+    automatic: Option<Arc<AutoTls>>,
     /// Anyone can connect, so an unsupported certificate is logged only once for each configuration.
     has_warned: AtomicBool,
 }
 
 impl ClientVerifier {
-    pub(super) fn new(authorities: Authorities) -> anyhow::Result<Self> {
+    pub(super) fn new(authorities: Authorities, automatic: Option<Arc<AutoTls>>) -> anyhow::Result<Self> {
         let signed = WebPkiClientVerifier::builder_with_provider(authorities.roots()?, provider());
         let signed = signed.build().context("cannot verify client certificates")?;
-        Ok(Self { authorities, signed, has_warned: AtomicBool::new(false) })
+        Ok(Self { authorities, signed, automatic, has_warned: AtomicBool::new(false) })
     }
 }
 
@@ -48,6 +50,9 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        if self.automatic.as_ref().is_some_and(|automatic| automatic.accepts(certificate, now)) {
+            return Ok(ClientCertVerified::assertion());
+        }
         let error = match self.signed.verify_client_cert(certificate, intermediates, now) {
             Ok(verified) => return Ok(verified),
             Err(error) => error,

@@ -147,7 +147,7 @@ impl Authority {
 }
 
 /// Parameters for a certificate that is valid for `days` from now.
-fn lasting(days: u32) -> anyhow::Result<CertificateParams> {
+pub(super) fn lasting(days: u32) -> anyhow::Result<CertificateParams> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("this machine's clock is wrong")?;
     let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_secs());
     let mut params = CertificateParams::default();
@@ -156,7 +156,7 @@ fn lasting(days: u32) -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-fn named(name: &str) -> DistinguishedName {
+pub(super) fn named(name: &str) -> DistinguishedName {
     let mut distinguished = DistinguishedName::new();
     distinguished.push(DnType::CommonName, name);
     distinguished
@@ -194,7 +194,7 @@ fn issued(certificate: &CertificateDer<'_>, key: &KeyPair) -> Issued {
     Issued { certificate: pem("CERTIFICATE", certificate), key: pem("PRIVATE KEY", key.serialized_der()) }
 }
 
-fn pem(label: &str, bytes: &[u8]) -> String {
+pub(super) fn pem(label: &str, bytes: &[u8]) -> String {
     let text: Vec<char> = STANDARD.encode(bytes).chars().collect();
     let lines: Vec<String> = text.chunks(PEM_LINE).map(|line| line.iter().collect()).collect();
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))

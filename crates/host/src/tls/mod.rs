@@ -4,9 +4,11 @@
 //! Configurations are always built here, because the libraries' defaults look for the system's CA
 //! certificates and fail in a container that has none.
 
+mod automatic;
 mod check_client;
 mod client;
 mod client_verifier;
+pub mod cluster_ca;
 mod identity;
 mod inspect;
 mod issue;
@@ -21,12 +23,13 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::{AlertDescription, InvalidMessage};
 
+pub use self::automatic::AutoTls;
 pub use self::check_client::{CheckClient, CheckHandshake};
 pub use self::client::{Trust, client};
 pub use self::identity::{Authorities, Identity};
 pub use self::inspect::TlsFiles;
 pub use self::issue::{Authority, CertificateRequest, Issued, Wanted, new_authority};
-pub use self::peers::{connecting, listening};
+pub use self::peers::{connecting, listening, listening_with};
 pub use self::server::{Requirements, Served, SharedServerConfig, cipher_suite, server};
 
 /// The first byte that a TLS client sends: the content type of a handshake record.

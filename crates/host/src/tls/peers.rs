@@ -9,7 +9,8 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::client::client_speaking;
-use super::{Authorities, Identity, Requirements, Trust, server};
+use super::server::server_with;
+use super::{Authorities, AutoTls, Identity, Requirements, Trust};
 
 /// The ALPN protocol name. It prevents redirecting a connection to another service that uses the same
 /// certificate.
@@ -32,8 +33,17 @@ pub fn connecting(trust: Trust, identity: Option<Identity>) -> anyhow::Result<Ar
 /// # Errors
 /// As [`super::server`].
 pub fn listening(identity: Identity, authorities: Option<Authorities>) -> anyhow::Result<Arc<ServerConfig>> {
+    listening_with(identity, authorities, None)
+}
+
+/// Like [`listening`], but also accepts the clients whose certificates `automatic` verifies.
+pub fn listening_with(
+    identity: Identity,
+    authorities: Option<Authorities>,
+    automatic: Option<Arc<AutoTls>>,
+) -> anyhow::Result<Arc<ServerConfig>> {
     let requirements = Requirements { authorities, newest_only: true, ..Requirements::default() };
-    let mut config = server(identity, requirements, PROTOCOL)?;
+    let mut config = server_with(identity, requirements, PROTOCOL, automatic)?;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))

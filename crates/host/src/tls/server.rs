@@ -12,7 +12,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::client_verifier::ClientVerifier;
-use super::{Authorities, Identity, provider};
+use super::{Authorities, AutoTls, Identity, provider};
 
 /// The requirements that a server places on its clients.
 #[derive(Debug, Default)]
@@ -47,6 +47,15 @@ pub fn server(
     requirements: Requirements,
     protocol: &str,
 ) -> anyhow::Result<ServerConfig> {
+    server_with(identity, requirements, protocol, None)
+}
+
+pub(super) fn server_with(
+    identity: Identity,
+    requirements: Requirements,
+    protocol: &str,
+    automatic: Option<Arc<AutoTls>>,
+) -> anyhow::Result<ServerConfig> {
     let mut crypto = CryptoProvider::clone(&provider());
     if let Some(wanted) = &requirements.cipher_suites {
         crypto.cipher_suites.retain(|suite| suite.tls13().is_some() || wanted.contains(&suite.suite()));
@@ -59,7 +68,9 @@ pub fn server(
     };
     let builder = builder.context("cannot prepare TLS")?;
     let builder = match requirements.authorities {
-        Some(authorities) => builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(authorities)?)),
+        Some(authorities) => {
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(authorities, automatic)?))
+        }
         None => builder.with_no_client_auth(),
     };
     let config = builder.with_single_cert(identity.chain.clone(), identity.key.clone_key());

@@ -58,7 +58,7 @@ pub(super) const SERVICE: Table = Table {
     aliases: &[],
 };
 
-pub(super) const CHECK: Table = Table {
+pub(crate) const CHECK: Table = Table {
     type_name: "structs.HealthCheck",
     names: &[
         "Node",
@@ -171,7 +171,7 @@ pub fn decode_register(value: &Value) -> Result<Addressed<Registration>, ApiErro
     Ok((Registration { node, skip_node_update, service, checks }, datacenter))
 }
 
-pub(super) fn decode_node_service(value: &Value) -> Result<Service, ApiError> {
+pub(crate) fn decode_node_service(value: &Value) -> Result<Service, ApiError> {
     let fields = SERVICE.take(value)?;
     let meta = fields.text_map("Meta")?;
     Ok(Service {
@@ -206,7 +206,7 @@ fn decode_weights(fields: &Fields<'_>) -> Result<Weights, DecodeError> {
     Ok(Weights { passing: weight(passing, 1), warning: weight(warning, 0) })
 }
 
-pub(super) fn decode_health_check(value: &Value) -> Result<Check, ApiError> {
+pub(crate) fn decode_health_check(value: &Value) -> Result<Check, ApiError> {
     let fields = CHECK.take(value)?;
     let name = fields.text("Name")?;
     let check_id = Some(fields.text("CheckID")?).filter(|id| !id.is_empty()).unwrap_or_else(|| name.clone());

@@ -14,18 +14,20 @@ const INGRESS_GATEWAY: &str = "ingress-gateway";
 const GLOBAL: &str = "global";
 
 /// Consul's entry kinds. Fields are validated only for the first two; the others matter only to a service mesh.
-const KINDS: [&str; 17] = [
+const KINDS: [&str; 19] = [
     SERVICE_DEFAULTS,
     PROXY_DEFAULTS,
     "api-gateway",
     "bound-api-gateway",
     "control-plane-request-limit",
     "exported-services",
+    "file-system-certificate",
     "http-route",
     INGRESS_GATEWAY,
     "inline-certificate",
     "jwt-provider",
     "mesh",
+    "sameness-group",
     "service-intentions",
     "service-resolver",
     "service-router",

@@ -8,6 +8,7 @@ use super::Catalog;
 use super::kv::{KvAnswer, KvQuery, KvRows};
 use super::snapshot::Depth;
 use super::tables::acl::{AclQuery, AclRow, AclTokens, Authorization, TokenChanged};
+use super::tables::cluster_ca::{CaRoot, ClusterCa};
 use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, ResolveToken};
@@ -46,6 +47,8 @@ pub enum ServerQuery {
     Authorized(Vec<Authorization>, Box<ServerQuery>),
     /// The scheduler's table. Requires protocol 6.
     Schedule(ScheduleQuery),
+    /// The public part of the cluster CA. Requires protocol 7.
+    CaRoot,
 }
 
 /// The data that a blocking read waits for.
@@ -86,6 +89,8 @@ pub enum ServerRows {
     TokenChanged(TokenChanged),
     /// Response to [`ServerQuery::Schedule`].
     Schedule(ScheduleRows),
+    /// Response to [`ServerQuery::CaRoot`].
+    CaRoot(Option<Box<CaRoot>>),
 }
 
 /// The rows that a read found, and the index that a blocking query waits on.
@@ -105,6 +110,7 @@ impl ServerQuery {
             Self::Readable { query, .. } | Self::Authorized(_, query) => query.awaited(),
             Self::Acl(query) => Awaited::Table(query.table()),
             Self::Schedule(_) => Awaited::Table(Schedule::NAME),
+            Self::CaRoot => Awaited::Table(ClusterCa::NAME),
             // These queries never block.
             Self::WhoIs(_) => Awaited::Table(AclTokens::NAME),
             Self::Locks | Self::Txn(_) | Self::Snapshot | Self::Together(_) => Awaited::KeyPrefix(""),
@@ -199,6 +205,11 @@ impl Catalog {
             ServerQuery::Schedule(query) => {
                 let rows = ServerRows::Schedule(self.table::<Schedule>().query(query));
                 ServerAnswer { index: self.table_index::<Schedule>(), rows }
+            }
+            ServerQuery::CaRoot => {
+                let rows =
+                    ServerRows::CaRoot(self.table::<ClusterCa>().root.as_deref().cloned().map(Box::new));
+                ServerAnswer { index: self.table_index::<ClusterCa>(), rows }
             }
             ServerQuery::Acl(query) => {
                 let (index, rows) = self.acl_query(query);

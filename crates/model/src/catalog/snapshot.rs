@@ -204,8 +204,9 @@ impl Catalog {
         Self::decode(rmp_serde::Deserializer::from_read_ref(bytes))
     }
 
-    /// Like [`Catalog::from_bytes`], for bytes that are not in memory in one piece.
-    pub(crate) fn from_reader(reader: impl Read) -> Result<Self, SnapshotError> {
+    /// Like [`Catalog::from_bytes`], for bytes that are not in memory in one piece. It is not generic, because each
+    /// reader type would compile the decoders of all tables again.
+    pub(crate) fn from_reader(reader: &mut dyn Read) -> Result<Self, SnapshotError> {
         Self::decode(rmp_serde::Deserializer::new(reader))
     }
 

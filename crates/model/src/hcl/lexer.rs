@@ -24,12 +24,13 @@ pub(super) enum Token {
     End,
 }
 
+/// Errors are logged, so they do not quote values, which may be secrets.
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Word(word) => write!(f, "`{word}`"),
-            Self::Text(text) => write!(f, "{text:?}"),
-            Self::Number(number) => write!(f, "{number}"),
+            Self::Word(_) => f.write_str("a word"),
+            Self::Text(_) => f.write_str("a string"),
+            Self::Number(_) => f.write_str("a number"),
             Self::Assign => f.write_str("`=`"),
             Self::Comma => f.write_str("`,`"),
             Self::Open => f.write_str("`{`"),
@@ -140,7 +141,9 @@ impl<'a> Lexer<'a> {
             '<' if self.strip("<<") => self.heredoc(),
             '0'..='9' | '-' => {
                 let text = self.take_while(|character| in_word(character) || character == '+');
-                number(text).map(Token::Number).ok_or_else(|| self.fault(format!("`{text}` is not a number")))
+                number(text)
+                    .map(Token::Number)
+                    .ok_or_else(|| self.fault("this is not a number, and a string needs quotes"))
             }
             letter if letter.is_alphabetic() || letter == '_' => {
                 Ok(Token::Word(self.take_while(in_word).to_owned()))

@@ -125,9 +125,7 @@ impl Parser<'_> {
             Token::Number(number) => Value::Number(number),
             Token::Word(word) if word == "true" => Value::Bool(true),
             Token::Word(word) if word == "false" => Value::Bool(false),
-            Token::Word(word) => {
-                return self.fault(format!("`{word}` is not a value: a string needs quotes"));
-            }
+            Token::Word(_) => return self.fault("this word is not a value: a string needs quotes"),
             Token::Open => {
                 let (object, lines) = self.items(Some(&Token::Close), depth + 1)?;
                 return Ok((Value::Object(object), lines));
@@ -295,18 +293,27 @@ mod tests {
 
     #[test]
     fn syntax_errors_have_line_and_column() {
-        refused("a = b", "line 1, column 5: `b` is not a value: a string needs quotes");
+        refused("a = b", "line 1, column 5: this word is not a value: a string needs quotes");
         refused("a {\n  b = 1\n", "line 3, column 1: a block is not closed");
         refused("a = \"x", "a string is not closed");
         refused("a = [1 2]", "expected `,` or `]`");
         refused("a\nb", "expected `=` or `{` after a key");
         refused("= 1", "expected a key, got `=`");
         refused("a = “x”", "strings need plain double quotes, `\"`, not `“`");
-        refused("a = 1x", "`1x` is not a number");
+        refused("a = 1x", "column 5: this is not a number");
         refused("a = <<END\nx", "the heredoc <<END is not closed");
         refused("/* a", "a comment is not closed");
         refused(&"a {".repeat(100), "nested");
         refused(&format!("a = {}", "[".repeat(100)), "nested");
+    }
+
+    #[test]
+    fn syntax_errors_do_not_quote_secrets() {
+        for text in ["token = hvs.s3cret", "token = 0s3cret", r#"keys = ["a" "s3cret"]"#, "keys = [1 s3cret]"]
+        {
+            let message = parse(text).unwrap_err().to_string();
+            assert!(!message.contains("s3cret"), "{message}");
+        }
     }
 
     #[test]

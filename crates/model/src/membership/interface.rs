@@ -78,7 +78,7 @@ pub enum StreamFailure {
     #[error("no connection")]
     Unreachable,
     /// Connected, but the reply is missing or incomplete.
-    #[error("connected, but no reply")]
+    #[error("connected, but no reply; it may be overloaded, or be another program such as Consul")]
     NoReply,
 }
 

@@ -7,6 +7,7 @@ use flate2::read::GzDecoder;
 use ring::digest::{Context, SHA256};
 
 use super::{META, STATE, SUMS, SnapshotFileError, hex, sum};
+use crate::import::HEADER_START;
 
 /// Maximum size of the uncompressed catalog. It guards against small files that decompress to a huge size.
 const STATE_BYTES_MAX: u64 = 1 << 30;
@@ -112,7 +113,7 @@ fn verify_files(source: impl Read, allowed: &Cell<u64>) -> Result<(Vec<u8>, u64)
 fn state_sum(mut content: impl Read) -> Result<String, SnapshotFileError> {
     let mut start = Vec::new();
     content.by_ref().take(1 + FIRST_KEY.len() as u64).read_to_end(&mut start).map_err(broken)?;
-    if start.get(1..) != Some(FIRST_KEY) {
+    if ![Some(FIRST_KEY), Some(HEADER_START)].contains(&start.get(1..)) {
         return Err(SnapshotFileError::Foreign);
     }
     let mut context = Context::new(&SHA256);
@@ -134,6 +135,13 @@ pub(super) fn state(bytes: &[u8], size: u64) -> Result<Vec<u8>, SnapshotFileErro
     })?;
     state_reader(bytes)?.read_to_end(&mut state).map_err(broken)?;
     Ok(state)
+}
+
+/// Whether Consul wrote this verified file.
+pub(super) fn is_from_consul(bytes: &[u8]) -> Result<bool, SnapshotFileError> {
+    let mut start = [0; 1 + HEADER_START.len()];
+    state_reader(bytes)?.read_exact(&mut start).map_err(broken)?;
+    Ok(start[1..] == *HEADER_START)
 }
 
 /// Unpacks the catalog of a verified file while it is read.

@@ -2,6 +2,7 @@
 //! of three files.
 //!
 //! `state.bin` is the whole catalog, `meta.json` describes it, and `SHA256SUMS` has the checksums of both.
+//! Consul's own snapshots are converted while they are read.
 
 mod archive;
 
@@ -13,7 +14,8 @@ use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, SnapshotError};
+use crate::catalog::{Catalog, Depth, SnapshotError};
+use crate::import::{self, Report};
 
 /// The version of this file format.
 const VERSION: u32 = 1;
@@ -48,6 +50,8 @@ pub struct SnapshotFile {
     pub state: Bytes,
     /// The decoded catalog.
     pub catalog: Catalog,
+    /// Set if Consul wrote the file.
+    pub consul: Option<Report>,
 }
 
 /// The reason why a file cannot be restored as a snapshot. The first variants use Consul's messages.
@@ -73,10 +77,7 @@ pub enum SnapshotFileError {
     #[error(transparent)]
     TooNew(SnapshotError),
     /// The archive is intact, but another program wrote it.
-    #[error(
-        "the snapshot does not contain a corediscover catalog. Snapshots of HashiCorp's Consul cannot \
-         be restored here: migrate KV entries with `consul kv export` and `corediscover kv import`"
-    )]
+    #[error("the snapshot does not contain a corediscover catalog or the state of a Consul cluster")]
     Foreign,
 }
 
@@ -116,9 +117,29 @@ pub fn write(meta: &Meta, state: &[u8]) -> io::Result<Vec<u8>> {
 /// Fails if the file is damaged, or was written by another program or a newer version.
 pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
     let (meta, size) = verify(bytes)?;
+    if archive::is_from_consul(bytes)? {
+        return convert(meta, bytes);
+    }
     let state = archive::state(bytes, size)?;
     let catalog = Catalog::from_bytes(&state).map_err(undecodable)?;
-    Ok(SnapshotFile { meta, state: state.into(), catalog })
+    Ok(SnapshotFile { meta, state: state.into(), catalog, consul: None })
+}
+
+/// Like [`read`], but returns `None` without decoding the catalog if corediscover wrote the file.
+pub fn read_if_from_consul(bytes: &[u8]) -> Result<Option<SnapshotFile>, SnapshotFileError> {
+    let (meta, _) = verify(bytes)?;
+    archive::is_from_consul(bytes)?.then(|| convert(meta, bytes)).transpose()
+}
+
+fn convert(meta: Meta, bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
+    let (catalog, report) =
+        import::convert(io::BufReader::new(archive::state_reader(bytes)?)).map_err(unreadable)?;
+    let state = catalog.to_bytes(Depth::Full).map_err(unreadable)?;
+    Ok(SnapshotFile { meta, state: state.into(), catalog, consul: Some(report) })
+}
+
+fn unreadable(error: impl std::error::Error) -> SnapshotFileError {
+    SnapshotFileError::Archive(error.to_string())
 }
 
 /// A snapshot that has been verified, and that takes no memory besides the compressed file.
@@ -127,6 +148,8 @@ pub struct PackedSnapshot {
     pub meta: Meta,
     /// The protocol version of the catalog.
     pub protocol: u32,
+    /// Set if Consul wrote the file.
+    pub consul: Option<Report>,
     file: Bytes,
 }
 
@@ -134,9 +157,14 @@ impl PackedSnapshot {
     /// Verifies a file as [`read`] does.
     pub fn verify(file: Bytes) -> Result<Self, SnapshotFileError> {
         let (meta, _) = verify(&file)?;
-        let state = io::BufReader::new(archive::state_reader(&file)?);
-        let protocol = Catalog::from_reader(state).map_err(undecodable)?.protocol();
-        Ok(Self { meta, protocol, file })
+        if archive::is_from_consul(&file)? {
+            let SnapshotFile { meta, state, catalog, consul } = convert(meta, &file)?;
+            let file = write(&meta, &state).map_err(unreadable)?.into();
+            return Ok(Self { meta, protocol: catalog.protocol(), consul, file });
+        }
+        let mut state = io::BufReader::new(archive::state_reader(&file)?);
+        let protocol = Catalog::from_reader(&mut state).map_err(undecodable)?.protocol();
+        Ok(Self { meta, protocol, consul: None, file })
     }
 
     /// The encoded catalog. The reader's limit is the number of bytes that are left.
@@ -190,6 +218,41 @@ pub fn fuzz(bytes: &[u8]) {
 /// A snapshot fixture that was created with `tar` and `gzip`.
 #[cfg(any(test, feature = "testing"))]
 const STORED: &[u8] = include_bytes!("../../../../tests/fixtures/snapshot/form-1.snap");
+
+/// A snapshot that Consul 1.7.3 has saved.
+#[cfg(any(test, feature = "testing"))]
+pub(crate) const CONSUL: &[u8] = include_bytes!("../../../../tests/fixtures/consul-1.7.3/cluster.snap");
+
+/// Fuzz target for Consul's `state.bin`: the converted catalog must be restorable.
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz_consul(state: &[u8]) {
+    if let Ok((catalog, _)) = import::convert(state) {
+        let encoded = catalog.to_bytes(Depth::Full).expect("a catalog can be encoded");
+        let decoded = Catalog::from_bytes(&encoded).expect("an encoded catalog can be decoded");
+        assert_eq!((decoded.kv_count(), decoded.node_count()), (catalog.kv_count(), catalog.node_count()));
+    }
+}
+
+/// Returns a `state.bin` for each record type in the fixture, because the whole file is too long for a fuzzer.
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz_consul_seeds() -> Vec<Vec<u8>> {
+    let state = archive::state(CONSUL, 0).expect("the fixture is valid");
+    let mut rest = &state[..];
+    // The byte for a record's type is also a `MessagePack` integer.
+    let mut next = || {
+        let before = rest;
+        rmpv::decode::read_value(&mut rest).ok().map(|_| &before[..before.len() - rest.len()])
+    };
+    let header = next().unwrap_or_default();
+    let mut seeds = std::collections::BTreeMap::new();
+    while let Some((number, record)) = next().zip(next()) {
+        let seed: &mut Vec<u8> = seeds.entry(number).or_insert_with(|| header.to_vec());
+        if seed.len() < 2048 {
+            seed.extend([number, record].concat());
+        }
+    }
+    seeds.into_values().collect()
+}
 
 /// Returns a valid snapshot file and its uncompressed archive.
 #[cfg(any(test, feature = "testing"))]

@@ -7,10 +7,16 @@ use super::permissions::{Ids, MANAGEMENT, READER, body, target};
 use super::{Reply, TestApi};
 use crate::http::{Permission, routes};
 
-/// The first route stops the agent, the second is refused and listed in both modes, and the others only describe
-/// the caller's permissions.
-const NOT_COMPARED: [&str; 4] =
-    ["/v1/agent/leave", "/v1/snapshot", "/v1/internal/acl/authorize", "/v1/acl/explain/self"];
+const NOT_COMPARED: [&str; 5] = [
+    // It stops the agent.
+    "/v1/agent/leave",
+    // They are refused and listed in both modes.
+    "/v1/snapshot",
+    "/v1/operator/import",
+    // They only describe the caller's permissions.
+    "/v1/internal/acl/authorize",
+    "/v1/acl/explain/self",
+];
 /// Requests that need other permissions than the usual request to their route.
 const VARIANTS: [(&str, &str, &str); 13] = [
     ("GET", "/v1/kv/?recurse", ""),

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_host::tls::cluster_ca;
 use corediscover_model::catalog::tables::sessions::Sessions;
 use corediscover_model::catalog::{
     Catalog, Changes, Check, Command, Reply, ServerAnswer, ServersCommand, Service, Status,
@@ -171,6 +172,10 @@ impl Consensus for FakeConsensus {
         }
         if let Order::Renew(id) = &order {
             return Ok(OrderReply::Renewed(self.replica.load().table::<Sessions>().get(id).cloned()));
+        }
+        if let Order::Sign(request) = &order {
+            let certificate = cluster_ca::sign(self.replica.load().table(), request).unwrap();
+            return Ok(OrderReply::Signed(Box::new(certificate)));
         }
         if order == Order::Report {
             return Ok(OrderReply::Report(Box::new(self.report.lock().clone())));

@@ -3,11 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use corediscover_host::tls::cluster_ca::{new_key, new_root};
 use corediscover_model::acl::{self, DefaultPolicy, Secret};
 use corediscover_model::catalog::tables::acl::{
     AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
 };
+use corediscover_model::catalog::tables::cluster_ca::{ClusterCa, SetClusterCa};
 use corediscover_model::catalog::{Catalog, Check, Command, Service, TableCommand};
 use corediscover_model::membership::{Member, MemberStatus};
 use corediscover_model::protocol;
@@ -31,6 +34,8 @@ const ADDRESS: &str = "10.9.9.9";
 /// As in Consul, anyone who knows a prepared query's name may execute it. The results are filtered by the
 /// caller's permissions.
 const EXECUTE: &str = "/v1/query/*/execute";
+/// As in Consul, anyone may read the CA's certificate.
+const CA_ROOTS: [&str; 2] = ["/v1/connect/ca/roots", "/v1/agent/connect/ca/roots"];
 /// Routes whose response is constant in this test. Every other route must show the seeded data to a
 /// management token; otherwise the test would prove nothing about that route.
 const ALWAYS_THE_SAME: [&str; 8] = [
@@ -110,6 +115,7 @@ impl TestApi {
 
     /// Registers data for every route that could reveal it.
     pub(super) async fn seed(&self) -> Ids {
+        self.create_ca();
         for path in [
             REGISTER,
             "/v1/coordinate/update",
@@ -136,6 +142,16 @@ impl TestApi {
             incarnation: 1,
         }]);
         Ids { session, query }
+    }
+
+    fn create_ca(&self) {
+        let key = new_key().unwrap().private;
+        let root = new_root(&key, "test.consul".to_owned(), Duration::from_hours(72)).unwrap();
+        let ca = Box::new(ClusterCa { root: Some(root.into()), key });
+        let if_index = self.replica.load().table_index::<ClusterCa>();
+        self.consensus
+            .apply(&Command::Table(TableCommand::ClusterCa(SetClusterCa { ca, if_index })))
+            .unwrap();
     }
 
     async fn observe(&self, token: &str, route: &Route, ids: &Ids) -> Observed {
@@ -248,6 +264,8 @@ async fn no_route_reveals_or_changes_anything_without_a_token() {
         if route.permission != Permission::Anyone && !decides_itself(&route) {
             let refusal = "Permission denied: anonymous token lacks permission";
             assert!(observed.0 == 403 && observed.2.starts_with(refusal), "{name}: {observed:?}");
+        } else if CA_ROOTS.contains(&route.path) {
+            assert!(observed.0 == 200 && !observed.2.contains("PRIVATE KEY"), "{name}: {observed:?}");
         } else if observed.0 != 403 && route.path != EXECUTE {
             assert_eq!(observed, anonymous, "{name} reveals the seeded data to anonymous callers");
         }

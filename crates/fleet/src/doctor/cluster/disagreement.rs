@@ -93,7 +93,7 @@ impl fmt::Display for Disagreement {
             Self::Open(keys) => write!(
                 f,
                 "anyone who can reach this agent has access to it: its configuration sets {keys}, which is not \
-                 supported"
+                 enforced"
             ),
             Self::WaitsForAcls => f.write_str(
                 "anyone who can reach this agent has access to it: its configuration enables ACLs, but they are not \

@@ -200,10 +200,10 @@ fn finding(disagreement: &Disagreement, view: &AgentView, facts: &Facts) -> Find
         ),
         Disagreement::Open(_) => Finding::error(
             symptom,
-            "the agent starts with these settings only because it was upgraded from release 0.1, which accepted them \
-             with a warning. A new installation rejects them",
+            "the agent ignores these settings because it was upgraded from release 0.1, which accepted them \
+             with a warning. A new installation enforces them",
             "systemctl cat corediscover-agent.service # shows the configuration files: remove the settings there, \
-             and use a firewall to block ports 8300, 8301 and 8500",
+             restart the agent, and add them again",
         ),
         Disagreement::WaitsForAcls => Finding::error(
             symptom,

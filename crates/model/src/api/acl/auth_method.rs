@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::check::{EXPIRES_AFTER_MIN, check_name};
+use super::check::{EXPIRES_AFTER_MIN, NAME_BYTES_MAX, check_name};
 use super::template_variable;
 use crate::acl::Secret;
 use crate::acl::login::JwtConfig;
@@ -83,7 +83,7 @@ impl AuthMethodRequest {
     /// Validates everything except the signing keys. `exists` is whether the request replaces an auth method.
     pub fn check(self, exists: bool) -> Result<AuthMethod, String> {
         let Self { method, kind, has_negative_ttl } = self;
-        check_name("Auth Method", &method.name)?;
+        check_name("Auth Method", &method.name, NAME_BYTES_MAX)?;
         if kind != JWT && !(exists && kind.is_empty()) {
             return Err(format!(
                 "Invalid Auth Method: Type should be one of: [{JWT}]. The type {kind:?} is not supported; for \

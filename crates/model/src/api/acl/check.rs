@@ -15,7 +15,8 @@ use crate::names::is_uuid;
 pub(super) const EXPIRES_AFTER_MIN: Duration = Duration::from_mins(1);
 const EXPIRES_AFTER_MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 /// Longest name of a policy or role.
-const NAME_BYTES_MAX: usize = 128;
+pub(super) const NAME_BYTES_MAX: usize = 128;
+const ROLE_NAME_BYTES_MAX: usize = 256;
 /// Longest name of a service or node in an identity.
 const IDENTITY_BYTES_MAX: usize = 256;
 
@@ -111,23 +112,25 @@ fn end(given: &GivenToken, now: u64) -> Result<Option<u64>, String> {
 }
 
 pub fn check_role(role: &Role) -> Result<(), String> {
-    check_name("Role", &role.name)?;
+    check_name("Role", &role.name, ROLE_NAME_BYTES_MAX)?;
     check_grants(&role.grants, "role")
 }
 
 /// Validates a policy, including its rules.
 pub fn check_policy(policy: &Policy) -> Result<(), String> {
     if !builtin().iter().any(|builtin| builtin.name == policy.name) {
-        check_name("Policy", &policy.name)?;
+        // A name may have one slash, as in `team/web`. The prefix `builtin/` is reserved.
+        let slashes = usize::from(!policy.name.starts_with('/') && !policy.name.starts_with("builtin/"));
+        check_name("Policy", &policy.name.replacen('/', "-", slashes), NAME_BYTES_MAX)?;
     }
     rules::parse(&policy.rules).map(drop).map_err(|error| error.to_string())
 }
 
-pub(super) fn check_name(kind: &str, name: &str) -> Result<(), String> {
+pub(super) fn check_name(kind: &str, name: &str, bytes_max: usize) -> Result<(), String> {
     if name.is_empty() {
         return Err(format!("Invalid {kind}: no Name is set"));
     }
-    let is_valid = name.len() <= NAME_BYTES_MAX
+    let is_valid = name.len() <= bytes_max
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_valid {
         return Ok(());

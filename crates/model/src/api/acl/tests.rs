@@ -119,7 +119,12 @@ fn policies_and_roles_are_rendered_and_validated_like_consul() {
         go::compact(&RoleRow::from(&role)).unwrap(),
         br#"{"ID":"","Name":"r","Description":"","ServiceIdentities":[{"ServiceName":"web"}],"Hash":"","CreateIndex":0,"ModifyIndex":0}"#
     );
-    let long = "x".repeat(129);
+    let body = json!({"Name": "x".repeat(129)});
+    assert!(
+        check_role(&decode_role(&body).unwrap()).is_ok()
+            && check_policy(&decode_policy(&body).unwrap()).is_err()
+    );
+    let long = "x".repeat(257);
     for (name, want) in
         [("", "no Name is set"), ("a b", "invalid Name. Only"), (long.as_str(), "invalid Name. Only")]
     {

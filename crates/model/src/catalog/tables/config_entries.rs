@@ -90,6 +90,11 @@ impl ConfigEntries {
         self.rows.iter().filter(move |((of, _), _)| wanted(of)).map(|(_, entry)| entry)
     }
 
+    /// All entries with their kinds and names.
+    pub fn named(&self) -> impl Iterator<Item = (&str, &str, &ConfigEntry)> {
+        self.rows.iter().map(|((kind, name), entry)| (kind.as_str(), name.as_str(), entry))
+    }
+
     /// The number of entries.
     pub fn len(&self) -> usize {
         self.rows.len()

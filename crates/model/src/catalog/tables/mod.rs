@@ -5,6 +5,7 @@
 //! add its `mod` line and an entry in the `tables!` list at the end of this file.
 
 pub mod acl;
+pub mod cluster_ca;
 pub mod config_entries;
 pub mod coordinates;
 pub mod prepared_queries;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use self::acl::{
     AclAuthMethods, AclEnforcement, AclMachines, AclPolicies, AclRevisions, AclRoles, AclSecurity, AclTokens,
 };
+use self::cluster_ca::ClusterCa;
 use self::config_entries::ConfigEntries;
 use self::coordinates::Coordinates;
 use self::prepared_queries::PreparedQueries;
@@ -313,4 +315,5 @@ tables! {
     acl_machines: AclMachines,
     acl_revisions: AclRevisions,
     schedule: Schedule,
+    cluster_ca: ClusterCa,
 }

@@ -67,8 +67,8 @@ impl Table for Restoring {
         if !part.last {
             return answer(true);
         }
-        let parts = PartsReader(std::mem::take(&mut self.parts).into());
-        let Ok(saved) = Catalog::from_reader(parts) else { return answer(false) };
+        let mut parts = PartsReader(std::mem::take(&mut self.parts).into());
+        let Ok(saved) = Catalog::from_reader(&mut parts) else { return answer(false) };
         // Reject a snapshot with a higher protocol version than the cluster's, because a server of an earlier
         // release could not read it.
         if saved.protocol > catalog.protocol {
@@ -122,6 +122,12 @@ impl Catalog {
         saved.tables.acl_security = self.tables.acl_security.clone();
         let rows = self.tables.schedule.rows.restored(std::mem::take(&mut saved.tables.schedule.rows));
         saved.tables.schedule = Indexed { index: if rows.epoch == 0 { 0 } else { self.index }, rows };
+        // A snapshot without a CA must not invalidate the certificates that are in use.
+        if saved.tables.cluster_ca.rows.root.is_none() {
+            saved.tables.cluster_ca = self.tables.cluster_ca.clone();
+        } else {
+            saved.tables.cluster_ca.index = self.index;
+        }
         saved.tables.sessions.rows.count_anew();
         let (cluster, servers) = (self.cluster.clone(), self.servers.clone());
         *self = Self { index: self.index, protocol: self.protocol, cluster, servers, ..saved };

@@ -83,7 +83,7 @@ impl AclRoles {
     }
 
     /// All roles in stored form, sorted by id.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Role> {
+    pub fn all(&self) -> impl Iterator<Item = &Role> {
         self.by_id.values().map(Arc::as_ref)
     }
 

@@ -1,0 +1,234 @@
+//! `/v1/connect/ca` and `/v1/agent/connect/ca`: the root of the cluster CA, and certificates for services.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corediscover_host::tls::cluster_ca::{colon_hex, new_key, renewal_delay};
+use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_model::catalog::tables::cluster_ca::{
+    CaRoot, ClusterCa, SignedCertificate, SigningRequest, Subject,
+};
+use corediscover_model::catalog::{ServerQuery, ServerRows, Table as _};
+use corediscover_model::duration;
+use corediscover_model::names::is_dns_label;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::Api;
+use super::error::HttpError;
+use super::mesh::DISABLED;
+use super::request::Request;
+use super::response::{ApiResponse, ReadMeta};
+use crate::handle::{Blocking, Order, OrderReply, ReadMode, ServerRead};
+
+/// Maximum number of services for which one agent holds a certificate.
+const LEAVES_MAX: usize = 4096;
+const NAME_BYTES_MAX: usize = 256;
+/// How often a certificate is compared with the current root, and how soon a failed renewal is retried.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a request waits for the servers if the agent has a valid certificate.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The certificates that this agent has obtained, by service. All requests for a service get the same one, because
+/// the certificate and its key may be fetched separately.
+#[derive(Default)]
+pub(super) struct Leaves(Mutex<BTreeMap<String, Slot>>);
+
+type Slot = Arc<tokio::sync::Mutex<Option<Leaf>>>;
+
+#[derive(Clone)]
+struct Leaf {
+    certificate: SignedCertificate,
+    key: Secret,
+    root_id: String,
+    /// The time of issue in milliseconds. Unlike a counter, it also increases across a restart of the agent.
+    index: u64,
+    renew_at: Instant,
+    check_at: Instant,
+}
+
+impl Leaf {
+    fn is_valid(&self) -> bool {
+        Timestamp::now().as_second() < self.certificate.not_after
+    }
+}
+
+impl Leaves {
+    fn slot(&self, service: &str) -> Result<Slot, HttpError> {
+        let mut slots = self.0.lock();
+        if slots.len() >= LEAVES_MAX && !slots.contains_key(service) {
+            slots.retain(|_, slot| {
+                slot.try_lock().map_or(true, |leaf| leaf.as_ref().is_some_and(Leaf::is_valid))
+            });
+            if slots.len() >= LEAVES_MAX {
+                let text = format!(
+                    "An agent holds certificates for at most {LEAVES_MAX} services; use another agent"
+                );
+                return Err(HttpError::Invalid(text));
+            }
+        }
+        Ok(slots.entry(service.to_owned()).or_default().clone())
+    }
+}
+
+async fn read_root(
+    api: &Api,
+    mode: ReadMode,
+    blocking: Option<Blocking>,
+) -> Result<(CaRoot, ReadMeta), HttpError> {
+    // Older servers cannot decode the query, and a cluster with such servers has no CA.
+    let is_supported = || api.agent.replica.load().protocol() >= ClusterCa::PROTOCOL;
+    if !is_supported() {
+        api.agent.consensus.barrier(mode).await?;
+    }
+    if is_supported() {
+        let (answer, freshness) =
+            api.agent.consensus.read(ServerRead { query: ServerQuery::CaRoot, mode, blocking }).await?;
+        if let ServerRows::CaRoot(Some(root)) = answer.rows {
+            return Ok((*root, ReadMeta { index: answer.index, freshness, consistency: None }));
+        }
+    }
+    Err(HttpError::Internal(DISABLED.to_owned()))
+}
+
+async fn requested_root(api: &Api, request: &Request) -> Result<(CaRoot, ReadMeta), HttpError> {
+    let options = request.read_options(&api.agent.identity)?;
+    read_root(
+        api,
+        options.mode,
+        (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait }),
+    )
+    .await
+}
+
+fn time(seconds: i64) -> String {
+    Timestamp::from_second(seconds).unwrap_or_default().to_string()
+}
+
+pub(super) async fn roots(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let (CaRoot { id, trust_domain, certificate, .. }, meta) = requested_root(api, request).await?;
+    if request.truth("pem")? {
+        return Ok(ApiResponse::raw(certificate.pem.into()).meta(meta));
+    }
+    let root = json!({
+        "ID": id,
+        "Name": "Consul CA Primary Cert",
+        "SerialNumber": certificate.serial,
+        "ExternalTrustDomain": trust_domain.trim_end_matches(".consul"),
+        "NotBefore": time(certificate.not_before),
+        "NotAfter": time(certificate.not_after),
+        "RootCert": certificate.pem,
+        "IntermediateCerts": null,
+        "Active": true,
+        "PrivateKeyType": "ec",
+        "PrivateKeyBits": 256,
+        "CreateIndex": meta.index,
+        "ModifyIndex": meta.index,
+    });
+    Ok(ApiResponse::value(&json!({ "ActiveRootID": id, "TrustDomain": trust_domain, "Roots": [root] }))?
+        .meta(meta))
+}
+
+pub(super) async fn configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let (root, meta) = requested_root(api, request).await?;
+    let config = json!({
+        "LeafCertTTL": duration::format(root.leaf_ttl),
+        "RootCertTTL": duration::format(root.certificate.lifetime),
+    });
+    let body = json!({ "Provider": "consul", "Config": config, "CreateIndex": meta.index, "ModifyIndex": meta.index });
+    Ok(ApiResponse::value(&body)?.meta(meta))
+}
+
+pub(super) async fn set_configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    requested_root(api, request).await?;
+    Err(HttpError::invalid(
+        "The CA cannot be changed through the API; set connect.ca_config.leaf_cert_ttl on the servers",
+    ))
+}
+
+/// Returns a service's certificate and key. A blocking query returns when the certificate is renewed.
+pub(super) async fn leaf(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let service = request.name("Missing service name")?;
+    request.caller.check(Resource::Service(service), Access::Write)?;
+    if service.len() > NAME_BYTES_MAX {
+        return Err(HttpError::Invalid(format!(
+            "A service name in a certificate is limited to {NAME_BYTES_MAX} bytes"
+        )));
+    }
+    let options = request.read_options(&api.agent.identity)?;
+    let deadline = Instant::now() + options.wait;
+    let mut leaf = current_leaf(api, service).await?;
+    while leaf.index == options.index && Instant::now() < deadline {
+        sleep_until(deadline.min(leaf.check_at)).await;
+        leaf = current_leaf(api, service).await?;
+    }
+    let Leaf { certificate, key, index, .. } = leaf;
+    let body = json!({
+        "SerialNumber": colon_hex(&certificate.serial.to_be_bytes()),
+        "CertPEM": certificate.pem,
+        "PrivateKeyPEM": key,
+        "Service": service,
+        "ServiceURI": certificate.uri,
+        "ValidAfter": time(certificate.not_before),
+        "ValidBefore": time(certificate.not_after),
+        "CreateIndex": index,
+        "ModifyIndex": index,
+    });
+    Ok(ApiResponse::value(&body)?.meta(ReadMeta {
+        index,
+        freshness: api.agent.consensus.freshness(),
+        consistency: None,
+    }))
+}
+
+async fn current_leaf(api: &Api, service: &str) -> Result<Leaf, HttpError> {
+    let slot = api.leaves.slot(service)?;
+    let mut slot = slot.lock().await;
+    let leaf = match slot.clone().filter(Leaf::is_valid) {
+        None => refresh(api, service, None).await?,
+        Some(old) if Instant::now() < old.check_at => old,
+        Some(old) => match timeout(RENEWAL_TIMEOUT, refresh(api, service, Some(&old))).await {
+            Ok(Ok(new)) => new,
+            _ => Leaf { check_at: Instant::now() + CHECK_INTERVAL.min(old.certificate.lifetime / 20), ..old },
+        },
+    };
+    Ok(slot.insert(leaf).clone())
+}
+
+/// Obtains a new certificate, unless `old` is from the current root and not due for renewal.
+async fn refresh(api: &Api, service: &str, old: Option<&Leaf>) -> Result<Leaf, HttpError> {
+    let (root, _) = read_root(api, ReadMode::Default, None).await?;
+    let now = Instant::now();
+    if let Some(old) = old.filter(|old| old.root_id == root.id && now < old.renew_at) {
+        return Ok(Leaf { check_at: old.renew_at.min(now + CHECK_INTERVAL), ..old.clone() });
+    }
+    let key = new_key().map_err(|error| HttpError::Internal(format!("{error:#}")))?;
+    let (datacenter, domain) = (&api.agent.identity.datacenter, &api.agent.identity.domain);
+    // DNS ignores case and ACL rules do not, so `Web` must not get the name of `web`.
+    let has_dns_name = is_dns_label(service) && !service.contains(char::is_uppercase);
+    let dns_names =
+        [format!("{service}.service.{domain}"), format!("{service}.service.{datacenter}.{domain}")];
+    let request = SigningRequest {
+        subject: Subject::Service(service.to_owned()),
+        datacenter: datacenter.clone(),
+        dns_names: if has_dns_name { dns_names.into() } else { Vec::new() },
+        addresses: Vec::new(),
+        public_key: key.public.into(),
+    };
+    let OrderReply::Signed(certificate) = api.agent.consensus.order(Order::Sign(Box::new(request))).await?
+    else {
+        return Err(HttpError::Internal("the leader did not respond with a certificate".to_owned()));
+    };
+    let renew_at = now + renewal_delay(&certificate);
+    Ok(Leaf {
+        certificate: *certificate,
+        key: key.private,
+        root_id: root.id,
+        index: Timestamp::now().as_millisecond().unsigned_abs(),
+        renew_at,
+        check_at: renew_at.min(now + CHECK_INTERVAL),
+    })
+}

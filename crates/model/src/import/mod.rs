@@ -1,0 +1,17 @@
+//! Converts Consul's stored data into ours: the snapshots of its servers, and the data directory of an agent.
+
+pub mod agent_files;
+mod check;
+mod nodes;
+mod records;
+mod report;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub use self::check::{COMMANDS_MAX, REQUEST_BYTES_MAX, ROUTE, Rejection, apply, check};
+pub use self::nodes::{MIRROR_OF, NodeRows};
+pub use self::report::{LeftOut, Lock, RecordStats, Report};
+pub(crate) use self::snapshot::HEADER_START;
+pub use self::snapshot::{RecordError, convert};
