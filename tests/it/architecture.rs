@@ -95,6 +95,7 @@ const PLACES: &[(&str, &[&str])] = &[
             "crates/bootstrap/src/etcd_v2/",
             "crates/agent/src/login/fetch.rs",
             "crates/agent/src/watches/post.rs",
+            "crates/template/src/vault/client.rs",
             "crates/host/src/names/",
         ],
     ),

@@ -1,5 +1,5 @@
-//! Watches a single template dependency (a [`Question`]), using blocking queries to the agent or by polling a
-//! file.
+//! Watches a single template dependency (a [`Question`]), using blocking queries to the agent, by polling a
+//! file, or by maintaining a lease in Vault.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -12,6 +12,7 @@ use corediscover_host::hint::{advise, causes, fault};
 use tokio::sync::mpsc;
 
 use super::settings::QuerySettings;
+use super::vault::{SecretWatch, Vault};
 use crate::model::{Answer, Question};
 
 /// Polling interval for files.
@@ -54,6 +55,7 @@ pub(super) struct Follower {
     failures: u32,
     /// The warning last logged about a response that ACLs may have filtered.
     lack: Option<&'static str>,
+    secret: Option<SecretWatch>,
 }
 
 impl Follower {
@@ -73,7 +75,16 @@ impl Follower {
             answer: None,
             failures: 0,
             lack: None,
+            secret: None,
         }
+    }
+
+    /// Sets the source for a query to Vault.
+    pub(super) fn with_vault(mut self, vault: &Arc<Vault>) -> Self {
+        if let Question::Vault(query) = &self.question {
+            self.secret = Some(SecretWatch::new(vault.clone(), query.clone()));
+        }
+        self
     }
 
     /// Sends every change to `listener`, until the receiver is dropped or the query fails permanently.
@@ -98,12 +109,19 @@ impl Follower {
                     return;
                 }
             }
-            tokio::time::sleep(pause).await;
+            match self.secret.as_ref().filter(|_| self.failures == 0) {
+                Some(secret) => Box::pin(secret.until_due()).await,
+                None => tokio::time::sleep(pause).await,
+            }
         }
     }
 
     /// Runs the query once. Returns `None` for a file that has not changed.
     async fn ask(&mut self) -> anyhow::Result<Option<Response>> {
+        if let Some(secret) = &mut self.secret {
+            let body = Box::pin(secret.fetch()).await?.to_string();
+            return Ok(Some(Response { answer: self.question.read(200, body.as_bytes())?, index: None }));
+        }
         if let Question::File { path, sandbox } = &self.question {
             let stamp = stamp(Path::new(path), sandbox)?;
             if self.stamp == Some(stamp) {
@@ -179,7 +197,13 @@ impl Follower {
         let is_unreachable = error.downcast_ref::<ClientError>().is_some_and(ClientError::is_unreachable);
         let is_file = matches!(self.question, Question::File { .. });
         let error = error.context(self.question.to_string());
-        let attempts = if is_file { Some(0) } else { self.asking.retry.attempts };
+        let vault = self.secret.as_ref().map(|secret| &secret.vault.settings);
+        let retry = vault.map_or(self.asking.retry, |vault| vault.retry);
+        let attempts = if is_file || vault.is_some_and(|vault| vault.address.is_empty()) {
+            Some(0)
+        } else {
+            retry.attempts
+        };
         let is_hopeless = attempts.is_some_and(|attempts| self.failures > attempts);
         if self.answer.is_none() && self.gives_up && is_hopeless {
             return Err(if is_unreachable {
@@ -190,7 +214,7 @@ impl Follower {
                 error
             });
         }
-        let pause = self.asking.retry.pause_after(self.failures);
+        let pause = retry.pause_after(self.failures);
         tracing::warn!("{}; retrying in {pause:?}", causes(&error));
         Ok(pause)
     }

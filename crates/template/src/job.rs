@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -42,7 +43,7 @@ pub(super) enum Run {
 
 impl Job {
     /// Reads and parses the template, and schedules it to render immediately.
-    pub(super) fn new(settings: TemplateSettings, now: Instant) -> anyhow::Result<Self> {
+    pub(super) fn new(mut settings: TemplateSettings, now: Instant) -> anyhow::Result<Self> {
         let (name, text) = match &settings.source {
             Source::File(path) => {
                 let text = std::fs::read(path)
@@ -56,6 +57,8 @@ impl Job {
                 (name, text.clone().into_bytes())
             }
         };
+        settings.options.destination =
+            settings.destination.iter().map(|path| path.display().to_string()).collect();
         let template = Template::parse(&name, text, &settings.options)?;
         for warning in template.warnings() {
             tracing::warn!("{warning}");
@@ -80,6 +83,21 @@ impl Job {
     pub(super) fn answered(&mut self, question: &Question, now: Instant) {
         if self.asked.contains(question) {
             self.quiet.changed(now, self.settings.wait.filter(|_| self.is_complete));
+        }
+    }
+
+    /// A new file is world-readable by default, as with consul-template. Other users' programs may depend on that.
+    pub(super) fn warn_of_public_secrets(&self) {
+        let is_new = || self.settings.destination.as_ref().is_some_and(|path| !path.exists());
+        if !self.is_complete
+            && self.settings.file.mode.is_none()
+            && self.asked.iter().any(Question::is_secret)
+            && is_new()
+        {
+            tracing::warn!(
+                "{}: other users may be able to read this file's secrets; set `perms = \"0600\"`",
+                self.settings
+            );
         }
     }
 
@@ -108,6 +126,7 @@ impl Job {
         gone: &mut Vec<Question>,
     ) -> Result<Run, TemplateError> {
         self.quiet.begin();
+        world.gave_secret.store(false, Ordering::Relaxed);
         let mut rendered = match self.template.render(world) {
             Ok(rendered) => rendered,
             Err(error) if self.may_succeed_later(&error) => {
@@ -117,7 +136,11 @@ impl Job {
                 // The error does not list the queries that were used, so retry on any new result.
                 self.asked.extend(world.answers.keys().cloned());
                 self.reminder = None;
-                return Err(error);
+                return Err(if world.gave_secret.load(Ordering::Relaxed) {
+                    error.without_values()
+                } else {
+                    error
+                });
             }
         };
         if rendered.missing.is_empty() {

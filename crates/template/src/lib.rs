@@ -15,6 +15,7 @@ mod questions;
 mod quiet;
 mod renderer;
 mod settings;
+mod vault;
 mod world;
 
 pub use self::command::{Command, Environment, PATH_PLACE};
@@ -22,3 +23,4 @@ pub use self::file::FileSettings;
 pub use self::quiet::Wait;
 pub use self::renderer::{Print, Progress, Renderer};
 pub use self::settings::{Asking, Preview, QuerySettings, Retry, Settings, Source, TemplateSettings};
+pub use self::vault::{UnwrappedToken, VaultSettings};

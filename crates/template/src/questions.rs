@@ -12,6 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::follower::{Follower, Update};
 use super::settings::QuerySettings;
+use super::vault::Vault;
 use crate::model::Question;
 
 /// Maximum number of updates queued for the renderer. When the queue is full, followers block.
@@ -22,6 +23,7 @@ const USUAL_LIMIT: usize = 500;
 /// The set of watched queries.
 pub(super) struct Questions {
     client: Client,
+    pub(super) vault: Arc<Vault>,
     asking: Arc<QuerySettings>,
     spawner: Spawner,
     followed: HashMap<Question, DropGuard>,
@@ -30,9 +32,17 @@ pub(super) struct Questions {
 }
 
 impl Questions {
-    pub(super) fn new(client: Client, asking: QuerySettings, spawner: Spawner) -> Self {
+    pub(super) fn new(client: Client, vault: Vault, asking: QuerySettings, spawner: Spawner) -> Self {
         let (listener, news) = mpsc::channel(QUEUED_UPDATES_MAX);
-        Self { client, asking: Arc::new(asking), spawner, followed: HashMap::new(), listener, news }
+        Self {
+            client,
+            vault: Arc::new(vault),
+            asking: Arc::new(asking),
+            spawner,
+            followed: HashMap::new(),
+            listener,
+            news,
+        }
     }
 
     /// Starts watching a query, unless it is already watched. With `gives_up`, the follower may fail
@@ -43,7 +53,7 @@ impl Questions {
         }
         let end = CancellationToken::new();
         let follower = Follower::new(self.client.clone(), self.asking.clone(), question.clone(), gives_up);
-        let following = follower.run(self.listener.clone());
+        let following = follower.with_vault(&self.vault).run(self.listener.clone());
         self.followed.insert(question.clone(), end.clone().drop_guard());
         if self.followed.len() == USUAL_LIMIT {
             descriptors::raise_limit();

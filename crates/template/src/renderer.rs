@@ -1,6 +1,7 @@
 //! The main loop: renders each template when its query results are available, then runs the commands of those
 //! whose files changed.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use super::follower::Update;
 use super::job::{Job, Run, explained};
 use super::questions::Questions;
 use super::settings::Settings;
+use super::vault::{Vault, renew_token};
 use super::world::World;
 use crate::model::Rendered;
 
@@ -80,7 +82,12 @@ impl Renderer {
             jobs,
             has_gaps,
             world: World { variables: settings.variables.clone(), ..World::default() },
-            questions: Questions::new(client, settings.asking.clone(), spawner),
+            questions: Questions::new(
+                client,
+                Vault::new(settings.vault.clone()),
+                settings.asking.clone(),
+                spawner,
+            ),
             print,
             progress: watch::Sender::new(Progress::default()),
             at_work: Arc::default(),
@@ -98,6 +105,12 @@ impl Renderer {
     /// renderer would skip the command because the file is already up to date.
     pub fn at_work(&self) -> Arc<Mutex<()>> {
         Arc::clone(&self.at_work)
+    }
+
+    /// Keeps Vault's token valid. It is separate from [`Self::run`], because a child process may outlive that.
+    pub fn token_renewal(&self) -> impl Future<Output = Infallible> + use<> {
+        let vault = self.questions.vault.clone();
+        async move { renew_token(&vault).await }
     }
 
     /// Renders the templates whenever their data changes, or just once if `once` is set.
@@ -203,6 +216,7 @@ impl Renderer {
             job.shown = Some(rendered.text.clone());
             return shown.map_or(Ok(false), |text| (self.print)(&text).map(|()| true));
         }
+        job.warn_of_public_secrets();
         let failure = match write(&job.settings, rendered, &self.settings.variables).await {
             Ok(has_changed) => {
                 job.delivered();

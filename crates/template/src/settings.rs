@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::command::Command;
 use super::file::FileSettings;
 use super::quiet::Wait;
+use super::vault::VaultSettings;
 use crate::model::Options;
 
 /// The configuration of a renderer.
@@ -21,6 +22,7 @@ pub struct Settings {
     pub preview: Option<Preview>,
     /// Options for queries to the agent.
     pub asking: QuerySettings,
+    pub vault: VaultSettings,
     /// Environment variables for all commands and templates, such as the agent's address.
     pub variables: Vec<(String, String)>,
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use corediscover_host::hint::causes;
@@ -27,11 +28,15 @@ pub(super) struct World {
     pub(super) answers: HashMap<Question, Arc<Answer>>,
     /// Variables that take precedence over the process environment in `env`, as in consul-template.
     pub(super) variables: Vec<(String, String)>,
+    /// Set whenever a result with a secret is handed out.
+    pub(super) gave_secret: AtomicBool,
 }
 
 impl Facts for World {
     fn get(&self, question: &Question) -> Option<Arc<Answer>> {
-        self.answers.get(question).cloned()
+        let answer = self.answers.get(question)?;
+        self.gave_secret.fetch_or(question.is_secret(), Ordering::Relaxed);
+        Some(answer.clone())
     }
 
     fn env(&self, name: &str) -> Option<String> {

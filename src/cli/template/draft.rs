@@ -14,6 +14,7 @@ use super::flags::{Args, CONFIG};
 use super::keys::{KEYS, MOVED_KEYS, TEMPLATE_KEYS};
 use super::process::Process;
 use super::values;
+use super::vault::{self, VaultDraft};
 use crate::cli::settings_file;
 use crate::hint::{WithHint as _, fault};
 use crate::host::files::read_text;
@@ -71,6 +72,7 @@ pub(super) struct Draft {
     pub(super) parse_only: bool,
     /// Warnings about keys that are deprecated or have no effect.
     pub(super) warnings: Vec<String>,
+    vault: VaultDraft,
     asking: QuerySettings,
     is_asked_again: bool,
     blocks: Vec<Block>,
@@ -97,6 +99,7 @@ impl Default for Draft {
             pid_file: None,
             parse_only: false,
             warnings: Vec::new(),
+            vault: VaultDraft::default(),
             asking: QuerySettings::default(),
             is_asked_again: true,
             blocks: Vec::new(),
@@ -125,7 +128,7 @@ impl Draft {
     pub(super) fn read(args: &Args) -> anyhow::Result<Self> {
         let mut draft = Self::default();
         let file = std::env::var_os(VARIABLE).map(PathBuf::from);
-        for &(variable, key) in VARIABLES {
+        for &(variable, key) in VARIABLES.iter().chain(vault::VARIABLES) {
             if let Some(text) = std::env::var_os(variable).filter(|text| !text.is_empty()) {
                 let mut text = text.to_string_lossy().into_owned();
                 if variable == ADDRESS {
@@ -186,7 +189,8 @@ impl Draft {
             skips_mistakes: false,
             preview,
             asking,
-            variables: self.agent.variables(),
+            vault: self.vault.settings(),
+            variables: [self.agent.variables(), self.vault.variables()].concat(),
         })
     }
 
@@ -340,9 +344,10 @@ impl Draft {
             "kill_signal" => self.kill_signal = values::signal(item)?,
             "reload_signal" => self.reload_signal = values::signal(item)?,
             other => {
-                return match (other.strip_prefix("consul."), other.strip_prefix("exec.")) {
-                    (Some(key), _) => self.agent.set(key, item),
-                    (_, Some(key)) => self.exec.set(key, item),
+                return match other.split_once('.') {
+                    Some(("consul", key)) => self.agent.set(key, item),
+                    Some(("exec", key)) => self.exec.set(key, item),
+                    Some(("vault", key)) => self.vault.set(key, item),
                     _ => Err(format!("unknown key `{other}`")),
                 };
             }
@@ -448,17 +453,17 @@ mod tests {
             exec { command = ["app", "-x"] env { custom = ["A=1"] } }
             template { source = "a" destination = "b" perms = 0600 wait { min = "1s" } }
             template { contents = "{{ key \"x\" }}" destination = "c" exec { command = "reload" timeout = "5s" } }
-            vault { address = "https://vault" }"#;
+            nomad { address = "https://nomad" }"#;
         let json = r#"{
             "consul": {"address": "10.0.0.1:8500", "retry": {"attempts": 3, "backoff": "1s"}},
             "wait": "5s:10s", "exec": {"command": ["app", "-x"], "env": {"custom": "A=1"}},
             "template": [
                 {"source": "a", "destination": "b", "perms": "0600", "wait": {"min": "1s"}},
                 {"contents": "{{ key \"x\" }}", "destination": "c", "command": "reload", "command_timeout": "5s"}],
-            "vault": {"address": "https://vault"}}"#;
+            "nomad": {"address": "https://nomad"}}"#;
         for text in [hcl, json] {
             let draft = read(text).unwrap();
-            assert_eq!(draft.warnings, ["a.hcl: these keys have no effect: vault"]);
+            assert_eq!(draft.warnings, ["a.hcl: these keys have no effect: nomad"]);
             assert_eq!(draft.exec.enabled_line().unwrap().to_string(), "app -x");
             let settings = draft.settings().unwrap();
             assert_eq!(settings.asking.retry.attempts, Some(3));
@@ -505,11 +510,13 @@ mod tests {
 
     #[test]
     fn every_supported_key_is_accepted_and_documented() {
-        let manual = include_str!("../../../docs/templates.md");
+        let templates = include_str!("../../../docs/templates.md");
+        let vault = include_str!("../../../docs/vault.md");
         for (keys, begin, end) in [(KEYS, "", ""), (TEMPLATE_KEYS, "template {\n", "}\n")] {
             for (key, _) in keys.iter().filter(|(_, support)| *support == Support::Works) {
                 let last = key.rsplit('.').next().unwrap();
-                assert!(manual.contains(&format!("`{last}`")), "docs/templates.md lacks `{last}` of {key}");
+                let manual = if key.starts_with("vault.") { vault } else { templates };
+                assert!(manual.contains(&format!("`{last}`")), "the manual lacks `{last}` of {key}");
                 let outcome =
                     ["\"go\"", "\"a %s\"", "\"1s\"", "1", "true", "\"SIGHUP\"", "{}"].map(|value| {
                         let parts: Vec<&str> = key.split('.').collect();

@@ -11,6 +11,7 @@ mod process;
 mod reaper;
 mod supervise;
 mod values;
+mod vault;
 
 use self::draft::Draft;
 #[cfg(any(test, feature = "fuzz"))]

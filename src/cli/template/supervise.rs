@@ -17,7 +17,7 @@ use crate::cli::signals::ForwardedSignals;
 use crate::cli::{EXIT_FINE, Output};
 use crate::hint::causes;
 use crate::host::pid_file::PidFile;
-use crate::render::{Progress, Renderer};
+use crate::render::{Progress, Renderer, UnwrappedToken};
 use crate::tasks::{Spawner, Tasks};
 
 /// A renderer that is ready to run, with its settings.
@@ -30,11 +30,21 @@ struct PreparedRenderer {
 impl PreparedRenderer {
     /// At startup, invalid templates are skipped so that the others can run. On a reload they are an error,
     /// and the running configuration is kept.
-    fn new(draft: Draft, spawner: &Spawner, is_start: bool) -> anyhow::Result<Self> {
+    fn new(
+        draft: Draft,
+        spawner: &Spawner,
+        unwrapped: &UnwrappedToken,
+        is_start: bool,
+    ) -> anyhow::Result<Self> {
         for warning in &draft.warnings {
             tracing::warn!("{warning}");
         }
         let mut settings = draft.settings()?;
+        settings.vault.unwrapped = unwrapped.clone();
+        if !is_start && !settings.once {
+            // A reload during an outage of Vault must not stop the child.
+            settings.vault.retry.attempts = None;
+        }
         settings.skips_mistakes = is_start && !settings.once && !draft.parse_only;
         if settings.templates.is_empty() && !settings.once && draft.exec.enabled_line().is_none() {
             tracing::warn!("no templates are configured: add one with -template or -config");
@@ -69,7 +79,8 @@ pub(super) async fn run(args: &Args, draft: Draft, level: &Level) -> anyhow::Res
 
 async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> anyhow::Result<u8> {
     let is_only_parsed = draft.parse_only;
-    let mut prepared = PreparedRenderer::new(draft, spawner, true)?;
+    let unwrapped = UnwrappedToken::default();
+    let mut prepared = PreparedRenderer::new(draft, spawner, &unwrapped, true)?;
     if is_only_parsed {
         return Ok(EXIT_FINE);
     }
@@ -80,7 +91,7 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
     let read_again = |signals: &mut ForwardedSignals| {
         let draft = Draft::read(args)?;
         let wanted = draft.log_level()?;
-        let prepared = PreparedRenderer::new(draft, spawner, false)?;
+        let prepared = PreparedRenderer::new(draft, spawner, &unwrapped, false)?;
         signals.catch_also(&prepared.draft.own_signals())?;
         level.set(wanted);
         anyhow::Ok(prepared)
@@ -105,6 +116,7 @@ async fn supervise(
     let mut progress = renderer.progress();
     let mut seen = Progress::default();
     let at_work = renderer.at_work();
+    let mut token_renewal = Box::pin(renderer.token_renewal());
     let mut rendering = pin!(renderer.run());
     let mut is_rendering = true;
     // When to notify the child of changed files.
@@ -153,6 +165,7 @@ async fn supervise(
                 }
                 return Ok(StopReason::Exit(code));
             }
+            never = &mut token_renewal => match never {},
             () = until(tell_at) => {
                 tell_at = None;
                 child.is_outdated = false;

@@ -10,6 +10,7 @@ pub(crate) mod etcd_proxy;
 pub(crate) mod ignition;
 pub(crate) mod machine;
 pub(crate) mod netns;
+pub(crate) mod replay;
 pub(crate) mod resolver;
 pub(crate) mod soak;
 pub(crate) mod target;

@@ -8,6 +8,7 @@ mod following;
 mod links;
 mod manual;
 mod queries;
+mod vault;
 
 use std::fs::{self, File};
 use std::path::PathBuf;

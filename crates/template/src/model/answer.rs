@@ -14,6 +14,7 @@ use super::value::records::{
     IMPORTED_SERVICES, INSTANCES, KEY_PAIR, LEAF_CERT, NODE, NODE_SERVICES, NODES, PAIRS, PARTITIONS,
     PEERINGS, SNIPPETS,
 };
+use super::value::types::{LIST, MAP};
 use super::value::{Key, List, Map, Schema, Text, Type, Value};
 
 /// The result of a query, as a value for template functions.
@@ -108,6 +109,7 @@ impl Question {
             }
             Self::CaRoots => sorted(&json["Roots"], CA_ROOTS, ""),
             Self::CaLeaf { .. } => of(json, Type::Pointer(&LEAF_CERT)),
+            Self::Vault(query) => query.value(json),
             Self::Reachable { .. } | Self::File { .. } => Value::Nothing,
         }
     }
@@ -232,11 +234,18 @@ fn field_of(json: &Json, schema: &'static Schema, name: &str) -> Value {
 }
 
 /// Converts `json` to the type `wanted`. Missing data becomes the type's zero value.
-fn of(json: &Json, wanted: Type) -> Value {
+pub(super) fn of(json: &Json, wanted: Type) -> Value {
     match (wanted, json) {
         (_, Json::Null) => Value::zero(wanted),
-        (Type::String, _) => text(json).into(),
-        (Type::Bool, _) => Value::Bool(json.as_bool().unwrap_or_default()),
+        (Type::Any, Json::Number(number)) => {
+            // An integer must not be printed with an exponent.
+            let whole = number.as_i64().map(Value::Int).or(number.as_u64().map(Value::Uint64));
+            whole.unwrap_or(Value::Float(number.as_f64().unwrap_or_default()))
+        }
+        (Type::Any, Json::Array(_)) => of(json, LIST),
+        (Type::Any, Json::Object(_)) => of(json, MAP),
+        (Type::String, _) | (Type::Any, Json::String(_)) => text(json).into(),
+        (Type::Bool, _) | (Type::Any, Json::Bool(_)) => Value::Bool(json.as_bool().unwrap_or_default()),
         (Type::Int, _) => Value::Int(json.as_i64().unwrap_or_default()),
         (Type::Uint64, _) => Value::Uint64(json.as_u64().unwrap_or_default()),
         (Type::Time, _) => match json.as_str().unwrap_or_default().parse::<Timestamp>() {

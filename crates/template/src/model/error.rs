@@ -41,6 +41,30 @@ impl TemplateError {
     pub(crate) fn exceeds_limit(&self) -> bool {
         self.message.ends_with(LIMIT_ADVICE)
     }
+
+    /// Removes the details of a message that may quote a value. Searching it for secrets would miss transformed ones.
+    pub(crate) fn without_values(mut self) -> Self {
+        const HIDDEN: &str = "the details are hidden, because the template handles secrets";
+        const ABOUT_TYPES: [&str; 7] = [
+            "can't evaluate field",
+            "nil pointer evaluating",
+            "nil data; no entry",
+            "map has no entry for key",
+            "wrong type for value",
+            "wrong number of args",
+            "invalid value; expected",
+        ];
+        if let Some((before, _)) = self.context.split_once('=') {
+            self.context = format!("{before}=…");
+        }
+        if !ABOUT_TYPES.iter().any(|start| self.message.starts_with(start)) {
+            let call =
+                self.message.split_inclusive(": ").next().filter(|call| call.starts_with("error calling "));
+            let advice = if self.exceeds_limit() { LIMIT_ADVICE } else { "" };
+            self.message = format!("{}{HIDDEN}{advice}", call.unwrap_or_default());
+        }
+        self
+    }
 }
 
 impl std::error::Error for TemplateError {}

@@ -19,6 +19,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod value;
+mod vault;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub use self::answer::{Answer, AnswerError};
 pub use self::error::{Phase, TemplateError};
 pub use self::question::{Question, Scope};
 use self::run::{Session, Source};
+pub use self::vault::{Operation, VaultQuery};
 
 /// The source of all external data for a template.
 pub trait Facts {
@@ -88,6 +90,8 @@ pub struct Options {
     pub function_denylist: Vec<String>,
     /// The directory that the `file` function is restricted to; empty for no restriction.
     pub sandbox_path: String,
+    /// The file in which `pkiCert` finds its last certificate. The renderer sets it.
+    pub destination: String,
 }
 
 /// A parsed template.

@@ -4,6 +4,8 @@ use std::fmt;
 
 use corediscover_model::watch;
 
+use super::VaultQuery;
+
 /// The scope of a query. Empty fields default to the agent's own datacenter, namespace and partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scope {
@@ -64,6 +66,8 @@ pub enum Question {
     CaRoots,
     /// The certificate of a service in the mesh.
     CaLeaf { service: String },
+    /// A request to Vault.
+    Vault(VaultQuery),
     /// The contents of a file on this machine.
     File {
         path: String,
@@ -73,7 +77,7 @@ pub enum Question {
 }
 
 impl Question {
-    /// The API request for this query; `None` for a file.
+    /// The API request for this query; `None` if it is not for the agent.
     pub fn request(&self) -> Option<watch::Question<'_>> {
         let mut query = Vec::new();
         let mut add = |name, value: &str| {
@@ -131,9 +135,14 @@ impl Question {
             }
             Self::CaRoots => ("/v1/connect/ca/roots", ""),
             Self::CaLeaf { service } => ("/v1/agent/connect/ca/leaf/*", service.as_str()),
-            Self::File { .. } => return None,
+            Self::File { .. } | Self::Vault(_) => return None,
         };
         Some(watch::Question { route, name, query })
+    }
+
+    /// Whether the result may contain a secret.
+    pub(crate) fn is_secret(&self) -> bool {
+        matches!(self, Self::Vault(_) | Self::CaLeaf { .. })
     }
 
     /// Whether the endpoint supports blocking queries. Other queries are polled.
@@ -147,6 +156,7 @@ impl Question {
                 | Self::ExportedServices { .. }
                 | Self::ImportedServices { .. }
                 | Self::File { .. }
+                | Self::Vault(_)
         )
     }
 }
@@ -184,6 +194,7 @@ impl fmt::Display for Question {
             Self::Peerings { partition } => write!(f, "peerings({partition})"),
             Self::CaRoots => f.write_str("caRoots"),
             Self::CaLeaf { service } => write!(f, "caLeaf({service})"),
+            Self::Vault(query) => query.fmt(f),
             Self::File { path, .. } => write!(f, "file({path})"),
         }
     }

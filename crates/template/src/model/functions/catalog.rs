@@ -73,7 +73,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Text(text) => text.lossy().into_owned(),
         _ => String::new(),

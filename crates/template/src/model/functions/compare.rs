@@ -54,6 +54,9 @@ pub(super) fn equal(one: &Value, two: &Value) -> Result<bool, String> {
     if let Some(order) = integers(one, two) {
         return Ok(order == Ordering::Equal);
     }
+    if let (Value::Text(one) | Value::Number(one), Value::Text(two) | Value::Number(two)) = (one, two) {
+        return Ok(one == two);
+    }
     match (basic_kind(one), basic_kind(two)) {
         (None, None) => {}
         (first, second) if first == second => return Ok(one == two),
@@ -79,7 +82,7 @@ fn less(one: &Value, two: &Value) -> Result<bool, String> {
     }
     match (one, two) {
         (Value::Float(one), Value::Float(two)) => Ok(one < two),
-        (Value::Text(one), Value::Text(two)) => Ok(one < two),
+        (Value::Text(one) | Value::Number(one), Value::Text(two) | Value::Number(two)) => Ok(one < two),
         _ => match (basic_kind(one), basic_kind(two)) {
             (Some(first), Some(second)) if first != second => Err(incompatible(one, two)),
             _ => Err(BAD_TYPE.to_owned()),

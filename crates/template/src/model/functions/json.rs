@@ -90,6 +90,7 @@ impl Writer {
             Value::Float(number) => {
                 return Err(format!("json: unsupported value: {}", format_float(*number, 'g', None)));
             }
+            Value::Number(text) => self.raw(&text.lossy()),
             Value::Text(text) => self.text(text),
             Value::Time(time) => self.text(layout::format(time, layout::RFC3339_EXACT).as_bytes()),
             Value::List(list) if list.is_nil() => self.raw("null"),

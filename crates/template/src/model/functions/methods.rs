@@ -4,6 +4,7 @@ use super::super::run::Session;
 use super::super::syntax::quote::quote;
 use super::super::value::types::{LIST, MAP};
 use super::super::value::{Key, List, Map, Type, Value};
+use super::super::vault::PEMS;
 use super::{Function, Outcome, fixed, time};
 
 const ANY: Type = Type::Any;
@@ -18,8 +19,10 @@ pub(crate) fn find(of: Type, name: &str) -> Option<&'static Function> {
         Type::Tags => TAGS,
         Type::Checks => CHECKS,
         Type::Scratch => SCRATCH,
+        Type::Number => NUMBER,
         Type::Time => time::TIME_METHODS,
         Type::Duration => time::DURATION_METHODS,
+        Type::Struct(schema) if *schema == PEMS => CERTIFICATE,
         _ => return None,
     };
     methods.iter().find(|method| method.name == name)
@@ -29,6 +32,20 @@ static TAGS: &[Function] = &[fixed("Contains", &[Type::Tags, STRING], |_, values
     Value::List(tags) => Ok(Value::Bool(tags.items().contains(&values[1]))),
     _ => Ok(Value::Bool(false)),
 })];
+
+static NUMBER: &[Function] = &[
+    fixed("String", &[Type::Number], |_, values| parse_number::<String>(&values[0]).map(Value::from)),
+    fixed("Int64", &[Type::Number], |_, values| parse_number(&values[0]).map(Value::Int64)),
+    fixed("Float64", &[Type::Number], |_, values| parse_number(&values[0]).map(Value::Float)),
+];
+
+fn parse_number<T: std::str::FromStr>(value: &Value) -> Result<T, String> {
+    let Value::Number(text) = value else { return Err("the value is not a number".to_owned()) };
+    text.lossy().parse().map_err(|_| "the number does not fit this type".to_owned())
+}
+
+/// `.Data` lets a template treat the result of `pkiCert` like that of `secret`.
+static CERTIFICATE: &[Function] = &[fixed("Data", &[Type::Struct(&PEMS)], |_, values| Ok(values[0].clone()))];
 
 static CHECKS: &[Function] = &[fixed("AggregatedStatus", &[Type::Checks], |_, values| {
     let Value::List(checks) = &values[0] else { return Ok("".into()) };

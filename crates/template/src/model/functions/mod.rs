@@ -21,6 +21,7 @@ mod text;
 pub(crate) mod time;
 mod toml;
 mod url;
+mod vault;
 mod yaml;
 mod yaml_text;
 mod yaml_write;
@@ -99,6 +100,7 @@ const FAMILIES: &[&[Function]] = &[
     text::FUNCTIONS,
     time::FUNCTIONS,
     toml::FUNCTIONS,
+    vault::FUNCTIONS,
     yaml_write::FUNCTIONS,
 ];
 

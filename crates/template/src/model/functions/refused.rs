@@ -1,15 +1,11 @@
-//! Stubs for the unsupported Vault and Nomad functions.
+//! Stubs for the unsupported functions.
 
 use super::{Function, refused};
 
-const VAULT: &str = "Vault is not supported; read the value from a KV entry, a file or the environment";
 const NOMAD: &str = "Nomad is not supported; read the value from the catalog, a KV entry or the environment";
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    refused("secret", VAULT),
-    refused("secrets", VAULT),
-    refused("pkiCert", VAULT),
-    refused("pkiSign", VAULT),
+    refused("pkiSign", "pkiSign is not supported; use pkiCert, or `secret` with a `csr` parameter"),
     refused("nomadService", NOMAD),
     refused("nomadServices", NOMAD),
     refused("nomadVar", NOMAD),

@@ -140,6 +140,7 @@ impl Writer {
             return Err(format!("more than {DEPTH_MAX} levels of nesting"));
         }
         match value {
+            Value::Number(text) => self.write(&text.lossy()),
             Value::Text(text) => self.0.extend(quoted(text)),
             Value::Bool(truth) => self.write(&truth.to_string()),
             Value::Float(number) if number.is_nan() => self.write("nan"),

@@ -163,6 +163,7 @@ impl Writer {
             Value::List(_) => "[]".to_owned(),
             Value::Time(time) => time.timestamp().to_string(),
             Value::Duration(nanoseconds) => time::duration(*nanoseconds),
+            Value::Number(text) => text.lossy().into_owned(),
             Value::Text(text) => {
                 let indent = outer.map_or(INDENT, |outer| outer + INDENT);
                 let is_key = context == Context::Key;

@@ -18,6 +18,7 @@ const NAMES: &[(&[&str], &[&str])] = &[
     (&["datacenters"], &["reachable"]),
     (&["exportedServices", "importedServices", "peerings"], &["partition"]),
     (&["key", "keyExists", "ls", "safeLs", "tree", "safeTree", "file"], &["path"]),
+    (&["secret", "secrets", "pkiCert"], &["path"]),
     (&["keyOrDefault"], &["path", "default"]),
     (&["envOrDefault"], &["name", "default"]),
     (&["timestamp"], &["layout"]),

@@ -31,6 +31,12 @@ impl Conversions {
                 return whole(*number).into();
             }
             Value::Float(number) => return (*number).into(),
+            Value::Number(text) => {
+                let text = text.lossy();
+                return text
+                    .parse::<i64>()
+                    .map_or_else(|_| text.parse::<f64>().unwrap_or_default().into(), Into::into);
+            }
             Value::Text(text) => return (&*text.lossy()).into(),
             Value::Time(_) | Value::Duration(_) => return print::text(value).into(),
             Value::Channel(channel) => {

@@ -89,7 +89,7 @@ impl Printer {
             Value::Uint8(number) => self.integer(u64::from(*number), false, verb, value),
             Value::Uint64(number) => self.integer(*number, false, verb, value),
             Value::Float(number) => self.float(*number, verb, value),
-            Value::Text(text) => self.text(text, verb, value),
+            Value::Text(text) | Value::Number(text) => self.text(text, verb, value),
             Value::Duration(number) if verb == 'd' => {
                 self.integer(number.unsigned_abs(), *number < 0, verb, value);
             }

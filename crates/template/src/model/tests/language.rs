@@ -117,8 +117,8 @@ fn kv_service_and_helper_functions_render_expected_output() {
 fn errors_name_file_line_column_and_function() {
     check(&[
         (
-            "\n{{ secret \"a\" }}",
-            "in.ctmpl:2:4: at <secret \"a\">: error calling secret: Vault is not supported; read the value from a KV entry, a file or the environment",
+            "\n{{ nomadVar \"a\" }}",
+            "in.ctmpl:2:4: at <nomadVar \"a\">: error calling nomadVar: Nomad is not supported; read the value from the catalog, a KV entry or the environment",
         ),
         ("{{ if false }}{{ nomadVar \"a\" }}{{ end }}fine", "fine"),
         (

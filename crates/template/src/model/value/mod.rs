@@ -32,6 +32,8 @@ pub(crate) enum Value {
     Uint64(u64),
     Float(f64),
     Text(Text),
+    /// A `json.Number`: a string that is encoded as a number.
+    Number(Text),
     List(List),
     Map(Map),
     Struct(Arc<Record>),
@@ -154,6 +156,7 @@ impl Value {
             Self::Uint64(_) => Type::Uint64,
             Self::Float(_) => Type::Float64,
             Self::Text(_) => Type::String,
+            Self::Number(_) => Type::Number,
             Self::List(list) => list.of,
             Self::Map(map) => map.of(),
             Self::Struct(record) => Type::Struct(record.schema),
@@ -189,6 +192,7 @@ impl Value {
             Type::Uint64 => Self::Uint64(0),
             Type::Float64 => Self::Float(0.0),
             Type::String => Self::Text(Text::default()),
+            Type::Number => Self::Number(Text::default()),
             Type::Time => Self::Time(Arc::new(numbers::zero_time())),
             Type::Duration => Self::Duration(0),
             Type::List(_) | Type::Tags | Type::Checks => Self::List(List::nil(of)),
@@ -241,7 +245,7 @@ impl Value {
             Self::Uint8(number) => *number != 0,
             Self::Uint64(number) => *number != 0,
             Self::Float(number) => *number != 0.0,
-            Self::Text(text) => !text.is_empty(),
+            Self::Text(text) | Self::Number(text) => !text.is_empty(),
             Self::List(list) => !list.items().is_empty(),
             Self::Map(map) => map.len() > 0,
             Self::Struct(_) | Self::Pointer(_) | Self::Channel(_) | Self::Scratch(_) | Self::Time(_) => true,
@@ -268,7 +272,7 @@ impl Value {
     /// The length, as returned by the `len` function.
     pub(crate) fn len(&self) -> Option<usize> {
         match self {
-            Self::Text(text) => Some(text.len()),
+            Self::Text(text) | Self::Number(text) => Some(text.len()),
             Self::List(list) => Some(list.items().len()),
             Self::Map(map) => Some(map.len()),
             Self::Channel(_) => Some(0),
@@ -295,7 +299,7 @@ impl PartialEq for Value {
             (Self::Uint8(one), Self::Uint8(two)) => one == two,
             (Self::Uint64(one), Self::Uint64(two)) => one == two,
             (Self::Float(one), Self::Float(two)) => one == two,
-            (Self::Text(one), Self::Text(two)) => one == two,
+            (Self::Text(one), Self::Text(two)) | (Self::Number(one), Self::Number(two)) => one == two,
             (Self::List(one), Self::List(two)) => {
                 one.of == two.of && one.is_nil() == two.is_nil() && one.items() == two.items()
             }

@@ -17,6 +17,8 @@ pub(crate) enum Type {
     Uint64,
     Float64,
     String,
+    /// `json.Number`.
+    Number,
     Time,
     Duration,
     /// A slice.
@@ -123,7 +125,7 @@ impl Type {
             Self::Int | Self::Int64 | Self::Duration => Kind::Int,
             Self::Uint8 | Self::Uint64 => Kind::Uint,
             Self::Float64 => Kind::Float,
-            Self::String => Kind::String,
+            Self::String | Self::Number => Kind::String,
             Self::List(_) | Self::Tags | Self::Checks => Kind::Slice,
             Self::Map(..) => Kind::Map,
             Self::Struct(_) | Self::Time | Self::Reflect => Kind::Struct,
@@ -178,6 +180,7 @@ impl fmt::Display for Type {
         match self {
             Self::Any => f.write_str("interface {}"),
             Self::Reflect => f.write_str("reflect.Value"),
+            Self::Number => f.write_str("json.Number"),
             Self::Time => f.write_str("time.Time"),
             Self::Duration => f.write_str("time.Duration"),
             Self::List(element) => write!(f, "[]{element}"),

@@ -72,7 +72,7 @@ pub(super) fn without_must(name: &str) -> String {
 /// Converts a value to a string.
 fn text_of(value: &Value) -> Text {
     match value {
-        Value::Text(text) => text.clone(),
+        Value::Text(text) | Value::Number(text) => text.clone(),
         other => print::bytes(other).into(),
     }
 }
@@ -82,7 +82,7 @@ fn int_of(value: &Value) -> i64 {
     match value {
         Value::Bool(truth) => i64::from(*truth),
         Value::Float(number) => whole(*number),
-        Value::Text(text) => {
+        Value::Text(text) | Value::Number(text) => {
             let text = text.lossy();
             let digits = match text.split_once('.') {
                 Some((digits, zeros)) if zeros.bytes().all(|byte| byte == b'0') => digits,
@@ -103,7 +103,7 @@ fn float_from(value: &Value) -> f64 {
     match value {
         Value::Bool(truth) => f64::from(u8::from(*truth)),
         Value::Float(number) => *number,
-        Value::Text(text) => text.lossy().parse().unwrap_or_default(),
+        Value::Text(text) | Value::Number(text) => text.lossy().parse().unwrap_or_default(),
         other => other.as_int().map(float).or_else(|| other.as_uint().map(float_of)).unwrap_or_default(),
     }
 }
