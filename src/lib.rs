@@ -11,8 +11,8 @@ pub mod fuzz;
 pub use {
     corediscover_agent as agent, corediscover_bootstrap as bootstrap, corediscover_client as client,
     corediscover_fleet as fleet, corediscover_host as host, corediscover_host::hint,
-    corediscover_host::tasks, corediscover_provision as provision_server, corediscover_proxy as proxy,
-    corediscover_registrator as registrator, corediscover_resolver as resolved,
+    corediscover_host::tasks, corediscover_migrate as migrate, corediscover_provision as provision_server,
+    corediscover_proxy as proxy, corediscover_registrator as registrator, corediscover_resolver as resolved,
     corediscover_scheduler as scheduler, corediscover_template as render,
 };
 

@@ -45,6 +45,7 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "login",
     "logout",
     "maint",
+    "migrate",
     "monitor",
     "scheduler",
     "services",

@@ -44,6 +44,7 @@ mod login;
 mod maint;
 mod man;
 mod members;
+mod migrate;
 mod missing;
 mod monitor;
 mod operator;
@@ -215,6 +216,10 @@ enum Command {
     Validate(validate::Args),
     /// Save and restore snapshots of the cluster state.
     Snapshot(snapshot::Args),
+    /// Copy a running Consul cluster into this one.
+    ///
+    /// Example: `corediscover migrate --from http://10.0.0.1:8500 --dry-run`.
+    Migrate(migrate::Args),
     /// Manage servers, Raft and autopilot, and recover a cluster.
     Operator(operator::Args),
     /// Check this machine for common problems and suggest fixes.
@@ -333,6 +338,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Config(args) => config::run(args, output),
         Command::Validate(args) => validate::run(args, output),
         Command::Snapshot(args) => snapshot::run(args, output),
+        Command::Migrate(args) => migrate::run(args, output),
         Command::Operator(args) => operator::run(args, output),
         Command::Doctor(args) => doctor::run(*args, output),
         Command::Status(args) => status::run(args, output),

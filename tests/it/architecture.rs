@@ -12,6 +12,7 @@ const PURE: &[(&str, Option<&[&str]>)] = &[
     ("crates/model/src/", None),
     ("crates/fleet/src/doctor/", Some(&["doctor", "model"])),
     ("crates/fleet/src/model/", Some(&["doctor", "model"])),
+    ("crates/migrate/src/model/", Some(&["model"])),
     ("crates/provision/src/model/", Some(&["model"])),
     ("crates/proxy/src/model/", Some(&["model"])),
     ("crates/resolver/src/model/", Some(&["model"])),

@@ -51,6 +51,7 @@ mod locks;
 mod log;
 mod login;
 mod manual;
+mod migrate;
 mod odd_dns_servers;
 mod prepared_queries;
 mod provision;

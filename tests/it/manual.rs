@@ -5,12 +5,13 @@ use std::path::Path;
 use crate::docs::{shell_lines, sources};
 
 /// The pages in `docs/` whose examples must all be run by a test.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 11] = [
     "automation",
     "backup",
     "configuration",
     "fleet",
     "machines",
+    "migrate",
     "monitoring",
     "operate",
     "reboots",

@@ -2,6 +2,7 @@
 //! In every pair of values, corediscover comes first.
 
 mod failures;
+mod migration;
 mod requests;
 
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::table::{Better, Figure, Row};
 use super::{http, tools};
 
 /// The groups of rows that `--only` can select. Each starts its own clusters.
-const SECTIONS: [&str; 5] = ["dns", "health", "writes", "failures", "memory"];
+const SECTIONS: [&str; 6] = ["dns", "health", "writes", "failures", "memory", "migration"];
 const SERVERS: usize = 3;
 /// The position of the client agent with default settings.
 const CLIENT: usize = SERVERS;
@@ -41,6 +42,7 @@ pub(crate) async fn measure(place: &Sandbox, time: Duration, only: &[String]) ->
             "writes" => requests::measure_writes(place, time).await?,
             "failures" => failures::measure(place).await?,
             "memory" => memory(place).await?,
+            "migration" => vec![migration::measure(place).await?],
             _ => bail!("unknown section {section} in --only; expected one of {}", SECTIONS.join(", ")),
         });
     }

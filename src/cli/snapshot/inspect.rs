@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::{only, open};
+use crate::cli::migrate::report::left_out;
 use crate::cli::output::listed;
 use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::model::catalog::tables::acl::AclAuthMethods;
 use crate::model::catalog::{Catalog, KvQuery, KvRows, ServerQuery};
+use crate::model::import::{LeftOut, Report};
 use crate::model::snapshot_file::{self, Meta, SnapshotFile};
 
 /// Widths of the name and count columns.
@@ -52,6 +54,9 @@ struct SnapshotReport<'a> {
     offset: usize,
     #[serde(rename = "OffsetKV")]
     offset_keys: usize,
+    /// Only for Consul's snapshots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_out: Option<&'a [LeftOut]>,
 }
 
 pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -73,15 +78,18 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 
 fn shown(args: &Args, file: &SnapshotFile) -> Result<String, String> {
     let keys = if args.kvdetails { by_prefix(&file.catalog, args) } else { Vec::new() };
+    let consul = file.consul.as_ref();
     let inspected = SnapshotReport {
         meta: &file.meta,
-        stats: stats(&file.catalog, file.state.len()),
-        offset: file.state.len(),
+        stats: consul.map_or_else(|| stats(&file.catalog, file.state.len()), consul_stats),
+        offset: consul
+            .map_or(file.state.len(), |report| report.records.values().map(|stats| stats.bytes).sum()),
+        left_out: consul.map(|report| &report.left_out[..]),
         offset_keys: keys.iter().map(|stat| stat.sum).sum(),
         keys,
     };
     match args.format.as_str() {
-        "pretty" => Ok(pretty(&inspected)),
+        "pretty" => Ok(pretty(&inspected) + &consul.map(left_out).unwrap_or_default()),
         "json" => {
             json(&inspected).map_err(|error| format!("Error outputting enhanced snapshot data: {error}"))
         }
@@ -126,6 +134,17 @@ fn stats(catalog: &Catalog, total: usize) -> Vec<Stat> {
     let rest = Stat { name: "Other".to_owned(), sum: rest, count: 1 };
     let mut all: Vec<Stat> =
         [registered, keys, methods, rules, rest].into_iter().filter(|stat| stat.count > 0).collect();
+    all.sort_by_key(|stat| std::cmp::Reverse(stat.sum));
+    all
+}
+
+fn consul_stats(report: &Report) -> Vec<Stat> {
+    let all = report.records.iter().map(|(name, stats)| Stat {
+        name: name.clone(),
+        sum: stats.bytes,
+        count: stats.count,
+    });
+    let mut all: Vec<Stat> = all.collect();
     all.sort_by_key(|stat| std::cmp::Reverse(stat.sum));
     all
 }

@@ -8,9 +8,10 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::connection::{ConnectionArgs, accepted};
+use super::migrate::report::left_out;
 use super::{EXIT_FAILED, EXIT_FINE, Output, as_in_go, block_on};
 use crate::host::files::{MODE_PRIVATE, write_atomic};
-use crate::model::snapshot_file;
+use crate::model::snapshot_file::{self, SnapshotFile};
 
 /// Arguments of `snapshot`.
 #[derive(clap::Args)]
@@ -32,7 +33,7 @@ enum SnapshotCommand {
     Restore {
         #[command(flatten)]
         connection: ConnectionArgs,
-        /// Snapshot file to restore.
+        /// Snapshot file to restore, from corediscover or from Consul.
         file: Vec<String>,
     },
     /// Show a snapshot's metadata and size breakdown.
@@ -84,11 +85,19 @@ fn restore(connection: &ConnectionArgs, files: &[String], output: &mut Output) -
     };
     let client = connection.client()?;
     let query = connection.query();
-    let answer = block_on(async { Ok(client.restore_snapshot(&query, bytes).await) })?;
-    if accepted(answer, "Error restoring snapshot", output)?.is_none() {
+    let answer = block_on(async { Ok(client.restore_snapshot(&query, bytes.clone()).await) })?;
+    let Some(reply) = accepted(answer, "Error restoring snapshot", output)? else {
         return Ok(Ok(EXIT_FAILED));
-    }
+    };
     output.data("Restored snapshot\n")?;
+    if let Ok(Some(SnapshotFile { consul: Some(report), .. })) = snapshot_file::read_if_from_consul(&bytes) {
+        output.data(&left_out(&report))?;
+        if report.has_tokens && !reply.denies_by_default() {
+            output.note(
+                "warning: the snapshot has ACL tokens, but this cluster does not deny requests by default",
+            );
+        }
+    }
     Ok(Ok(EXIT_FINE))
 }
 

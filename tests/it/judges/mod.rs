@@ -10,6 +10,8 @@ mod prometheus;
 mod py_consul;
 mod traefik;
 mod vault;
+mod vault_migration;
+mod vault_templates;
 
 use std::path::Path;
 

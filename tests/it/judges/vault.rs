@@ -14,15 +14,15 @@ const PORT: u16 = 8200;
 const ACTIVE: &str = "active.vault.service.consul";
 const STANDBY: &str = "standby.vault.service.consul";
 
-struct Vault {
-    address: Ipv4Addr,
-    root_token: String,
+pub(super) struct Vault {
+    pub(super) address: Ipv4Addr,
+    pub(super) root_token: String,
     _daemon: Daemon,
 }
 
 impl Vault {
     /// Starts a sealed server that uses this Consul token.
-    fn start(token: &str) -> Self {
+    pub(super) fn start(token: &str) -> Self {
         let (dir, address) = (tempfile::tempdir().unwrap(), loopback());
         let settings = json!({
             "api_addr": format!("http://{address}:{PORT}"),
@@ -39,20 +39,20 @@ impl Vault {
     }
 
     /// Initialises and unseals the first server, and returns the keys.
-    fn initialise(&mut self) -> Value {
+    pub(super) fn initialise(&mut self) -> Value {
         let keys = self.write("sys/init", json!({ "secret_shares": 1, "secret_threshold": 1 }));
         self.unseal(&keys);
         self.await_active();
         keys
     }
 
-    fn unseal(&mut self, keys: &Value) {
+    pub(super) fn unseal(&mut self, keys: &Value) {
         assert_eq!(self.write("sys/unseal", json!({ "key": keys["keys"][0] }))["sealed"], false);
         keys["root_token"].as_str().unwrap().clone_into(&mut self.root_token);
     }
 
     #[track_caller]
-    fn await_active(&self) {
+    pub(super) fn await_active(&self) {
         eventually(TIMEOUT, "Vault is active", || {
             (self.send("GET", "sys/health", "")?.0 == 200).then_some(())
         });
@@ -73,12 +73,12 @@ impl Vault {
     }
 
     #[track_caller]
-    fn read(&self, path: &str) -> Value {
+    pub(super) fn read(&self, path: &str) -> Value {
         self.call("GET", path, "")
     }
 
     #[track_caller]
-    fn write(&self, path: &str, body: Value) -> Value {
+    pub(super) fn write(&self, path: &str, body: Value) -> Value {
         self.call("PUT", path, &body.to_string())
     }
 }
