@@ -35,12 +35,15 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("partition", PAID, PAID_ADVICE),
 ];
 
-/// Returns an explanatory error if the unknown subcommand is one of Consul's.
+/// Returns an explanatory error if the unknown subcommand is one of Consul's, or a shell in the container image.
 pub(super) fn reason(error: &clap::Error, args: &[String]) -> Option<anyhow::Error> {
     if error.kind() != ErrorKind::InvalidSubcommand {
         return None;
     }
     let given = args.get(1..)?;
+    if let Some(error) = super::entrypoint::missing_shell(given.first()?) {
+        return Some(error);
+    }
     let is_asked = |command: &str| {
         let words: Vec<&str> = command.split(' ').collect();
         given.len() >= words.len() && words.iter().zip(given).all(|(word, given)| word == given)

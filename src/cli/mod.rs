@@ -23,6 +23,7 @@ mod crash;
 mod debug;
 mod diff;
 mod doctor;
+mod entrypoint;
 mod event;
 mod exec;
 mod explain;
@@ -249,6 +250,7 @@ enum Command {
 /// Runs the command line `args`, whose first element is the binary's name.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     std::panic::set_hook(Box::new(crash::report));
+    let args = entrypoint::in_image(args);
     let is_consul = arguments::is_consul(&args);
     let mut output = if is_consul { Output::of_consul() } else { Output::standard() };
     // Switch user first, while the process has only one thread.

@@ -179,12 +179,23 @@ fn binary_is_statically_linked() {
         "bin/consul",
         "bin/consul-template",
         "bin/corediscover",
+        "bin/docker-entrypoint.sh",
         "bin/registrator",
         "config/",
         "config/agent.json",
+        "consul-template/",
+        "consul-template/config/",
         "data/",
+        "tmp/",
+        "usr/",
+        "usr/local/",
+        "usr/local/bin/",
+        "usr/local/bin/consul",
+        "usr/local/bin/consul-template",
+        "usr/local/bin/docker-entrypoint.sh",
     ];
-    assert_eq!(own, [&wanted[..], &["tmp/"]].concat(), "the image must contain exactly these files");
+    assert_eq!(own, wanted, "the image must contain exactly these files");
+    assert!(listed.lines().any(|path| path == "etc/ssl/certs/ca-certificates.crt"), "{listed}");
 }
 
 #[test]
@@ -201,6 +212,22 @@ fn image_entry_points_and_commands_work() {
     assert!(errors.contains("Missing required argument for registry URI."), "{errors}");
     let (code, _, errors) = run(&[], &["-server", "-bootstrap", "-bootstrap-expect", "3"]);
     assert_eq!(code, Some(2), "{errors}");
+}
+
+#[test]
+fn common_mistakes_in_compose_files_get_a_hint() {
+    for (arguments, hint) in [
+        (
+            &["/bin/sh", "-c", "consul agent -dev"][..],
+            "copy /bin/corediscover into an image that has a shell",
+        ),
+        (&["-internal", "consul:8500"], "use consul://host:port"),
+        (&["agent", "-dev"], "use a JSON object with Consul's configuration keys"),
+    ] {
+        let (code, _, errors) = run(&["--network=none", "--env=CONSUL_LOCAL_CONFIG=ui = true"], arguments);
+        assert_ne!(code, Some(0), "{errors}");
+        assert!(errors.trim_end().ends_with(hint), "{errors}");
+    }
 }
 
 #[test]

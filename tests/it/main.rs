@@ -43,6 +43,7 @@ mod http;
 mod http_rules;
 mod https;
 mod image;
+mod image_compose;
 mod judges;
 mod lifecycle;
 mod linearizability;

@@ -62,6 +62,10 @@ impl std::str::FromStr for RegistryUri {
             }
         };
         match scheme {
+            // In `consul:8500`, `consul` is the name of a host.
+            "consul" | "etcd" if rest.parse::<u16>().is_ok() => {
+                Err(RegistryUriError::NoScheme(text.to_owned()))
+            }
             "consul" => agent().map(Self::Consul),
             "consul-tls" => agent().map(Self::ConsulTls),
             "consul-unix" => Ok(Self::Consul(format!("unix:{rest}"))),
@@ -162,6 +166,8 @@ mod tests {
     #[test]
     fn rejects_other_uris_with_gliderlabs_registrator_messages() {
         check("10.0.0.1", "bad adapter uri: 10.0.0.1");
+        check("consul:8500", "bad adapter uri: consul:8500");
+        check("etcd:2379", "bad adapter uri: etcd:2379");
         check("redis://a", "unrecognized adapter: redis://a");
     }
 }
