@@ -71,8 +71,10 @@ build: build-tools
 
 # Runs test-unit, test-simulations, test-it and test-cluster. Each also runs alone.
 # All but test-simulations take a filter: make test-it ARGS=dns
+# FIRST names other targets, which run before the tests while the release is being built.
+FIRST :=
 test:
-	@tests/run
+	@tests/run $(FIRST)
 
 TEST := cargo test --locked --no-fail-fast
 # Runs tests as root, against the static release binary.
@@ -104,6 +106,12 @@ test-clients: $(CLIENTS_INSTALLED)
 $(CLIENTS_INSTALLED):
 	$(call conda,$(CLIENTS))
 
+# The source in migration tests, and the peer in `make bench`. It is from 2020; CONSUL=PATH measures another binary.
+CONSUL_VERSION := 1.7.3
+CONSUL_INSTALLED := target/consul/consul-$(CONSUL_VERSION)
+$(CONSUL_INSTALLED):
+	$(call conda,consul=$(CONSUL_VERSION))
+
 # Tests the release binary with real etcd, Docker and DNS clients. The tests mostly wait, so there are more threads than cores.
 test-it: test-tools image $(PY_CONSUL)
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(ARGS)
@@ -117,7 +125,7 @@ test-matrix:
 	@$(MAKE) --no-print-directory --keep-going test-matrix-it test-haproxy test-systems test-matrix-upgrade
 
 # Tests clients from conda-forge, and the aarch64 binary under qemu-user.
-test-matrix-it: test-tools test-clients image
+test-matrix-it: test-tools test-clients $(CONSUL_INSTALLED) image
 	@$(MAKE) --no-print-directory release ARCH=aarch64
 	$(PROGRAM_TEST) --test it -- --ignored $(ARGS)
 
@@ -223,6 +231,7 @@ release: build-tools $(if $(CROSS),cross-tools)
 	@# An unchanged binary is not replaced, because running tests may be executing it.
 	cmp --silent $(BUILT)/corediscover $(RELEASE) || install -D $(BUILT)/corediscover $(RELEASE)
 
+PUBLIC_AUTHORITIES := /usr/share/ca-certificates/mozilla
 image: release
 	@command -v docker >/dev/null || { echo 'error: docker is missing' >&2; echo 'hint: apt-get install docker.io' >&2; exit 1; }
 	rm -rf target/image
@@ -231,6 +240,13 @@ image: release
 	ln -s corediscover target/image/root/bin/consul
 	ln -s corediscover target/image/root/bin/registrator
 	ln -s corediscover target/image/root/bin/consul-template
+	ln -s corediscover target/image/root/bin/docker-entrypoint.sh
+	chmod 1777 target/image/root/tmp
+	mkdir -p target/image/root/usr/local/bin target/image/root/consul-template/config target/image/root/etc/ssl/certs
+	@# This machine's own bundle may contain private authorities.
+	$(call need,$(PUBLIC_AUTHORITIES):ca-certificates)
+	awk 1 $(PUBLIC_AUTHORITIES)/*.crt >target/image/root/etc/ssl/certs/ca-certificates.crt
+	ln -s /bin/docker-entrypoint.sh /bin/consul /bin/consul-template target/image/root/usr/local/bin/
 	cp units/image/agent.json target/image/root/config/
 	cp units/image/Dockerfile target/image/
 	$(SUDO) docker build --quiet --platform linux/$(DEBIAN_ARCH) --tag $(IMAGE) target/image
@@ -264,12 +280,7 @@ screenshot: build
 	$(call need,chromium:chromium curl:curl fc-list:fontconfig /usr/share/fonts/truetype/dejavu:fonts-dejavu-core)
 	docs/screenshot target/debug/corediscover docs/web-ui.png
 
-# The peer of the part `consul`. conda-forge's release is from 2020; CONSUL=PATH measures another binary.
-CONSUL_VERSION := 1.7.3
-CONSUL_INSTALLED := target/consul/consul-$(CONSUL_VERSION)
-$(CONSUL_INSTALLED):
-	$(call conda,consul=$(CONSUL_VERSION))
-# Only a run of that part needs micromamba. All parts run if ARGS has nothing but options and numbers.
+# Only the part `consul` needs micromamba. All parts run if ARGS has nothing but options and numbers.
 BENCH_PARTS := $(filter-out --% $(addsuffix %,0 1 2 3 4 5 6 7 8 9),$(ARGS))
 BENCH_CONSUL := $(if $(CONSUL),,$(if $(filter consul,$(or $(BENCH_PARTS),consul)),$(CONSUL_INSTALLED)))
 
