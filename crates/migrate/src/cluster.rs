@@ -59,7 +59,11 @@ impl Cluster {
     /// Turns a failed request into an error that names the cluster and the flag to correct.
     pub(crate) fn accepted(&self, action: &str, reply: Result<Reply, ClientError>) -> anyhow::Result<Reply> {
         let [address, token, tls] = match self.side {
-            Side::Consul => ["--from", "--from-token-file", "--from-ca-file and --from-client-cert"],
+            Side::Consul => [
+                "--from",
+                "--from-token-file",
+                "--from-ca-file, --from-client-cert, and that the port serves HTTPS",
+            ],
             Side::New => {
                 ["-http-addr", "-token-file, or use sudo on a secured machine", "-ca-file and -client-cert"]
             }

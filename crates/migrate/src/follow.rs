@@ -14,6 +14,8 @@ use crate::model::{Kind, Problem, Step};
 use crate::state_file::StateFile;
 
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How often items that were not copied are tried again. Consul's indexes do not show a fix in the new cluster.
+const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// Snapshots are work for both leaders, so a round is followed by a delay of this many times its duration.
 const REST_FACTOR: u32 = 5;
 /// Routes whose index rises with every change to one of the copied tables.
@@ -46,6 +48,7 @@ pub async fn follow(
         external,
         indexes: vec![None; INDEXED.len()],
         is_due: true,
+        copied_at: Instant::now(),
     };
     let (left, ()) = tokio::join!(mirroring::run(&migration.consul, &migration.ours, sender), follower.run());
     if left > 1 {
@@ -68,6 +71,7 @@ struct Follower<'a> {
     indexes: Vec<Option<u64>>,
     /// Whether a round must copy even if it finds no further change.
     is_due: bool,
+    copied_at: Instant,
 }
 
 impl Follower<'_> {
@@ -100,6 +104,7 @@ impl Follower<'_> {
         // A server that is shutting down responds without indexes, which is not a change of its data.
         let has_changed = has_new_nodes || indexes.iter().zip(&self.indexes).any(|(new, old)| new > old);
         self.is_due |= has_new_nodes || indexes != self.indexes;
+        self.is_due |= !self.problems.is_empty() && self.copied_at.elapsed() >= RETRY_INTERVAL;
         if self.is_due && result.is_ok() {
             result = self.copy().await;
         }
@@ -162,6 +167,7 @@ impl Follower<'_> {
             tracing::warn!("{label} was not copied: {reason}");
         }
         self.problems = problems;
+        self.copied_at = Instant::now();
         Ok(())
     }
 }

@@ -146,7 +146,7 @@ pub async fn hold(consul: &Cluster, ours: &Cluster, machine: &str) -> anyhow::Re
     let not_mirrored = || {
         fault(
             format!("{machine:?} is not being mirrored to {destination}"),
-            "start `corediscover migrate --follow` first, and leave it running",
+            "start `corediscover migrate --follow` first, and leave it running. If it is running, check its log",
         )
     };
     there.mirror_of(machine, destination.other()).ok_or_else(not_mirrored)?;

@@ -41,7 +41,7 @@ pub(crate) struct Args {
     /// Server name to expect in Consul's certificate, such as `server.dc1.consul`.
     #[arg(long, value_name = "NAME")]
     from_tls_server_name: Option<String>,
-    /// Report what would be copied and what has no equivalent, and write nothing.
+    /// Report what would be copied and what has no equivalent, and write nothing. With --follow, list every pending item.
     #[arg(long, conflicts_with_all = ["hold", "finish"])]
     dry_run: bool,
     /// Replace items that have a different version in the new cluster.

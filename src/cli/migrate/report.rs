@@ -53,7 +53,7 @@ pub(super) fn dry_run(Plan { steps, problems, .. }: &Plan, lists_all: bool) -> S
     };
     list("To write:", labels(false), limit)
         + &list("To delete:", labels(true), limit)
-        + &not_copied(problems, limit)
+        + &not_copied(problems, usize::MAX)
 }
 
 /// Returns nothing if there are no names.

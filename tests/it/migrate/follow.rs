@@ -80,6 +80,27 @@ fn restarted_follower_copies_deletions_and_keeps_changes_of_the_new_cluster() {
 }
 
 #[test]
+fn conflicts_are_all_listed_and_copied_once_they_are_resolved_in_the_new_cluster() {
+    let (old, new) = (server("old", &[]), server("new", &[]));
+    let copy = format!("corediscover migrate --from {} --from-token-file consul.token", old.address);
+    let _following = start_following(&new, &format!("{copy} --follow"));
+    for machine in [&new, &old] {
+        run(
+            machine,
+            &format!("for key in $(seq 10 40); do corediscover kv put $key {}; done", machine.name),
+            0,
+        );
+    }
+    let last = r#"KV entry "40""#;
+    eventually(TIMEOUT, "the conflict is logged", || follow_log(&new).contains(last).then_some(()));
+    assert_contains(&run(&new, &format!("{copy} --dry-run"), 1), &[last]);
+
+    run(&new, "corediscover kv delete 40", 0);
+    eventually(TIMEOUT, "the key is copied", || read(&new, "kv/40"));
+    assert_eq!(run(&new, "corediscover kv get 40", 0), "old\n");
+}
+
+#[test]
 fn token_that_either_cluster_revokes_after_a_copy_stays_revoked_despite_an_edit() {
     let (old, new) = (server("old", &[]), server("new", &[]));
     let copy = format!("corediscover migrate --from {} --from-token-file consul.token", old.address);

@@ -175,7 +175,9 @@ impl Plan {
                 baseline.set(id, if is_left_out { agreed } else { digest });
                 continue;
             };
-            if id.0 == Kind::Token && id.1 != ANONYMOUS && old.is_some() && agreed.is_none() {
+            // The anonymous token cannot be revoked. It would lose its rules instead, including those that deny.
+            let is_revocable = id.0 == Kind::Token && id.1 != ANONYMOUS;
+            if is_revocable && old.is_some() && agreed.is_none() {
                 baseline.set(id, Some(NEVER_AGREED));
             }
             if digest == agreed && options.follow {
@@ -188,16 +190,16 @@ impl Plan {
                 (_, Some(Item::Kv(entry))) if entry.session.is_some() => Err(
                     "a session in the new cluster holds its lock; stop the program in one of the clusters",
                 ),
-                // A revocation on either side takes precedence over any edit. The anonymous token cannot be revoked,
-                // and would lose its `deny` rules instead.
-                (None, Some(Item::Token(_))) if !(is_left_out && id.1 == ANONYMOUS) => Ok(()),
+                // A revocation on either side takes precedence over any edit.
+                (None, _) if is_revocable => Ok(()),
                 // Tokens of the new cluster may depend on the `deny` rules of a policy or role.
                 _ if is_left_out => {
                     Err("Consul's version is left out, so the earlier copy stays; correct it in Consul")
                 }
-                (Some(Item::Token(_)), None) if agreed.is_some() => {
-                    Err("it was revoked in the new cluster; revoke it in Consul too")
-                }
+                (_, None) if is_revocable && agreed.is_some() => Err(
+                    "it was revoked in the new cluster; revoke it in Consul too. If a snapshot restore removed it, \
+                         delete the state file (--state) instead",
+                ),
                 (Some(Item::Token(new)), Some(Item::Token(old)))
                     if new.secret_id != old.secret_id && old_digest != agreed =>
                 {
