@@ -107,7 +107,7 @@ impl Agent {
     /// # Errors
     /// If a socket is in use, the data directory cannot be used, or a service in the configuration is invalid.
     pub async fn start(settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Self> {
-        Box::pin(startup::start::start(settings, how, source)).await
+        startup::start::start(settings, how, source).await
     }
 
     /// The agent's state, updated on each change.

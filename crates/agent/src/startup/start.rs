@@ -7,6 +7,7 @@ use corediscover_host::descriptors;
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Tasks;
+use futures_util::future::BoxFuture;
 
 use super::assembly::{self, Sockets};
 use super::{consul_data, reload};
@@ -34,7 +35,18 @@ struct Bound {
 }
 
 /// See [`Agent::start`].
-pub(crate) async fn start(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Agent> {
+///
+/// The body of an `async fn` is compiled in each crate that awaits it, and this one reaches nearly all of the agent.
+/// Behind a trait object it is compiled once, with this crate's optimisation level.
+pub(crate) fn start(
+    settings: Settings,
+    how: Birth,
+    source: Arc<Source>,
+) -> BoxFuture<'static, anyhow::Result<Agent>> {
+    Box::pin(build(settings, how, source))
+}
+
+async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyhow::Result<Agent> {
     settings.log_notes();
     if let Some(reason) = &settings.advertise_reason {
         tracing::info!("advertising the address {}: {reason}", settings.advertise);
