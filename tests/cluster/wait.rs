@@ -10,7 +10,7 @@ pub(crate) use polling::{TIMEOUT, tell_failures_at_once};
 /// Minimum delay between two probes.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay between two probes.
-const DELAY_MAX: Duration = Duration::from_millis(500);
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Polls `probe` until it returns a value; panics with `what` after `deadline`.
 ///

@@ -8,17 +8,19 @@ use std::time::{Duration, Instant};
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(2);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval grows to this during a long wait, because many probes start a process.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// Polls `probe` until it returns a value; panics with `what` after `deadline`.
 #[track_caller]
 pub(crate) fn eventually<T>(deadline: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + deadline;
+    let begin = Instant::now();
     loop {
         if let Some(value) = probe() {
             return value;
         }
-        assert!(Instant::now() < end, "not within {deadline:?}: {what}");
-        std::thread::park_timeout(POLL_INTERVAL);
+        assert!(begin.elapsed() < deadline, "not within {deadline:?}: {what}");
+        std::thread::park_timeout((begin.elapsed() / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX));
     }
 }
 
