@@ -71,10 +71,11 @@ build: build-tools
 
 # Runs test-unit, test-simulations, test-it and test-cluster. Each also runs alone.
 # All but test-simulations take a filter: make test-it ARGS=dns
-# FIRST names other targets, which run before the tests while the release is being built.
+# FIRST and LATER name other targets, which run beside the release build and beside the simulations.
 FIRST :=
+LATER :=
 test:
-	@tests/run $(FIRST)
+	@tests/run '$(FIRST)' '$(LATER)'
 
 TEST := cargo test --locked --no-fail-fast
 # Runs tests as root, against the static release binary.
