@@ -136,20 +136,20 @@ fn copy_of_a_policy_stays_if_its_new_version_is_left_out() {
     }
 }
 
-fn with_anonymous_access_to(service: &str) -> Catalog {
+fn with_anonymous_access_to(service: Option<&str>) -> Catalog {
     let mut token =
         Token { accessor_id: ANONYMOUS.into(), secret_id: "anonymous".into(), ..Token::default() };
     token
         .grants
         .service_identities
-        .push(ServiceIdentity { service_name: service.into(), datacenters: Vec::new() });
+        .extend(service.map(|name| ServiceIdentity { service_name: name.into(), datacenters: Vec::new() }));
     let command = AclTokenCommand::Configured { token: Box::new(token), manages: false };
     catalog_with(TableCommand::AclTokens(command))
 }
 
 #[test]
 fn anonymous_token_that_the_new_cluster_has_changed_is_replaced_only_on_request() {
-    let ([copied, edited], cleared) = (["web", "db"].map(with_anonymous_access_to), Catalog::default());
+    let [copied, edited, cleared] = [Some("web"), Some("db"), None].map(with_anonymous_access_to);
     for (consul, ours) in [(&cleared, &edited), (&copied, &cleared)] {
         for (overwrite, writes) in [(false, 0), (true, 1)] {
             let (mut baseline, options) = (Baseline::default(), Options { overwrite, ..Options::default() });
@@ -162,7 +162,7 @@ fn anonymous_token_that_the_new_cluster_has_changed_is_replaced_only_on_request(
 
 #[test]
 fn anonymous_token_keeps_its_permissions_if_its_new_version_is_left_out() {
-    let copied = with_anonymous_access_to("web");
+    let copied = with_anonymous_access_to(Some("web"));
     for (left_out, resets) in [(Some(ANONYMOUS), 0), (None, 1)] {
         let plan = last_plan(&[(&copied, None, &copied), (&Catalog::default(), left_out, &copied)]);
         assert_eq!((plan.steps.len(), plan.problems.len()), (resets, 1 - resets));
