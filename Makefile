@@ -17,7 +17,7 @@ RELEASE := target/$(TRIPLE)/release/corediscover
 # A cross-compiled package or image does not replace the native one.
 DEB_DIR := $(if $(CROSS),target/$(TRIPLE)/debian,target/debian)
 IMAGE   := corediscover:latest$(if $(CROSS),-$(DEBIAN_ARCH))
-# The Cargo profile of $(RELEASE). `release` leaves out link-time optimisation, and is much quicker after an edit.
+# The Cargo profile of $(RELEASE). `release` optimises less, and builds much faster.
 PROFILE ?= dist
 # A blank machine in a container, for tests/cluster and Vagrant's docker provider.
 NODE_IMAGE := corediscover-node

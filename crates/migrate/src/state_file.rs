@@ -1,4 +1,4 @@
-//! The file that records what a migration has copied, so that later runs can tell which cluster has deleted an item.
+//! The file that records what a migration has copied, so that later runs can detect which cluster has deleted an item.
 
 use std::path::{Path, PathBuf};
 
