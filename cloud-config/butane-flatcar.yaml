@@ -22,6 +22,7 @@ systemd:
         KillMode=mixed
         RestartKillSignal=SIGINT
         Environment=COREDISCOVER_SKIP_LEAVE_ON_INTERRUPT=true
+        Environment=COREDISCOVER_WAN_CLOSED=true
         ExecStart=/opt/bin/corediscover bootstrap \
           --etcd http://127.0.0.1:2379 \
           --machine-id-file /etc/machine-id \

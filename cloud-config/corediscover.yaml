@@ -60,3 +60,11 @@ node: "hostname"
 # directives that every version supports. Before 246, the resolver can only forward to port 53. The default is 219 for
 # cloud-config and with fleet, otherwise 246.
 #oldest_systemd: 246
+
+# Federation with other datacenters, which need different names and the same cluster key. `retry_join_wan`: their servers, which
+# must be reachable on port 8302/tcp. `advertise_wan`: like `advertise`, for the address that other datacenters use.
+# `translate_wan_addrs`: whether lookups return that address for remote nodes. `primary_datacenter`: the owner of the ACL policies.
+#retry_join_wan: ["10.1.0.1", "10.1.0.2", "10.1.0.3"]
+#advertise_wan: "public"
+#translate_wan_addrs: true
+#primary_datacenter: "dc1"

@@ -43,6 +43,7 @@ coreos:
         TimeoutStartSec=0
         TimeoutStopSec=30
         KillMode=mixed
+        Environment=COREDISCOVER_WAN_CLOSED=true
         PermissionsStartOnly=yes
         ExecStartPre=/bin/sh -c 'id -u corediscover >/dev/null 2>&1 || \
           useradd --system --user-group --no-create-home --home-dir /var/lib/corediscover --shell /bin/false corediscover || \

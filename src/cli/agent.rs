@@ -7,6 +7,7 @@ use clap::ArgAction;
 
 use super::arguments::path_or_nothing;
 use super::consul_flags::ConsulFlags;
+use super::wan_flags::WanFlags;
 use super::{EXIT_FINE, Output, Usage, block_on, settings_file, signals};
 use crate::agent::config::{
     AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment,
@@ -186,6 +187,8 @@ pub(crate) struct Args {
     #[arg(long, hide = true)]
     ui_dir: Option<PathBuf>,
     #[command(flatten)]
+    wan: WanFlags,
+    #[command(flatten)]
     consuls: ConsulFlags,
     /// Stay in the cluster after SIGINT, which the systemd unit sends for a restart. The unit sets the variable,
     /// because an earlier release would reject the flag.
@@ -284,6 +287,7 @@ impl Args {
         // A container cannot unset a variable that its image sets, so an empty value means "unset".
         let dirs = self.config_dir.iter().filter(|dir| !dir.as_os_str().is_empty());
         let paths: Vec<PathBuf> = self.config_file.iter().chain(dirs).cloned().collect();
+        let wan = self.wan.clone();
         let read = || {
             let dialect = self.config_format.map(Dialect::from);
             let mut hcl = Fragment::default();
@@ -297,12 +301,13 @@ impl Args {
                 }
                 None => read_paths(&paths, dialect)?.merge(hcl),
             };
+            let merged = wan.merge_into(merged)?;
             let of_machine = self.settings.as_deref().map(settings_file::for_agent).transpose()?;
             let merged = merged.merge(self.fragment()?).merge(of_machine.unwrap_or_default()).merge(decided);
             let dns_on_port_53 = ConsulImage::is_active() && merged.port_dns.is_none();
             Ok(Settings { dns_on_port_53, ..Settings::check(merged, &crate::host::name()?)? })
         };
-        read().map_err(|error| advise_if_none(error, CONFIGURATION_ADVICE))
+        read().map_err(|error| advise_if_none(wan.explain(error), CONFIGURATION_ADVICE))
     }
 }
 

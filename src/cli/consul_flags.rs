@@ -10,26 +10,19 @@ use crate::hint::fault;
 
 /// Flags that take a value, with their configuration keys.
 const VALUES: &[(&str, &str)] = &[
-    ("advertise-wan", "advertise_addr_wan"),
     ("atlas", "atlas_infrastructure"),
     ("atlas-endpoint", "atlas_endpoint"),
     ("atlas-token", "atlas_token"),
     ("grpc-port", "ports.grpc"),
     ("grpc-tls-port", "ports.grpc_tls"),
-    ("join-wan", "start_join_wan"),
     ("primary-gateway", "primary_gateways"),
     ("protocol", "protocol"),
     ("raft-protocol", "raft_protocol"),
-    ("retry-interval-wan", "retry_interval_wan"),
-    ("retry-join-wan", "retry_join_wan"),
     ("retry-max", "retry_max"),
     ("retry-max-wan", "retry_max_wan"),
     ("segment", "segment"),
     ("serf-lan-allowed-cidrs", "serf_lan_allowed_cidrs"),
     ("serf-lan-bind", "serf_lan_bind"),
-    ("serf-wan-allowed-cidrs", "serf_wan_allowed_cidrs"),
-    ("serf-wan-bind", "serf_wan_bind"),
-    ("serf-wan-port", "ports.serf_wan"),
     ("ui-content-path", "ui_content_path"),
 ];
 /// Flags that need no value, with their configuration keys.
@@ -124,9 +117,9 @@ mod tests {
         let words = "these flags have no effect: -raft-protocol, -retry-max, -disable-host-node-id, -rejoin";
         assert_eq!(warned.as_deref(), Some(words));
         assert_eq!(diagnose("--grpc-port -1 --retry-max=0 --read-replica=false").unwrap(), None);
-        let refused = diagnose("--retry-join-wan 10.0.0.1").unwrap_err();
-        let words = "-retry-join-wan is not supported: clusters have a single datacenter\nhint: ";
-        assert!(refused.starts_with(words), "{refused}");
+        let refused = diagnose("--primary-gateway 10.0.0.1").unwrap_err();
+        let words = "-primary-gateway is not supported: ";
+        assert!(refused.starts_with(words) && refused.contains("\nhint: "), "{refused}");
     }
 
     #[test]

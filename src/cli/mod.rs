@@ -80,6 +80,8 @@ mod up;
 mod vagrant;
 mod validate;
 mod version;
+mod wan_args;
+mod wan_flags;
 mod watch;
 
 use std::ffi::OsString;

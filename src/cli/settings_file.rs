@@ -12,12 +12,13 @@ use crate::host::files::read_text;
 use crate::host::interfaces;
 use crate::model::provision::draft::Draft;
 use crate::model::provision::in_force::{FILE, InForce};
-use crate::model::provision::spec_file;
+use crate::model::provision::{spec_file, wan};
 
-/// Reads the file. Errors include file, line and column. If the path is empty, or is the standard path and
+/// Reads the file. Errors include file, line and column. If the path is empty, or is a standard path and
 /// does not exist, returns no settings, so that the flags apply.
 pub(super) fn read(path: &Path) -> anyhow::Result<Draft> {
-    let is_removed = || path == Path::new(FILE) && matches!(path.try_exists(), Ok(false));
+    let is_removed =
+        || [FILE, wan::FILE].map(Path::new).contains(&path) && matches!(path.try_exists(), Ok(false));
     if path.as_os_str().is_empty() || is_removed() {
         return Ok(Draft::default());
     }

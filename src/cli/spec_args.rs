@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 use super::spec_key::KeySource;
+use super::wan_args::WanArgs;
 use super::{EXIT_FINE, Output, Usage};
 use crate::hint::{WithHint as _, advise, fault};
 use crate::host::files::{self, MODE_PUBLIC};
@@ -19,6 +20,7 @@ use crate::model::provision::format::{Format, OutputFile};
 use crate::model::provision::render::RenderError;
 use crate::model::provision::spec::{AddressSource, DnsPort, Domain, NodeSource, Servers};
 use crate::model::provision::system::Systemd;
+use crate::model::provision::wan::FIREWALL_HINT;
 use crate::model::provision::{Spec, SpecError, spec_file};
 use crate::model::scheduler::signer::Signer;
 
@@ -57,8 +59,8 @@ pub(super) struct SpecArgs {
     /// the units get their tokens automatically.
     #[arg(long)]
     secure: bool,
-    /// File on this machine with the cluster key for --secure [default: corediscover.key beside the spec file or in
-    /// the current directory, which is created if it is missing].
+    /// File on this machine with the cluster key for --secure or --retry-join-wan [default for --secure alone:
+    /// corediscover.key beside the spec file or in the current directory, which is created if it is missing].
     #[arg(long, value_name = "FILE", conflicts_with_all = ["encrypt_file", "print_spec"])]
     key_file: Option<PathBuf>,
     /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
@@ -102,6 +104,8 @@ pub(super) struct SpecArgs {
     /// versions support; below 246, DNS uses port 53 [default: 219 for cloud-config and fleet, else 246].
     #[arg(long, value_name = "VERSION")]
     oldest_systemd: Option<Systemd>,
+    #[command(flatten)]
+    wan: WanArgs,
     /// Read these settings from a file in the format of --print-spec; flags take precedence.
     #[arg(long, value_name = "FILE")]
     spec_file: Option<PathBuf>,
@@ -159,6 +163,18 @@ impl SpecArgs {
             output.data(&spec_file::print(&spec, format)?)?;
             return Ok(Request::Done);
         }
+        if spec.wan.federates() {
+            // The default key file belongs to one cluster, so it would differ between the datacenters.
+            if spec.needs_key() && matches!(key_source, KeySource::Default(_)) {
+                let error = fault(
+                    "all federated datacenters need the same cluster key",
+                    "pass it with --key-file FILE, or name its path on the machines with --encrypt-file. `sudo \
+                     corediscover keyring -print` prints the key of a running cluster, and `corediscover keygen` a new one",
+                );
+                return Err(error.context(Usage("--retry-join-wan needs a key")));
+            }
+            output.note(&format!("note: {FIREWALL_HINT}"));
+        }
         if spec.needs_key() {
             if let Some(path) = tree.and_then(|tree| key_source.within(tree)) {
                 return Err(fault(
@@ -173,7 +189,7 @@ impl SpecArgs {
         } else if matches!(key_source, KeySource::Given(_)) {
             let error = fault(
                 "the key would not be used",
-                "add --secure; with `encrypt_file` or etcd credentials, omit --key-file, because the machines get their key from there",
+                "add --secure or --retry-join-wan; with `encrypt_file` or etcd credentials, omit --key-file, because the machines get their key from there",
             );
             return Err(error.context(Usage("--key-file does not apply to these settings")));
         }
@@ -195,6 +211,14 @@ impl SpecArgs {
         let (explains, has_key) = (self.explain, self.key_file.is_some());
         let (flags, file) = self.drafts(Draft::default())?;
         let draft = flags.over(file);
+        if draft.wan.federates() && draft.encrypt_file.is_none() {
+            let error = fault(
+                "federation needs a shared cluster key, which serve-provision would give to anybody who can reach it",
+                "put the key into the machines' image and name it with --encrypt-file, or generate the user-data with \
+                 `cloud-init --key-file FILE`",
+            );
+            return Err(error.context(Usage("these settings cannot be served")));
+        }
         if has_key || draft.clone().into_spec(Format::CloudInit).is_ok_and(|spec| spec.needs_key()) {
             let error = fault(SpecError::KeyNotServed, "see `corediscover serve-provision --help`");
             return Err(error.context(Usage("these settings cannot be served")));
@@ -228,6 +252,7 @@ impl SpecArgs {
             dns_port: self.dns_port,
             client: self.client,
             systemd: self.oldest_systemd,
+            wan: self.wan.into(),
             ..more
         };
         Ok((flags, file))

@@ -1,4 +1,4 @@
-//! Finds or generates the cluster key for `--secure`.
+//! Finds or generates the cluster key for `--secure` and for federation.
 //!
 //! The key is kept in a file on the operator's machine, so that all documents for one cluster get the same key.
 
@@ -92,6 +92,11 @@ pub(super) fn refuse_other_key(path: &Path, key: &ClusterKey) -> anyhow::Result<
     ))
 }
 
+/// Reads the file of `--key-file`.
+pub(super) fn read_given(path: &Path) -> anyhow::Result<ClusterKey> {
+    read(path).with_context(|| format!("cannot use {} for the cluster key", path.display())).hint(ADVICE)
+}
+
 fn read(path: &Path) -> anyhow::Result<ClusterKey> {
     parse(&read_at_most(path, FILE_BYTES_MAX)?.context("the file does not exist")?)
 }
@@ -101,7 +106,7 @@ fn parse(bytes: &[u8]) -> anyhow::Result<ClusterKey> {
 }
 
 /// Also returns whether the key is new.
-fn read_or_create(path: &Path) -> anyhow::Result<(ClusterKey, bool)> {
+pub(super) fn read_or_create(path: &Path) -> anyhow::Result<(ClusterKey, bool)> {
     let mut options = OpenOptions::new();
     options.read(true).append(true).create(true).mode(MODE_PRIVATE).custom_flags(nix::libc::O_NOFOLLOW);
     // An existing key may be in a read-only file.

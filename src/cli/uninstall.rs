@@ -29,6 +29,7 @@ use crate::model::provision::binary::{BINARY_PATH, LINK_PATH};
 use crate::model::provision::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READING_UNITS, VARIABLE};
 use crate::model::provision::scheduler::SCHEDULER;
 use crate::model::provision::units::{AGENT, KNOWN, REGISTRATOR};
+use crate::model::provision::wan;
 use crate::model::resolved::LINK_ADDRESS;
 use crate::model::scheduler::{MACHINE_PATH, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use crate::resolved::withdraw;
@@ -313,6 +314,10 @@ fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
     let dirs: Vec<PathBuf> =
         READING_UNITS.iter().map(|unit| Path::new(UNITS).join(format!("{unit}.d"))).collect();
     remove(Path::new(NEW_FILE), output)?;
+    if dirs.iter().any(|dir| dir.join(wan::DROP_IN).exists()) {
+        remove(Path::new(wan::NEW_FILE), output)?;
+        remove(Path::new(wan::FILE), output)?;
+    }
     // If no drop-in refers to the file, it belongs to the user.
     if dirs.iter().any(|dir| dir.join(DROP_IN).exists()) {
         remove(Path::new(FILE), output)?;
@@ -321,6 +326,7 @@ fn remove_settings(output: &mut Output) -> anyhow::Result<()> {
     }
     for dir in dirs {
         remove(&dir.join(DROP_IN), output)?;
+        remove(&dir.join(wan::DROP_IN), output)?;
         // This fails if the directory still contains the user's files, which are kept.
         drop(std::fs::remove_dir(dir));
     }

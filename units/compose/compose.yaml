@@ -28,6 +28,8 @@ services:
       - "8600"
       - "-client"
       - "127.0.0.1"
+    environment:
+      COREDISCOVER_WAN_CLOSED: "true"
     volumes:
       - "corediscover:/data"
       - "/etc/machine-id:/etc/machine-id:ro"

@@ -28,6 +28,7 @@ mod terminal;
 mod transport;
 pub mod units;
 pub mod up;
+mod wan;
 
 use std::net::IpAddr;
 

@@ -15,7 +15,7 @@ pub(super) const MODE: &str = "0644";
 /// Moves the settings file $1 to $2, restarts the units in the remaining arguments, and then restarts those
 /// in $3 without waiting. This is a single command so that a broken connection cannot leave new settings that
 /// the agent does not use, in which case the next run would find nothing to change.
-const CHANGE_SCRIPT: &str = r#"mv -f -- "$1" "$2" || exit 1
+pub(super) const CHANGE_SCRIPT: &str = r#"mv -f -- "$1" "$2" || exit 1
 sync -- "${2%/*}"
 later=$3
 shift 3

@@ -110,6 +110,9 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
             let advice = match *name {
                 "servers" => "run `corediscover operator servers set N` on one of the machines instead",
                 "secure" => "run `corediscover fleet secure` instead, with --undo to turn secure mode off",
+                "retry_join_wan" | "advertise_wan" | "translate_wan_addrs" | "primary_datacenter" => {
+                    "pass it as a flag to `corediscover fleet up`, or change it in the machines' user-data"
+                }
                 "datacenter" => "a different datacenter needs a separate cluster on other machines",
                 _ => "it only applies at provisioning time: change it in the user-data of new machines",
             };

@@ -11,6 +11,7 @@ use crate::hint::{WithHint as _, fault};
 use crate::model::architecture::Architecture;
 use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::tokens::TOKENS;
+use crate::model::provision::wan;
 
 /// A setting name that is searched for in a binary to detect whether it supports cluster keys.
 const KEY_SETTING: &str = "encrypt_file";
@@ -25,14 +26,15 @@ pub(super) struct Binary {
     pub(super) reads_file: bool,
     pub(super) supports_keys: bool,
     pub(super) supports_secure: bool,
+    pub(super) supports_wan: bool,
 }
 
 impl Binary {
     fn new(content: Vec<u8>, named: Option<PathBuf>) -> Self {
         let mentions = |name: &str| content.windows(name.len()).any(|bytes| bytes == name.as_bytes());
         let (reads_file, supports_keys) = (mentions(VARIABLE), mentions(KEY_SETTING));
-        let supports_secure = mentions(TOKENS);
-        Self { content, named, reads_file, supports_keys, supports_secure }
+        let (supports_secure, supports_wan) = (mentions(TOKENS), mentions(wan::VARIABLE));
+        Self { content, named, reads_file, supports_keys, supports_secure, supports_wan }
     }
 }
 

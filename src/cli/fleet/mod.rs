@@ -4,6 +4,7 @@ mod apply;
 mod binaries;
 mod doctor;
 mod down;
+mod federation;
 mod formed;
 mod last_copy;
 mod list;

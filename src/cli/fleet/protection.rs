@@ -6,6 +6,10 @@ use crate::model::acl::SecurityMode;
 use crate::model::fleet::formation::{Facts, Plan, security_mode};
 use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
 
+/// The hint for a running cluster that has no key.
+pub(super) const ADD_KEY: &str =
+    "first give the cluster a key (\"Giving a running cluster a key\" in docs/security.md)";
+
 /// The protection that new machines get.
 pub(super) struct Protection {
     pub(super) mode: SecurityMode,
@@ -93,4 +97,26 @@ pub(super) fn cluster_key(
         None if is_new && wants_key => Some(new_key()?),
         None => None,
     })
+}
+
+/// Returns the key for new machines, given the result of [`cluster_key`] and the key from `--key-file`.
+pub(super) fn with_given_key(
+    plan: &Plan,
+    found: Option<ClusterKey>,
+    given: Option<ClusterKey>,
+) -> anyhow::Result<Option<ClusterKey>> {
+    let is_new = plan.parts.iter().all(|part| part.becomes.is_some());
+    match (found, given) {
+        (found, None) => Ok(found),
+        (Some(found), Some(given)) if is_new || found == given => Ok(Some(given)),
+        (Some(_), Some(_)) => Err(fault(
+            "nothing was changed: this cluster already exists, and its key differs from the one in --key-file",
+            "omit --key-file, or change the key without downtime: copy the file to a member, and run `corediscover \
+             keyring -install @FILE` and `corediscover keyring -use @FILE` there as root",
+        )),
+        (None, Some(_)) => Err(fault(
+            "nothing was changed: --key-file does not apply, because this cluster does not use a key",
+            if is_new { "pass release 0.2 or later with --binary" } else { ADD_KEY },
+        )),
+    }
 }

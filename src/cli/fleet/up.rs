@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use super::Fleet;
 use super::binaries::{Binaries, Binary};
+use super::federation::Federation;
 use super::formed::{tell_members, until_formed, until_units_have_tokens, until_units_run};
 use super::machines::{MachineArgs, SelectedMachines, time};
-use super::protection::{Protection, cluster_key};
+use super::protection::{Protection, cluster_key, with_given_key};
 use super::scheduled::setup;
-use crate::cli::{EXIT_FAILED, Output};
+use crate::cli::wan_args::WanArgs;
+use crate::cli::{EXIT_FAILED, Output, spec_key};
 use crate::fleet::Machine;
 use crate::fleet::cluster_key::KEY_FILE;
 use crate::fleet::up::{InstallReport, Units};
@@ -37,6 +39,9 @@ use crate::model::provision::units::{
 };
 use crate::model::version::VERSION;
 use anyhow::ensure;
+
+/// The summary for a machine that already has its binary and units.
+const UNCHANGED: &str = "nothing to change";
 
 /// Arguments of `up`.
 #[derive(clap::Args)]
@@ -72,6 +77,12 @@ pub(super) struct Args {
     /// Do not encrypt a new cluster: anyone who can reach its ports can change everything.
     #[arg(long)]
     no_encrypt: bool,
+    /// File on this machine with the key for a new cluster, such as the key of another datacenter [default: a
+    /// generated key].
+    #[arg(long, value_name = "FILE", conflicts_with = "no_encrypt")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    wan: WanArgs,
     /// Secure a new cluster: without an ACL token, programs can only look up services and nodes. Machines that are
     /// added later are secured without this flag.
     #[arg(long, conflicts_with = "no_encrypt")]
@@ -87,6 +98,7 @@ pub(super) struct Args {
 
 pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let wait = time("--wait", &args.wait, "invalid value of --wait")?;
+    let given_key = args.key_file.as_deref().map(spec_key::read_given).transpose()?;
     let binaries = Binaries::read(&args.binary)?;
     let targets = machines.or_hosts("up", &args.hosts)?;
     let mut fleet = Fleet::reach_these(&targets, &machines, output)?;
@@ -125,19 +137,16 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
             || (!supports_secure(number) && fleet.machines[number].survey.settings.secure == Some(false))
     };
     if let Some(machine) = receivers().find(loses).map(|number| &facts[number]) {
-        return Err(fault(
-            format!(
-                "nothing was changed: this binary does not support the settings file {FILE} on {}",
-                machine.name
-            ),
-            "use a newer release, or move these settings into the machine's units as flags and remove the file",
-        ));
+        return Err(unsupported_settings_file(&machine.name));
     }
     if let Some(warning) = token_warning(&facts, |number| !keeps[number]) {
         output.note(&warning);
     }
     let supports_keys = receivers().all(|number| uploads[number].is_some_and(|binary| binary.supports_keys));
     let key = if supports_keys { cluster_key(&plan, rings, args.encrypt || !args.no_encrypt)? } else { None };
+    let key = with_given_key(&plan, key, given_key)?;
+    let federation = Federation::choose(args.wan.into(), &plan, &facts, key.is_some())?;
+    federation.check_binaries(&fleet, &keeps, &uploads, output)?;
     let command = machines.command_for(&args.hosts, &["secure"]);
     let protection = Protection::choose(&plan, &facts, args.secure, key, command)?;
     protection.check(receivers().all(supports_secure), args.no_encrypt)?;
@@ -151,9 +160,10 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     let done = fleet.on(
         &all,
         |number, machine| {
+            federation.prepare(number, machine)?;
             machine.set_up(binaries.content_for(machine), keeps[number], &units[number], &facts[number])
         },
-        |done| Some(summary(done)),
+        |done| Some(summary(done)).filter(|line| line != UNCHANGED || !federation.restarts_agents()),
         output,
     );
     if done.is_empty() {
@@ -168,6 +178,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     if !until_formed(&fleet, &expected, wait, output) {
         return Ok(EXIT_FAILED);
     }
+    federation.roll_out(&mut fleet, &expected, wait, output)?;
     until_units_run(&mut fleet, output);
     if protection.mode != SecurityMode::Off {
         until_units_have_tokens(&mut fleet, wait, output);
@@ -176,10 +187,18 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
         setup::start(&mut fleet, &facts, &signers, wait, output)?;
     }
     tell_members(&fleet, &machines.command_for(&args.hosts, &["status"]), output)?;
+    federation.report(&fleet, output);
     if let Some(line) = protection.summary(&facts) {
         output.note(&line);
     }
     Ok(fleet.code())
+}
+
+fn unsupported_settings_file(name: &str) -> anyhow::Error {
+    fault(
+        format!("nothing was changed: this binary does not support the settings file {FILE} on {name}"),
+        "use a newer release, or move these settings into the machine's units as flags and remove the file",
+    )
 }
 
 fn note_omissions(plan: &Plan, facts: &[Facts], proxy: bool, output: &mut Output) {
@@ -340,7 +359,7 @@ fn summary(done: &InstallReport) -> String {
     let starting =
         (!done.starting.is_empty()).then(|| format!("waiting for {} to start", done.starting.join(" and ")));
     let summary: Vec<String> = brought.into_iter().chain(started).chain(revived).chain(starting).collect();
-    if summary.is_empty() { "nothing to change".to_owned() } else { summary.join("; ") }
+    if summary.is_empty() { UNCHANGED.to_owned() } else { summary.join("; ") }
 }
 
 /// If the machines belong to two clusters, copies the target cluster's key to the machine that has to move,

@@ -16,3 +16,4 @@ mod terminal;
 mod together;
 mod units;
 mod up;
+mod wan;

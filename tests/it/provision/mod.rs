@@ -6,6 +6,7 @@ mod commands;
 mod linting;
 mod parsers;
 mod secure;
+mod wan;
 
 use std::fs;
 use std::path::{Path, PathBuf};

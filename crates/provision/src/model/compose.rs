@@ -26,6 +26,7 @@ struct Values<'a> {
     servers: u8,
     /// Whether the registrator reads its token from the agent's volume. Docker's socket gives it that access anyway.
     secure: bool,
+    closes_wan: bool,
     image: &'a str,
     command: Vec<String>,
     /// Files on the machine that the agent reads. They are mounted with Compose's long syntax, because the short
@@ -49,6 +50,7 @@ pub fn compose(spec: &Spec) -> Result<String, RenderError> {
         &Values {
             servers: spec.servers.count(),
             secure: spec.secure,
+            closes_wan: !spec.wan.federates(),
             image,
             command: command(spec).iter().map(|word| quoted(word)).collect(),
             files: etcd_files(spec).into_iter().map(|file| file.path).chain(spec.key_path()).collect(),
@@ -60,14 +62,7 @@ pub fn compose(spec: &Spec) -> Result<String, RenderError> {
 /// The agent's arguments. They override every setting in the image's built-in configuration, which assumes a
 /// container with its own network.
 fn command(spec: &Spec) -> Vec<String> {
-    let advertise = match &spec.address {
-        // The container cannot read /etc/environment on the machine.
-        AddressSource::Private | AddressSource::Public => {
-            let name = spec.address.variable();
-            format!("${{{name}:?run docker compose --env-file /etc/environment up -d}}")
-        }
-        seen => seen.to_string().replace('$', "$$"),
-    };
+    let advertise = address(&spec.address);
     let servers = spec.servers.count().to_string();
     let mut words: Vec<String> = Vec::new();
     let mut add = |more: &[&str]| words.extend(more.iter().map(|&word| word.to_owned()));
@@ -104,7 +99,20 @@ fn command(spec: &Spec) -> Vec<String> {
     if let Some(path) = spec.key_path() {
         add(&["-encrypt-file", &path]);
     }
+    words.extend(spec.wan.flags(address).concat());
     words
+}
+
+/// Formats an address source as an argument in a compose file.
+fn address(source: &AddressSource) -> String {
+    match source {
+        // The container cannot read /etc/environment on the machine.
+        AddressSource::Private | AddressSource::Public => {
+            let name = source.variable();
+            format!("${{{name}:?run docker compose --env-file /etc/environment up -d}}")
+        }
+        seen => seen.to_string().replace('$', "$$"),
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
 use super::format::Format;
 use super::spec::{AddressSource, DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
 use super::system::{System, Systemd};
+use super::wan::Wan;
 
 /// Optional settings, named after the flags and the keys of `corediscover.yaml`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,6 +55,8 @@ pub struct Draft {
     pub systemd: Option<Systemd>,
     /// The machines' operating system. Only flags can set it, because a spec file may cover several systems.
     pub system: Option<System>,
+    /// Federation with other datacenters.
+    pub wan: Wan,
 }
 
 impl Draft {
@@ -91,6 +94,7 @@ impl Draft {
             client: if self.client.is_empty() { below.client } else { self.client },
             systemd: self.systemd.or(below.systemd),
             system: self.system.or(below.system),
+            wan: self.wan.over(below.wan),
         }
     }
 
@@ -100,6 +104,7 @@ impl Draft {
     /// When settings contradict each other, or the format does not support one of them.
     pub fn into_spec(self, format: Format) -> Result<Spec, SpecError> {
         let etcd = Etcd::new(self.etcd, self.discovery, self.join, self.etcd_files)?;
+        self.wan.check()?;
         let secure = self.secure.unwrap_or_default();
         let scheduler = self.scheduler.unwrap_or_default();
         if scheduler && format == Format::Compose {
@@ -163,6 +168,7 @@ impl Draft {
             client: self.client,
             systemd,
             system,
+            wan: self.wan,
         })
     }
 }

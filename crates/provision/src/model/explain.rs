@@ -51,6 +51,7 @@ const REASONS: &[(&str, &str)] = &[
         "Environment=COREDISCOVER_SKIP_LEAVE",
         "during a restart, the agent stays in the cluster and its services stay registered",
     ),
+    ("Environment=COREDISCOVER_WAN_CLOSED", "port 8302 stays closed until the cluster is federated"),
     (
         "EnvironmentFile=/etc/environment",
         "provides this machine's address, in a variable with the same name on all machines",
@@ -171,6 +172,7 @@ const REASONS: &[(&str, &str)] = &[
     ("stop_grace_period:", "gives the agent time to leave the cluster before it is killed"),
     ("read_only:", "the container can only write to its volume"),
     ("COREDISCOVER_DATA_DIR:", "commands in this container find their ACL token in the agent's volume"),
+    ("COREDISCOVER_WAN_CLOSED:", "port 8302 stays closed until the cluster is federated"),
     ("cap_drop:", "drops all root privileges"),
     ("cap_add:", "adds back the capability to bind port 53 for DNS"),
     ("\"DAC_OVERRIDE\"", "adds back the capability to read the etcd files regardless of their owner"),

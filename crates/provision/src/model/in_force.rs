@@ -141,6 +141,10 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("advertise", draft.advertise.is_some()),
         ("node", draft.node.is_some()),
         ("oldest_systemd", draft.systemd.is_some()),
+        ("retry_join_wan", draft.wan.federates()),
+        ("advertise_wan", draft.wan.advertise.is_some()),
+        ("translate_wan_addrs", draft.wan.translate.is_some()),
+        ("primary_datacenter", draft.wan.primary.is_some()),
     ];
     said.into_iter().filter(|(_, is_said)| *is_said).map(|(name, _)| name).collect()
 }

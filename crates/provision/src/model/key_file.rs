@@ -1,4 +1,4 @@
-//! The file in which user-data brings the cluster key to a secured machine.
+//! The file in which user-data brings the cluster key to a secured or federated machine.
 
 use corediscover_model::url::escape;
 use serde::Serialize;

@@ -28,6 +28,7 @@ pub mod scheduler;
 pub mod served;
 pub mod shell;
 pub mod spec;
+mod spec_error;
 pub mod spec_file;
 pub mod sysext;
 pub mod system;
@@ -37,6 +38,7 @@ mod tests;
 pub mod tokens;
 pub mod units;
 pub mod vagrant;
+pub mod wan;
 mod yaml;
 
 pub use corediscover_model::diff;

@@ -18,7 +18,7 @@ use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 /// Maximum size of a spec file in bytes. Valid files are far smaller.
 pub const SPEC_FILE_BYTES_MAX: usize = 64 << 10;
 /// All keys, in the order in which [`print`] writes them.
-const NAMES: [&str; 22] = [
+const NAMES: [&str; 26] = [
     "servers",
     "etcd",
     "etcd_ca",
@@ -41,6 +41,10 @@ const NAMES: [&str; 22] = [
     "dns_port",
     "client",
     "oldest_systemd",
+    "retry_join_wan",
+    "advertise_wan",
+    "translate_wan_addrs",
+    "primary_datacenter",
 ];
 
 /// Quotes that word processors put in place of `"` and `'`.
@@ -153,6 +157,10 @@ fn set(draft: &mut Draft, name: &str, value: &Node) -> Option<Result<(), SpecFil
         "dns_port" => one(value, &mut draft.dns_port),
         "client" => many(value, &mut draft.client),
         "oldest_systemd" => one(value, &mut draft.systemd),
+        "retry_join_wan" => many(value, &mut draft.wan.join),
+        "advertise_wan" => one(value, &mut draft.wan.advertise),
+        "translate_wan_addrs" => truth(value, &mut draft.wan.translate),
+        "primary_datacenter" => one(value, &mut draft.wan.primary),
         _ => return None,
     })
 }
@@ -256,6 +264,8 @@ struct Values {
     /// Whether to write the version of systemd; like the port, its default depends on the format.
     says_systemd: bool,
     systemd: u32,
+    /// The lines with the WAN settings.
+    wan: String,
 }
 
 /// Formats `spec` as a spec file, with a comment for each setting. `format` is the format that the spec was
@@ -301,6 +311,7 @@ pub fn print(spec: &Spec, format: Format) -> Result<String, RenderError> {
             client: spec.client.iter().map(ToString::to_string).collect(),
             says_systemd: spec.systemd != format.usual_systemd(spec.fleet),
             systemd: spec.systemd.number(),
+            wan: spec.wan.text(),
         },
     )
 }

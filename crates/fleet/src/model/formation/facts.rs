@@ -12,6 +12,7 @@ use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::spec_file;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::units::{self, REGISTRATOR, RESOLVED};
+use corediscover_provision::model::wan::Wan;
 use corediscover_resolver::model::podman;
 use corediscover_resolver::model::version;
 
@@ -41,6 +42,7 @@ echo 'file unit'; cat /etc/systemd/system/corediscover-agent.service 2>/dev/null
 if grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf; then
   echo 'file settings'; cat /etc/corediscover/corediscover.yaml 2>/dev/null; echo
 fi
+echo 'file wan'; cat /etc/corediscover/wan.yaml 2>/dev/null; echo
 echo 'file birth'; cat "$data/gossip-birth.json" 2>/dev/null
 echo; echo 'file peers'; cat "$data/peers.json" 2>/dev/null
 echo; echo 'file members'; /opt/bin/corediscover members --json 2>/dev/null
@@ -128,6 +130,8 @@ pub struct Facts {
     pub unit: Option<String>,
     /// The settings file that the unit names. It takes precedence over the unit's flags.
     pub settings: Draft,
+    /// The WAN settings that `fleet up` has stored.
+    pub wan: Wan,
     /// Our units that are installed.
     pub units: Vec<&'static str>,
     /// Our units that are enabled.
@@ -195,6 +199,7 @@ impl Facts {
         self.unit = Some(text("unit").to_owned()).filter(|unit| !unit.trim().is_empty());
         // A damaged file is reported by the agent, which does not start with it.
         self.settings = spec_file::read(text("settings")).unwrap_or_default();
+        self.wan = spec_file::read(text("wan")).unwrap_or_default().wan;
         self.cluster =
             own_cluster(text("members"), &self.hostname).or_else(|| remembered_cluster(text("birth")));
         self.remembers = remembered_peers(text("peers"));

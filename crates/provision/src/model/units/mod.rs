@@ -135,6 +135,8 @@ struct AgentValues<'a> {
     binary: &'a str,
     installs: bool,
     secure: bool,
+    /// Whether the unit sets [`CLOSED_VARIABLE`](super::wan::CLOSED_VARIABLE).
+    closes_wan: bool,
     architecture_check: Option<String>,
     advertise: String,
     etcd: Option<String>,
@@ -283,6 +285,8 @@ fn agent(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<String, R
             binary: spec.binary_path(),
             installs: !matches!(spec.binary, Binary::Path(_)),
             secure: spec.secure,
+            // The package's agent is configured by the operator's files alone, with Consul's defaults.
+            closes_wan: config_dir.is_empty() && !spec.wan.federates(),
             architecture_check,
             advertise: place.map_or_else(source, |place| place.advertise.to_string()),
             etcd: spec.etcd.endpoints(),
@@ -343,6 +347,11 @@ fn agent_flags(spec: &Spec) -> String {
     }
     if spec.key_path().is_some() {
         add(&format!("-encrypt-file /run/corediscover-etcd/{KEY_COPY}"));
+    }
+    for words in spec.wan.flags(ToString::to_string) {
+        let words: Vec<String> = words.iter().map(|word| unit_word(word)).collect();
+        // Each flag gets its own line, because fleet limits the length of a line.
+        add(&format!("\\\n  {}", words.join(" ")));
     }
     flags
 }
