@@ -22,8 +22,9 @@ struct Up {
 impl Up {
     fn new() -> Self {
         static NEXT: AtomicU8 = AtomicU8::new(0);
-        // `support::loopback` counts up from 127.x.0.1 and never reaches this range.
-        let network = 200 + NEXT.fetch_add(1, Ordering::Relaxed);
+        // `support::loopback` counts up from 127.x.0.1 and never reaches this range. A second datacenter uses the
+        // next network.
+        let network = 200 + NEXT.fetch_add(2, Ordering::Relaxed);
         let run = 16 + (std::process::id() % 200) as u8;
         let scratch = tempfile::Builder::new().prefix("corediscover-test-up-").tempdir().unwrap();
         Self { base: Ipv4Addr::new(127, run, network, 1), scratch }
@@ -108,6 +109,15 @@ fn check_prints_a_summary_and_cleans_up() {
     let (code, text, errors) = up.run(&["--check", "--no-docker", "--machines", "1"]);
     assert_eq!(code, Some(0), "{text}{errors}");
     assert!(text.starts_with("ok: 1 machine, 1 server, leader "), "{text}");
+    up.assert_cleaned_up();
+}
+
+#[test]
+fn check_finds_a_service_from_a_second_datacenter() {
+    let up = Up::new();
+    let (code, text, errors) = up.run(&["--check", "--no-docker", "--datacenters", "2"]);
+    assert_eq!(code, Some(0), "{text}{errors}");
+    assert!(text.contains("ok: dc2 found that service of dc1 "), "{text}");
     up.assert_cleaned_up();
 }
 

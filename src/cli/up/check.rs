@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::super::status::Status;
+use super::datacenters::Datacenter;
 use super::{dns_probe, machine};
 
 use crate::model::count::counted;
@@ -24,6 +25,7 @@ pub(super) struct Report {
     ready: Duration,
     propagated: Duration,
     machines: usize,
+    datacenters: Vec<String>,
 }
 
 /// Checks that every machine responds, reports the same leader, and sees all nodes passing. Fails with the
@@ -56,13 +58,16 @@ pub(super) async fn missing(addresses: &[Ipv4Addr]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Registers a service at the first machine and waits until all machines return it over DNS and HTTP.
+/// Registers a service at the first machine and waits until all machines return it over DNS and HTTP,
+/// including the machines of other datacenters.
 pub(super) async fn run(
-    addresses: &[Ipv4Addr],
+    datacenters: &[Datacenter],
     status: Status,
     started: Instant,
     deadline: Instant,
 ) -> anyhow::Result<Report> {
+    let (home, others) = datacenters.split_first().context("there is no datacenter")?;
+    let addresses = &home.addresses;
     let ready = started.elapsed();
     let first = *addresses.first().context("the cluster has no machines")?;
     let registered = Instant::now();
@@ -70,9 +75,12 @@ pub(super) async fn run(
         .register_service(&json!({ "Name": PROBE_SERVICE, "Port": 1, "Address": first.to_string() }))
         .await
         .context("cannot register a service at the first machine")?;
-    for address in addresses {
+    let home = home.name();
+    let remote =
+        others.iter().flat_map(|other| &other.addresses).map(|address| (address, Some(home.as_str())));
+    for (address, datacenter) in addresses.iter().map(|address| (address, None)).chain(remote) {
         loop {
-            let found = find(*address).await;
+            let found = find(*address, datacenter).await;
             match found {
                 Ok(()) => break,
                 Err(error) if Instant::now() >= deadline => {
@@ -82,12 +90,22 @@ pub(super) async fn run(
             }
         }
     }
-    Ok(Report { status, ready, propagated: registered.elapsed(), machines: addresses.len() })
+    Ok(Report {
+        status,
+        ready,
+        propagated: registered.elapsed(),
+        machines: addresses.len(),
+        datacenters: datacenters.iter().map(Datacenter::name).collect(),
+    })
 }
 
-async fn find(address: Ipv4Addr) -> anyhow::Result<()> {
-    dns_probe::has_address(address, &format!("{PROBE_SERVICE}.service.consul")).await?;
-    let rows = machine::client(address)?.health_service(PROBE_SERVICE, &[("passing", "")]).await?;
+/// Looks the service up through the machine at `address`, in `datacenter` or else in the machine's own.
+async fn find(address: Ipv4Addr, datacenter: Option<&str>) -> anyhow::Result<()> {
+    let zone = datacenter.map_or_else(|| "consul".to_owned(), |name| format!("{name}.consul"));
+    let mut query = vec![("passing", "")];
+    query.extend(datacenter.map(|name| ("dc", name)));
+    dns_probe::has_address(address, &format!("{PROBE_SERVICE}.service.{zone}")).await?;
+    let rows = machine::client(address)?.health_service(PROBE_SERVICE, &query).await?;
     if rows.len() != 1 {
         bail!("the HTTP API at {address} lists {} passing instances of {PROBE_SERVICE}, not 1", rows.len());
     }
@@ -96,7 +114,7 @@ async fn find(address: Ipv4Addr) -> anyhow::Result<()> {
 
 impl Report {
     pub(super) fn json(&self) -> anyhow::Result<String> {
-        let value = json!({
+        let mut value = json!({
             "ok": true,
             "machines": self.machines,
             "leader": self.status.leader,
@@ -104,6 +122,9 @@ impl Report {
             "ready_seconds": self.ready.as_secs_f64(),
             "register_to_all_seconds": self.propagated.as_secs_f64(),
         });
+        if self.datacenters.len() > 1 {
+            value["datacenters"] = json!(self.datacenters);
+        }
         Ok(serde_json::to_string_pretty(&value)? + "\n")
     }
 
@@ -120,6 +141,12 @@ impl Report {
             self.ready.as_secs_f64(),
             self.propagated.as_millis()
         );
+        if let [home, others @ ..] = self.datacenters.as_slice()
+            && !others.is_empty()
+        {
+            let _infallible =
+                writeln!(text, "ok: {} found that service of {home} through DNS and HTTP", others.join(", "));
+        }
         text
     }
 }

@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use super::super::Output;
+use super::datacenters::{self, Datacenter};
 use crate::client::{Address, Client, ClientError};
 use crate::hint::WithHint as _;
 use crate::host::files::create_private_folder;
@@ -32,8 +33,8 @@ const PORT_STATISTICS: u16 = 1936;
 
 /// The store through which the machines discover each other during bootstrap.
 pub(super) enum Coordinator {
-    /// A file that the machines share.
-    Embedded(PathBuf),
+    /// A file that the machines of a datacenter share.
+    Embedded,
     /// A real etcd.
     Etcd(String),
 }
@@ -89,22 +90,30 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts one machine per address, and the registrator if requested.
     pub(super) fn start(
-        addresses: &[Ipv4Addr],
+        datacenters: &[Datacenter],
         servers: u8,
         coordinator: &Coordinator,
         data: &DataDirectory,
         docker: bool,
     ) -> anyhow::Result<Self> {
         let mut processes = Vec::new();
-        for (number, address) in (1..).zip(addresses) {
-            let name = format!("machine-{number}");
+        let wan_flags = datacenters::agent_flags(datacenters, data)?;
+        let machines = datacenters.iter().flat_map(|datacenter| {
+            (1..).zip(&datacenter.addresses).map(move |(number, address)| (datacenter, number, address))
+        });
+        for (datacenter, number, address) in machines {
+            let name = datacenter.qualify(&format!("machine-{number}"));
             let dir = data.path().join(&name);
             create_private_folder(&dir)?;
             let mut command = own_binary()?;
             command.arg("bootstrap");
             match coordinator {
-                Coordinator::Embedded(file) => command.arg("--embedded").arg(file),
-                Coordinator::Etcd(url) => command.arg("--etcd").arg(url),
+                Coordinator::Embedded => {
+                    command.arg("--embedded").arg(data.path().join(datacenter.qualify("coordinator.json")))
+                }
+                Coordinator::Etcd(url) => {
+                    command.args(["--etcd", url, "--prefix", &datacenter.etcd_prefix()])
+                }
             };
             command
                 .args([
@@ -119,9 +128,12 @@ impl Cluster {
                 .arg(&dir)
                 .args(["--", "--end-with-parent", "--node", &name])
                 .args(["--bind", &address.to_string(), "--client", &address.to_string()]);
+            if datacenters.len() > 1 {
+                command.args(["--datacenter", &datacenter.name()]).args(&wan_flags);
+            }
             processes.push(Process::spawn(name, command, dir.join("log"))?);
         }
-        if docker && let Some(first) = addresses.first() {
+        if docker && let Some(first) = datacenters.first().and_then(|first| first.addresses.first()) {
             let mut command = own_binary()?;
             command.args([
                 "registrator",

@@ -3,6 +3,7 @@
 //! Every machine has its own loopback address and Consul's ports. Ctrl-C stops them all and deletes their data.
 
 mod check;
+mod datacenters;
 mod dns_probe;
 mod machine;
 mod screen;
@@ -20,6 +21,7 @@ use super::status::{self, Status};
 use super::{EXIT_FAILED, EXIT_FINE, Output, Usage, block_on, signals};
 use crate::hint::fault;
 use crate::model::count::counted;
+use datacenters::Datacenter;
 use machine::{Cluster, Coordinator};
 
 /// Maximum number of machines; more would need gigabytes of memory.
@@ -38,9 +40,13 @@ const CHECK_DEADLINE: Duration = Duration::from_mins(1);
 /// Arguments of `up`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Number of machines.
+    /// Number of machines in each datacenter.
     #[arg(long, default_value_t = 3)]
     machines: u8,
+    /// Number of federated datacenters, at most 5, with at most 50 machines in total. They are named dc1, dc2, …,
+    /// and use consecutive networks: 127.0.1.x, 127.0.2.x, …
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    datacenters: u8,
     /// Address of the first machine; the others get consecutive addresses.
     #[arg(long, default_value = "127.0.1.1")]
     base: Ipv4Addr,
@@ -66,15 +72,15 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let addresses =
-        addresses(args.base, args.machines).map_err(|error| error.context(Usage("cannot run a cluster")))?;
+    let datacenters = datacenters::plan(args.base, args.machines, args.datacenters)
+        .map_err(|error| error.context(Usage("cannot run a cluster")))?;
     let scratch = match &args.data_dir {
         Some(dir) => machine::DataDirectory::keep(dir)?,
         None => machine::DataDirectory::temporary()?,
     };
     let coordinator = match &args.etcd {
         Some(url) => Coordinator::Etcd(url.clone()),
-        None => Coordinator::Embedded(scratch.path().join("coordinator.json")),
+        None => Coordinator::Embedded,
     };
     let docker = !args.no_docker && machine::docker_answers();
     // Closing the terminal sends SIGHUP. Under nohup, stdin is not a terminal and the cluster keeps running.
@@ -85,14 +91,14 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let stop = signals::stop_request(on_hangup)?;
         tokio::pin!(stop);
         let servers = SERVERS.min(args.machines);
-        let mut cluster = Cluster::start(&addresses, servers, &coordinator, &scratch, docker)?;
+        let mut cluster = Cluster::start(&datacenters, servers, &coordinator, &scratch, docker)?;
         if args.proxy {
-            cluster.start_proxies(&addresses, &scratch)?;
+            cluster.start_proxies(&datacenters[0].addresses, &scratch)?;
         }
         let result = tokio::select! {
             _ = &mut stop => asked_to_stop(args.check),
             () = closed.notified() => asked_to_stop(args.check),
-            result = watch(&args, &addresses, docker, &mut cluster, output) => result,
+            result = watch(&args, &datacenters, docker, &mut cluster, output) => result,
         };
         ended(result, cluster.stop().await)
     })
@@ -114,17 +120,18 @@ fn ended(result: anyhow::Result<u8>, stopped: anyhow::Result<()>) -> anyhow::Res
 
 async fn watch(
     args: &Args,
-    addresses: &[Ipv4Addr],
+    datacenters: &[Datacenter],
     docker: bool,
     cluster: &mut Cluster,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
+    let addresses = &datacenters[0].addresses;
     let started = Instant::now();
     if args.check {
         let deadline = started + CHECK_DEADLINE;
-        let ready = until_ready(addresses, cluster, deadline).await;
+        let ready = until_ready(datacenters, cluster, deadline).await;
         let report = match ready {
-            Ok(status) => check::run(addresses, status, started, deadline).await,
+            Ok(status) => check::run(datacenters, status, started, deadline).await,
             Err(error) => Err(error),
         };
         return match report {
@@ -155,9 +162,10 @@ async fn watch(
             if args.json || ready || told || is_ready(&status, addresses.len()) {
                 screen.show(output, &status)?;
             }
-            if !ready && is_ready(&status, addresses.len()) {
+            if !ready && is_ready(&status, addresses.len()) && datacenters::missing(datacenters).await.is_ok()
+            {
                 ready = true;
-                screen.next_commands(output, addresses, docker, args.proxy, started.elapsed())?;
+                screen.next_commands(output, datacenters, docker, args.proxy, started.elapsed())?;
             }
         }
         if !ready && !told && started.elapsed() >= LATE {
@@ -185,15 +193,16 @@ fn is_ready(status: &Status, machines: usize) -> bool {
         && status.members.iter().filter(|member| member.status == "alive").count() >= machines
 }
 
-/// Waits until every machine reports the same leader and all nodes passing.
+/// Waits until every machine reports the same leader and all nodes passing, and reaches the other datacenters.
 async fn until_ready(
-    addresses: &[Ipv4Addr],
+    datacenters: &[Datacenter],
     cluster: &mut Cluster,
     deadline: Instant,
 ) -> anyhow::Result<Status> {
+    let addresses = &datacenters[0].addresses;
     loop {
         cluster.check_running()?;
-        let missing = match check::missing(addresses).await {
+        let missing = match check::missing(addresses).await.and(datacenters::missing(datacenters).await) {
             Ok(()) => {
                 return look(addresses).await.context("all machines stopped responding");
             }

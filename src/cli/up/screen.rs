@@ -1,10 +1,10 @@
 //! The output of `up`: the cluster's state whenever it changes, and commands to try.
 
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::super::Output;
 use super::super::status::Status;
+use super::datacenters::{self, Datacenter};
 use super::machine::PORT_PROXY;
 
 /// Prints the cluster's state, and remembers the last output so that only changes are printed.
@@ -33,7 +33,7 @@ impl Screen {
     pub(super) fn next_commands(
         &self,
         output: &mut Output,
-        addresses: &[Ipv4Addr],
+        datacenters: &[Datacenter],
         docker: bool,
         proxy: bool,
         after: Duration,
@@ -41,9 +41,11 @@ impl Screen {
         if self.json {
             return Ok(());
         }
+        let addresses = &datacenters[0].addresses;
         let (Some(first), Some(last)) = (addresses.first(), addresses.last()) else { return Ok(()) };
         let program = std::env::current_exe()
             .map_or_else(|_| "corediscover".to_owned(), |path| path.display().to_string());
+        let remote = datacenters::commands(datacenters, &program);
         let container = if docker {
             format!("docker run -d -P redis    # then: dig @{last} -p 8600 redis.service.consul\n  ")
         } else {
@@ -62,7 +64,7 @@ impl Screen {
              {container}{proxy}{program} members -http-addr {last}:8500\n  \
              {program} status -http-addr {last}:8500\n  \
              {program} explain web -http-addr {last}:8500\n\n\
-             Ctrl-C stops the cluster.\n",
+             {remote}Ctrl-C stops the cluster.\n",
             after.as_secs_f64()
         ))
     }
