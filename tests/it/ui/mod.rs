@@ -3,6 +3,7 @@
 mod acl;
 mod chromium;
 mod cluster;
+mod datacenters;
 mod foreign_pages;
 mod routes;
 mod units;

@@ -61,9 +61,9 @@ const FILES: &[File] = files! {
     "image/svg+xml": "icon.svg";
     "text/javascript; charset=utf-8":
         "acl.js" "acl-explain.js" "acl-fields.js" "acl-form.js" "acl-item.js" "acl-list.js"
-        "api.js" "changes.js" "cluster.js" "dialog.js" "dns.js" "dom.js" "editor.js" "health.js" "keys.js" "list.js"
-        "machines.js" "main.js" "overview.js" "routes.js" "search.js" "servers.js" "services.js" "sessions.js"
-        "units.js" "values.js" "words.js";
+        "api.js" "changes.js" "cluster.js" "datacenters.js" "dialog.js" "dns.js" "dom.js" "editor.js"
+        "health.js" "keys.js" "list.js" "machines.js" "main.js" "overview.js" "routes.js" "search.js"
+        "servers.js" "services.js" "sessions.js" "units.js" "values.js" "words.js";
 };
 
 /// Handles `/` by redirecting to the UI.

@@ -1,6 +1,7 @@
 // The fields of the forms for tokens, policies and roles. Each field writes to a draft, and only when the user changes it.
 
 import { POLICY, TOKEN, grant, grantsOf, idOf, isBuiltIn } from './acl.js';
+import { datacenter as displayed } from './api.js';
 import { VERBATIM, draw, h } from './dom.js';
 import { plain } from './words.js';
 
@@ -18,9 +19,9 @@ const EXAMPLE = 'key_prefix "app/" {\n  policy = "write"\n}';
 
 /** @returns {Promise<Choices>} */
 export async function readChoices(get) {
-  const [policies, roles, templates, [datacenter]] = await Promise.all(
+  const [policies, roles, templates, [own]] = await Promise.all(
     ['/v1/acl/policies', '/v1/acl/roles', '/v1/acl/templated-policies', '/v1/catalog/datacenters'].map(url => get(url)));
-  return { policies, roles, templates: Object.values(templates), datacenter };
+  return { policies, roles, templates: Object.values(templates), datacenter: displayed.selected || own };
 }
 
 function labelled(label, control, help) {

@@ -38,6 +38,28 @@ export function path(parts, ...names) {
   return String.raw({ raw: parts }, ...encoded);
 }
 
+/**
+ * The datacenter is selected in the page's query, as in `/ui/?dc=dc2#/services`. Links to views therefore keep it, and a
+ * switch reloads the page, so no draft or pending write can move from one datacenter to another.
+ */
+export const datacenter = {
+  selected: (new URLSearchParams(location.search).get('dc') ?? '').toLowerCase(),
+  /** All datacenters, once loaded. The agent's own is first. */
+  known: [],
+  get isRemote() { return this.selected !== '' && this.selected !== this.known[0]; },
+};
+
+/** The routes used by the page that the agent never forwards to another datacenter. */
+const LOCAL_ROUTES = /^\/v1\/(agent\/(?!explain\/|history)|catalog\/datacenters)/;
+
+const withParameter = (url, parameter) => url + (url.includes('?') ? '&' : '?') + parameter;
+
+function outageOf(status, text) {
+  if (status !== 500) return undefined;
+  if (text.includes('No path to datacenter')) return 'unknown';
+  return text.includes('Remote DC has no server currently reachable') ? 'unreachable' : undefined;
+}
+
 /** The session storage key of the ACL token, which is kept until the tab is closed. */
 const KEPT = 'token';
 let token = sessionStorage.getItem(KEPT) ?? '';
@@ -48,6 +70,8 @@ export const connection = {
   since: 0,
   leader: true,
   contact: 0,
+  /** Why requests to the selected remote datacenter fail: `unknown` or `unreachable`. */
+  outage: undefined,
   hasToken: token !== '',
   /** Whether ACLs have denied a request, and whether the reason was an unknown token. */
   refuses: false,
@@ -88,6 +112,9 @@ const exact = json => json.replace(/"Flags": ?(\d{16,})/g, '"Flags":"$1"');
  */
 export async function ask(url, { method = 'GET', body, signal, missing, isPublic, isTokenLookup } = {}) {
   let answer, text;
+  const { isRemote, selected } = datacenter;
+  const isForwarded = isRemote && !LOCAL_ROUTES.test(url);
+  const target = isForwarded ? withParameter(url, `dc=${encodeURIComponent(selected)}`) : url;
   const sent = token;
   const headers = sent ? { 'X-Consul-Token': sent } : {};
   // Behind a proxy that rewrites `Host`, this header shows the agent that a write does not come from a foreign page.
@@ -95,7 +122,7 @@ export async function ask(url, { method = 'GET', body, signal, missing, isPublic
   const limit = AbortSignal.timeout(ANSWER_MS_MAX);
   const end = signal ? AbortSignal.any([signal, limit]) : limit;
   try {
-    answer = await fetch(`..${url}`, { method, body, signal: end, headers, cache: 'no-store', redirect: 'error' });
+    answer = await fetch(`..${target}`, { method, body, signal: end, headers, cache: 'no-store', redirect: 'error' });
     text = await answer.text();
     if (AWAY.includes(answer.status) && !isUnjoined(answer.status, text)) throw new Refusal(answer.status, text);
   } catch (error) {
@@ -117,7 +144,10 @@ export async function ask(url, { method = 'GET', body, signal, missing, isPublic
     unknown: isDenied && !text.startsWith('Permission denied'),
     hides: connection.hides || isPart,
   };
-  note({ answers: true, leader, contact, ...rights });
+  const outage = isForwarded ? outageOf(answer.status, text) : undefined;
+  // Only a response from the displayed datacenter describes its leader and the token's permissions there.
+  if (isRemote && !isForwarded) note({ answers: true });
+  else note({ answers: true, outage, ...!outage && { leader, contact, ...rights } });
   const index = Number(answer.headers.get('X-Consul-Index') ?? 0);
   if ((answer.status === 404 || isMissingToken) && missing !== undefined) return { data: missing, index, status: 404 };
   if (!answer.ok) throw new Refusal(answer.status, text);
@@ -128,6 +158,7 @@ export async function ask(url, { method = 'GET', body, signal, missing, isPublic
 /** Reads the security mode and default policy that the agent enforces. Resolves to `undefined` if that fails. */
 export async function readSecurity() {
   const security = await ask('/v1/operator/security', { isPublic: true }).then(({ data }) => data, () => undefined);
+  if (!security && connection.outage) return undefined;
   const mode = security?.Mode ?? connection.mode ?? 'off';
   note({ mode, isSecured: mode !== 'off' });
   return security;
@@ -170,7 +201,7 @@ export function follow(load, show, { every = PAUSE_MS, failed = () => {} } = {})
   document.addEventListener('visibilitychange', hide, { signal: stop.signal });
   stop.signal.addEventListener('abort', () => { asking.abort(); settle(); });
 
-  const stale = url => url + (url.includes('?') ? '&' : '?') + 'stale';
+  const stale = url => withParameter(url, 'stale');
   const get = async (url, options) => (await ask(stale(url), { ...options, signal: asking.signal })).data;
   const wait = async (url, options) => {
     const query = index > 0 ? `&index=${index}&wait=${WAIT_SECONDS}s` : '';

@@ -1,6 +1,6 @@
 // The change history view, newest first.
 
-import { connection, follow } from './api.js';
+import { connection, datacenter, follow } from './api.js';
 import { draw, h } from './dom.js';
 import { search, searchBar } from './search.js';
 import { clock, day, hidden, link, name, refusal, state } from './words.js';
@@ -27,7 +27,8 @@ const SENTENCES = {
 
 const kindOf = ({ Kind, To }) => (Kind === 'check' ? To : { added: 'passing', withdrawn: 'warning' }[To] ?? 'quiet');
 
-export const noChanges = () => (connection.hides ? hidden('changes') : h('p', null, 'Nothing has changed since this agent started.'));
+export const noChanges = () => (connection.hides ? hidden('changes')
+  : h('p', null, `Nothing has changed since ${datacenter.isRemote ? 'the responding server' : 'this agent'} started.`));
 
 export const changeItem = change => h('li', { 'data-key': String(change.Index) },
   h('time', { datetime: change.Time, title: day(new Date(change.Time)) }, clock(new Date(change.Time))), ' ',

@@ -1,6 +1,6 @@
 // Combines what the catalog, gossip and Raft report into one list of machines.
 
-import { Refusal, connection, follow } from './api.js';
+import { Refusal, connection, datacenter, follow } from './api.js';
 import { byState, failingChecks, keyOf, ofMachine, worst } from './health.js';
 import { socket } from './words.js';
 
@@ -62,6 +62,8 @@ function roleOf({ server, member }) {
   if (server?.Leader) return 'leader';
   if (server?.Voter === false) return 'learner';
   if (server || member?.Tags.role === 'consul') return 'server';
+  // Only gossip distinguishes a client from a machine without an agent.
+  if (datacenter.isRemote) return '–';
   return member ? 'client' : 'no agent';
 }
 
@@ -120,6 +122,11 @@ export function followCluster({ read = readNodes, poll = () => {}, show, failed 
         return { error };
       }
     };
+    if (datacenter.isRemote) {
+      // Gossip, round-trip times and other clusters are known only for the agent's own datacenter.
+      const [raft, more] = await Promise.all([readRaft(get, attempt, []), poll(attempt)]);
+      return { members: [], coordinates: [], raft, otherClusters: [], ...more };
+    }
     // The response with the coordinates also updates `connection.leader`.
     const [members, coordinates] = await Promise.all([get('/v1/agent/members'), get('/v1/coordinate/nodes')]);
     agent ??= (await attempt('/v1/agent/self')).data?.Config.NodeName;

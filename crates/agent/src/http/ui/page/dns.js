@@ -1,7 +1,7 @@
 // The DNS view: shows the DNS answer for any name. For each instance, it lists the steps from registration to
 // DNS and marks the step that fails.
 
-import { follow, path } from './api.js';
+import { datacenter, follow, path } from './api.js';
 import { draw, h } from './dom.js';
 import { command, facts, link, name, number, output, place, refusal, sentence, socket, state } from './words.js';
 
@@ -45,6 +45,23 @@ const elsewhere = asked => [
   command(`corediscover explain ${/^\w[\w.-]*$/.test(asked) ? asked : 'NAME'}`),
 ];
 
+/** Adds the selected datacenter to a DNS name that has none, because such a name resolves to local instances. */
+function withDatacenter(dnsName) {
+  const [, start, domain] = /^(.+\.(?:service|node|query)\.)(.+)$/i.exec(dnsName) ?? [];
+  if (!start || datacenter.known.some(known => domain.toLowerCase().startsWith(`${known}.`))) return dnsName;
+  return `${start}${datacenter.selected}.${domain}`;
+}
+
+/** In a remote datacenter's explanation, adds the datacenter to the suggested names and to each mention of the DNS name. */
+function qualified(found) {
+  if (!datacenter.isRemote) return found;
+  const Suggestions = found.Suggestions.map(entry => ({ ...entry, Name: withDatacenter(entry.Name) }));
+  if (!found.DNS || found.DNS.Code === 'REFUSED') return { ...found, Suggestions };
+  const short = found.DNS.Name.replace(/\.$/, '');
+  const rewrite = (field, value) => (typeof value === 'string' && field !== 'Output' ? value.replaceAll(short, withDatacenter) : value);
+  return { ...JSON.parse(JSON.stringify(found), rewrite), Suggestions };
+}
+
 function explanation({ Name, Kind, Subject, Summary, DNS, Chains, Omitted, Suggestions }) {
   return [
     h('p', { role: 'status' }, sentence(Summary)),
@@ -66,7 +83,7 @@ export function dns(main, item = '', query) {
     id: 'asked',
     type: 'search',
     value: item,
-    placeholder: 'web.service.consul',
+    placeholder: datacenter.isRemote ? `web.service.${datacenter.selected}.consul` : 'web.service.consul',
     autocomplete: 'off',
     autocapitalize: 'off',
     spellcheck: 'false',
@@ -89,6 +106,6 @@ export function dns(main, item = '', query) {
       'Enter a DNS name, service, machine or container ID. Leave the field empty to list everything that is not in DNS.'),
     body);
   const asked = query.has('type') ? `?type=${encodeURIComponent(type)}` : '';
-  return follow((_, get) => get(path`/v1/agent/explain/${item}` + asked), found => draw(body, explanation(found)),
+  return follow((_, get) => get(path`/v1/agent/explain/${item}` + asked), found => draw(body, explanation(qualified(found))),
     { every: EVERY_MS, failed: error => draw(body, refusal(error)) });
 }

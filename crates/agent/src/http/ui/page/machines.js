@@ -1,6 +1,6 @@
 // The machine views: all machines in the cluster, and a single machine with its instances and checks.
 
-import { connection, path } from './api.js';
+import { connection, datacenter, path } from './api.js';
 import { followCluster, tally } from './cluster.js';
 import { draw, h } from './dom.js';
 import { brief, checks, keyOf, ofMachine, worst, worstFirst } from './health.js';
@@ -33,8 +33,9 @@ function summary({ machines: all, members }) {
   const alive = all.filter(machine => machine.gossip === 'alive').length;
   return h('p', { role: 'status' },
     `${number(passing)} of ${count(total, 'machine')} healthy`, connection.hides && ', as far as you have permission to see', '. ',
-    h('span', { class: 'quiet' }, `Gossip: ${number(alive)} of ${count(members.length - left, 'member')} alive`,
-      left > 0 && `, and ${number(left)} left`, '.'));
+    h('span', { class: 'quiet' }, datacenter.isRemote ? 'Gossip details are available only for the local datacenter.' : [
+      `Gossip: ${number(alive)} of ${count(members.length - left, 'member')} alive`, left > 0 && `, and ${number(left)} left`, '.',
+    ]));
 }
 
 export function machines(main, _, query) {

@@ -4,10 +4,11 @@ import { POLICY, ROLE, TOKEN } from './acl.js';
 import { aclForm } from './acl-form.js';
 import { aclItem } from './acl-item.js';
 import { aclList } from './acl-list.js';
-import { ask, connection, identify, readSecurity } from './api.js';
+import { ask, connection, datacenter, identify, readSecurity } from './api.js';
 import { draw, h } from './dom.js';
 import { command, name, plain, span } from './words.js';
 import { changes } from './changes.js';
+import { followDatacenters, outageMessage } from './datacenters.js';
 import { secret } from './dialog.js';
 import { dns } from './dns.js';
 import { key, keys, newKey } from './keys.js';
@@ -77,7 +78,7 @@ function open(isFirst) {
   main.replaceChildren();
   connection.hides = false;
   tellPart(connection);
-  document.title = `${item ? `${plain(item)} · ${entry}` : entry} · corediscover`;
+  document.title = [item, entry, datacenter.selected, 'corediscover'].filter(Boolean).map(plain).join(' · ');
   close = start(main, item, new URLSearchParams(query));
   if (!isFirst) {
     scrollTo(0, 0);
@@ -92,7 +93,8 @@ let self;
 
 async function enterToken() {
   const text = await secret('ACL token', [
-    connection.isSecured && ['To get a short-lived token, run ', h('code', null, 'sudo corediscover ui-token'), ' on any machine. '],
+    connection.isSecured && ['To get a short-lived token, run ', h('code', null, 'sudo corediscover ui-token'),
+      datacenter.isRemote ? ` on any machine in ${plain(datacenter.selected)}. ` : ' on any machine. '],
     'Enter the token’s secret ID. The browser forgets it when this tab is closed.',
     connection.hasToken && ' Leave the field empty to continue without a token.',
   ], 'Use this token');
@@ -121,11 +123,13 @@ function tellPart({ hides, refuses, hasToken, mode }) {
 }
 
 function tell(facts) {
-  const { answers, since, leader, contact, refuses, unknown, hasToken, mode } = facts;
-  const status = answers ? (leader ? 'live' : 'no leader') : 'offline';
+  const { answers, since, leader, contact, outage, refuses, unknown, hasToken, mode } = facts;
+  const status = answers ? outage ?? (leader ? 'live' : 'no leader') : 'offline';
   draw(document.querySelector('#agent'),
-    self && [name(self.NodeName), h('span', { class: 'quiet' }, ` ${plain(self.Datacenter)} `)],
-    h('span', { class: `state ${answers && leader ? 'passing' : 'critical'}` }, status),
+    datacenter.isRemote
+      ? [name(datacenter.selected), ' ']
+      : self && [name(self.NodeName), h('span', { class: 'quiet' }, ` ${plain(self.Datacenter)} `)],
+    h('span', { class: `state ${status === 'live' ? 'passing' : 'critical'}` }, status),
     hasToken && [' ', tokenButton('Token…')]);
   tellPart(facts);
   const trouble = document.querySelector('#trouble');
@@ -133,15 +137,19 @@ function tell(facts) {
     const time = new Date(since).toLocaleTimeString('en-GB');
     draw(trouble, h('p', null, `The agent has not responded since ${time}. `,
       'This page shows the data from that time and will resume when the agent is back.'));
+  } else if (outage) {
+    draw(trouble, outageMessage(outage));
   } else if (!leader) {
     draw(trouble,
-      h('p', null, 'The cluster has no leader: writes fail, and this page shows the agent’s local copy',
+      h('p', null, 'The cluster has no leader: writes fail, and this page shows ',
+        datacenter.isRemote ? 'the copy of one of its servers' : 'the agent’s local copy',
         // Keep screen readers from announcing every change.
         contact < AGE_MAX && h('span', { 'aria-live': 'off' }, `, which is ${span(contact / 1000)} old`),
         '. To diagnose the problem, run this on one of the machines:'),
       command('corediscover doctor'));
   } else if (hasToken && unknown) {
     draw(trouble, h('p', null, 'This token does not exist in the cluster. It may have expired or been deleted. ',
+      datacenter.known.length > 1 && 'A local token is valid only in the datacenter that created it. ',
       tokenButton('Enter another token…'), ' ',
       h('button', { type: 'button', onclick: () => useToken('') }, 'Continue without a token')));
   } else if (refuses && !hasToken && mode && mode !== 'on') {
@@ -162,7 +170,7 @@ async function introduce() {
 
 connection.changed = facts => {
   tell(facts);
-  if (facts.answers && !self) introduce();
+  if (facts.answers && !(self && facts.mode)) introduce();
 };
 // A view sends this event to open the token dialog.
 addEventListener('entertoken', enterToken);
@@ -172,5 +180,8 @@ document.querySelector('.skip').addEventListener('click', event => {
   event.preventDefault();
   main.focus();
 });
+const listed = followDatacenters();
+// Views need to know whether the selected datacenter is the agent's own.
+if (datacenter.selected) await listed;
 open(true);
 introduce();

@@ -1,6 +1,6 @@
 // The service views: all services in the cluster, and a single service with its instances.
 
-import { connection, follow, path } from './api.js';
+import { connection, datacenter, follow, path } from './api.js';
 import { draw, h } from './dom.js';
 import { brief, byState, checks, failingChecks, healthOf, keyOf, ofMachine, worst, worstFirst } from './health.js';
 import { list, shortened } from './list.js';
@@ -30,12 +30,13 @@ export const isEmpty = all => all.every(service => service.Name === 'consul');
 export function beginning(nodes) {
   // Without a leader, the agent may just not have received the catalog.
   if (!connection.leader) return null;
+  const agent = datacenter.isRemote ? 'http://localhost:8500/ui/' : location;
   return h('section', { class: 'beginning' },
     h('h2', null, 'Nothing is registered yet'),
     h('p', null, 'On a machine that runs the registrator, a container that publishes a port becomes a service:'),
     command('docker run -d -P redis'),
     h('p', null, 'Other programs can register with their local agent:'),
-    command(`curl -X PUT -d '{"Name": "web", "Port": 80}' ${new URL('../v1/agent/service/register', location)}`),
+    command(`curl -X PUT -d '{"Name": "web", "Port": 80}' ${new URL('../v1/agent/service/register', agent)}`),
     nodes < 3 && [
       h('p', null, `The cluster has ${count(nodes, 'machine')}; with three it survives the loss of one. `,
         'To form a cluster from machines that you can reach over SSH:'),

@@ -1,5 +1,6 @@
 // Formatting of names, states and times, shared by all views.
 
+import { datacenter } from './api.js';
 import { h } from './dom.js';
 
 /** Invisible or reordering characters: control characters, bidirectional marks and zero-width characters. */
@@ -80,5 +81,8 @@ export function refusal(error, before = '') {
 /** Shown instead of the getting-started hints when ACLs may be the reason that a list is empty. */
 export const hidden = what => h('p', null, `There are no ${what} that you have permission to see.`);
 
-/** Renders a shell command on its own line. */
-export const command = text => h('pre', { class: 'command', tabindex: '0', 'aria-label': 'Command' }, text);
+/** Renders a shell command on its own line. In a remote datacenter's view, it states where to run the command, unless `isLocal`. */
+export const command = (text, { isLocal = false } = {}) => [
+  h('pre', { class: 'command', tabindex: '0', 'aria-label': 'Command' }, text),
+  datacenter.isRemote && !isLocal && h('p', null, 'Run it in datacenter ', name(datacenter.selected), '.'),
+];
