@@ -34,6 +34,7 @@ pub mod configuration;
 pub mod dns;
 pub mod election;
 pub mod explain;
+pub mod federation;
 pub mod hcl;
 pub mod health;
 pub mod history;

@@ -31,6 +31,8 @@ pub enum Service {
     Http,
     Https,
     Dns,
+    /// The port for other datacenters.
+    Wan,
 }
 
 impl fmt::Display for Service {
@@ -41,6 +43,7 @@ impl fmt::Display for Service {
             Self::Http => "HTTP",
             Self::Https => "HTTPS",
             Self::Dns => "DNS",
+            Self::Wan => "WAN",
         })
     }
 }

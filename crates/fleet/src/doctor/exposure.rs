@@ -63,6 +63,7 @@ pub fn of_agent(protection: &Protection, security: SecurityStatus, requires_key:
         let (access, close) = match service {
             _ if verifies => closed("no access"),
             Service::Gossip | Service::Rpc if requires_key => closed("no access"),
+            Service::Wan => closed("no access"),
             Service::Gossip => open("join the cluster"),
             Service::Dns if acls.is_none() => closed("look up every service and node"),
             Service::Dns if security.mode == SecurityMode::On => closed("look up services and nodes"),
@@ -75,7 +76,11 @@ pub fn of_agent(protection: &Protection, security: SecurityStatus, requires_key:
         let layers = [
             (service == Service::Https).then_some("TLS"),
             verifies.then_some("client certificates"),
-            if matches!(service, Service::Gossip | Service::Rpc) { key } else { acls },
+            match service {
+                Service::Gossip | Service::Rpc => key,
+                Service::Wan => key.or(Some("the cluster key or certificates")),
+                _ => acls,
+            },
         ];
         let layers: Vec<&str> = layers.into_iter().flatten().collect();
         ports.push(OpenPort {

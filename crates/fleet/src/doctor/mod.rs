@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod cluster_key;
 pub mod command_line;
 pub mod coverage;
+pub mod datacenters;
 pub mod diagnosis;
 pub mod docker;
 pub mod etcd;

@@ -56,6 +56,8 @@ pub struct Tokens {
     pub config_file_service_registration: Option<Secret>,
     /// Used for DNS queries.
     pub dns: Option<Secret>,
+    /// Used to read the ACLs of the primary datacenter.
+    pub replication: Option<Secret>,
 }
 
 impl Settings {

@@ -147,7 +147,8 @@ pub use self::AgentSelf as Myself;
 /// Writes `/v1/agent/self`, with exactly Consul's keys.
 pub fn myself(out: &mut Vec<u8>, myself: &AgentSelf<'_>) {
     json::field(out, "{\"Config\":{\"Datacenter\":", myself.datacenter);
-    json::field(out, ",\"PrimaryDatacenter\":", myself.datacenter);
+    let primary = myself.debug_config.get("PrimaryDatacenter").and_then(Value::as_str);
+    json::field(out, ",\"PrimaryDatacenter\":", primary.unwrap_or(myself.datacenter));
     json::field(out, ",\"NodeName\":", myself.node_name);
     json::field(out, ",\"NodeID\":", myself.node_id);
     json::field(out, ",\"Revision\":", myself.revision);

@@ -17,6 +17,13 @@ pub struct Instance<'a> {
     pub service: &'a Arc<Service>,
 }
 
+impl NodeRow {
+    /// The service instances on this node.
+    pub fn instances(&self) -> impl Iterator<Item = Instance<'_>> {
+        self.services.values().map(|service| Instance { row: self, service })
+    }
+}
+
 impl<'a> Instance<'a> {
     pub fn node(&self) -> &'a Node {
         &self.row.node

@@ -13,7 +13,7 @@ use super::record::{Record, RecordData, RecordType, Soa};
 use super::resolve::{Resolved, address_record, answers, host_of, host_records, node_name, node_text};
 use super::reverse::AddressIndex;
 use crate::catalog::tables::prepared_queries::{PreparedQueries, PreparedQuery};
-use crate::catalog::{CONSUL_SERVICE, Catalog, Instance, Status, key_of};
+use crate::catalog::{CONSUL_SERVICE, Catalog, Instance, NodeRow, Status, key_of};
 use crate::names::is_dns_label;
 use crate::shuffle::shuffle;
 
@@ -237,6 +237,16 @@ fn node(view: &View<'_>, question: &Question, name: &str, kind: RecordType, dept
     let Some(row) = view.catalog.node(name) else {
         return nothing(view, question, view.catalog.has_node_below(name));
     };
+    of_node(view, question, row, kind, depth)
+}
+
+pub(super) fn of_node(
+    view: &View<'_>,
+    question: &Question,
+    row: &NodeRow,
+    kind: RecordType,
+    depth: usize,
+) -> Answer {
     let mut answer = Answer::empty(Rcode::NoError);
     let ttl = seconds(view.policy.node_ttl);
     if matches!(kind, RecordType::A | RecordType::AAAA | RecordType::CNAME | RecordType::ANY) {

@@ -10,6 +10,7 @@ mod policy;
 mod prepared_query;
 mod question;
 mod record;
+mod remote;
 mod resolve;
 mod reverse;
 #[cfg(test)]
@@ -24,4 +25,5 @@ pub use self::policy::{Policy, SoaPolicy};
 pub use self::prepared_query::depends_on_client;
 pub use self::question::{Network, Question, Target, Zones};
 pub use self::record::{Record, RecordData, RecordType, Soa};
+pub use self::remote::{answer_remote, datacenter_in};
 pub use self::reverse::AddressIndex;

@@ -156,7 +156,7 @@ fn wrong_form(facts: &Facts<'_>, labels: &[String]) -> Vec<Suggestion> {
         let (word, after) = (&rest[at], &rest[at + 1..]);
         let own = &facts.view.zones.datacenter;
         if at > 0 && !after.is_empty() {
-            let why = format!("there is no datacenter `{}`; the only one is `{own}`", after.join("."));
+            let why = format!("there is no datacenter `{}`; this one is `{own}`", after.join("."));
             forms.push((format!("{}.{domain}", rest[..=at].join(".")), why));
         } else {
             let why = format!("`{word}` must come after the name");

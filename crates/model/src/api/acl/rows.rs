@@ -5,6 +5,7 @@ use serde::{Serialize, Serializer};
 
 use crate::acl::templates::Template;
 use crate::catalog::tables::acl::{Grants, Link, Policy, Role, Token};
+use crate::federation::ReplicationStatus;
 
 /// Replaces a secret that the client may not see.
 const HIDDEN: &str = "<hidden>";
@@ -152,19 +153,41 @@ pub struct TemplateRow {
     description: &'static str,
 }
 
-/// The status of ACL replication between datacenters, which is not implemented.
+/// The status of ACL replication between datacenters. The default is that of a primary.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ReplicationRow {
     enabled: bool,
     running: bool,
-    source_datacenter: &'static str,
+    source_datacenter: String,
     replication_type: &'static str,
     replicated_index: u64,
     replicated_role_index: u64,
     replicated_token_index: u64,
-    last_success: &'static str,
-    last_error: &'static str,
+    last_success: String,
+    last_error: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    last_error_message: String,
+}
+
+impl ReplicationRow {
+    /// The status of a secondary datacenter.
+    pub fn of(source: &str, status: &ReplicationStatus) -> Self {
+        let time = |seconds: Option<i64>| Some(jiff::Timestamp::from_second(seconds?).ok()?.to_string());
+        let never = Self::default();
+        Self {
+            enabled: true,
+            running: true,
+            source_datacenter: source.to_owned(),
+            replication_type: "tokens",
+            replicated_index: status.index,
+            replicated_role_index: status.index,
+            replicated_token_index: status.index,
+            last_success: time(status.last_success).unwrap_or(never.last_success),
+            last_error: time(status.last_error).unwrap_or(never.last_error),
+            last_error_message: status.error.clone().unwrap_or_default(),
+        }
+    }
 }
 
 impl Default for ReplicationRow {
@@ -174,13 +197,14 @@ impl Default for ReplicationRow {
         Self {
             enabled: false,
             running: false,
-            source_datacenter: "",
+            source_datacenter: String::new(),
             replication_type: "",
             replicated_index: 0,
             replicated_role_index: 0,
             replicated_token_index: 0,
-            last_success: NEVER,
-            last_error: NEVER,
+            last_success: NEVER.to_owned(),
+            last_error: NEVER.to_owned(),
+            last_error_message: String::new(),
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod acl;
 pub mod cluster_ca;
 pub mod config_entries;
 pub mod coordinates;
+pub mod datacenters;
 pub mod prepared_queries;
 pub mod reboot_lock;
 pub mod restoring;
@@ -20,11 +21,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::acl::{
-    AclAuthMethods, AclEnforcement, AclMachines, AclPolicies, AclRevisions, AclRoles, AclSecurity, AclTokens,
+    AclAuthMethods, AclEnforcement, AclMachines, AclPolicies, AclReplication, AclRevisions, AclRoles,
+    AclSecurity, AclTokens,
 };
 use self::cluster_ca::ClusterCa;
 use self::config_entries::ConfigEntries;
 use self::coordinates::Coordinates;
+use self::datacenters::Datacenters;
 use self::prepared_queries::PreparedQueries;
 use self::reboot_lock::RebootLock;
 use self::restoring::Restoring;
@@ -316,4 +319,6 @@ tables! {
     acl_revisions: AclRevisions,
     schedule: Schedule,
     cluster_ca: ClusterCa,
+    datacenters: Datacenters,
+    acl_replication: AclReplication,
 }

@@ -106,7 +106,7 @@ impl Catalog {
     }
 
     /// Replaces all rows with those of `saved`. Keeps the cluster id, the protocol version, the server table,
-    /// the cluster's ACL policy, the security mode and the reboot lock.
+    /// the cluster's ACL policy, the security mode, the reboot lock and the list of datacenters.
     fn restore(&mut self, mut saved: Self) -> Result<(), CatalogError> {
         // The snapshot's machine tokens may have been revoked, or belong to another cluster. The agents notice that
         // their current tokens are missing, and register them again.
@@ -120,6 +120,8 @@ impl Catalog {
         saved.tables.reboot_lock = self.tables.reboot_lock.clone();
         saved.tables.acl_enforcement = self.tables.acl_enforcement.clone();
         saved.tables.acl_security = self.tables.acl_security.clone();
+        saved.tables.datacenters = self.tables.datacenters.clone();
+        saved.tables.acl_replication.rows.restart_with(&self.tables.acl_replication.rows);
         let rows = self.tables.schedule.rows.restored(std::mem::take(&mut saved.tables.schedule.rows));
         saved.tables.schedule = Indexed { index: if rows.epoch == 0 { 0 } else { self.index }, rows };
         // A snapshot without a CA must not invalidate the certificates that are in use.

@@ -61,6 +61,11 @@ impl AclMachines {
         enrolled.map(|(id, machine)| (id.as_str(), machine.node.as_str()))
     }
 
+    /// Whether this is the accessor id of a machine token.
+    pub fn has_token(&self, accessor_id: &str) -> bool {
+        self.by_node_id.values().flat_map(|machine| machine.accessor_ids.values()).any(|id| id == accessor_id)
+    }
+
     /// Deletes the tokens of all machines from `catalog`, and returns the table that remains.
     pub(in crate::catalog) fn remove_all(catalog: &mut Catalog) -> Result<Self, CatalogError> {
         let mut table = catalog.table::<Self>().clone();

@@ -9,6 +9,7 @@ mod identity;
 mod machines;
 mod policies;
 mod query;
+mod replication;
 mod revisions;
 mod roles;
 mod security;
@@ -27,6 +28,7 @@ pub use self::policies::{
     AclPolicies, AclPolicyCommand, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Policy, builtin,
 };
 pub use self::query::{AclQuery, AclRow};
+pub use self::replication::{AclReplication, ReplicationCommand, ReplicationPlan, RowId};
 pub use self::revisions::{AclRevisions, Authorization, ChangedTokens, TokenChanged};
 pub use self::roles::{AclRoleCommand, AclRoles, Role};
 pub use self::security::{AclSecurity, SecurityCommand};

@@ -167,7 +167,7 @@ impl AclPolicies {
         found.map(|policy| policy.id.clone())
     }
 
-    fn insert(&mut self, policy: Policy) {
+    pub(super) fn insert(&mut self, policy: Policy) {
         let id = key_of(&policy.id);
         self.remove(&id);
         self.by_name.insert(key_of(&policy.name), id.clone());
@@ -177,7 +177,7 @@ impl AclPolicies {
         self.by_id.insert(id, Arc::new(Row { policy, rules }));
     }
 
-    fn remove(&mut self, id: &str) -> bool {
+    pub(super) fn remove(&mut self, id: &str) -> bool {
         let Some(row) = self.by_id.remove(id) else { return false };
         self.by_name.remove(&key_of(&row.policy.name));
         true
@@ -214,7 +214,7 @@ impl AclPolicies {
     }
 }
 
-fn is_builtin(id: &str) -> bool {
+pub(super) fn is_builtin(id: &str) -> bool {
     [GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY].contains(&id)
 }
 

@@ -112,14 +112,14 @@ impl AclRoles {
         self.by_id.is_empty()
     }
 
-    fn insert(&mut self, role: Role) {
+    pub(super) fn insert(&mut self, role: Role) {
         let id = key_of(&role.id);
         self.remove(&id);
         self.by_name.insert(key_of(&role.name), id.clone());
         self.by_id.insert(id, Arc::new(role));
     }
 
-    fn remove(&mut self, id: &str) -> bool {
+    pub(super) fn remove(&mut self, id: &str) -> bool {
         let Some(role) = self.by_id.remove(id) else { return false };
         self.by_name.remove(&key_of(&role.name));
         true

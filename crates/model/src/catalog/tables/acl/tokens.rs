@@ -176,14 +176,21 @@ impl AclTokens {
         self.bootstrapped
     }
 
-    fn insert(&mut self, token: Arc<Token>) {
+    /// Disables [`AclTokenCommand::Bootstrap`].
+    pub(super) fn end_bootstrap(&mut self, index: u64) {
+        if self.bootstrapped == 0 {
+            self.bootstrapped = index;
+        }
+    }
+
+    pub(super) fn insert(&mut self, token: Arc<Token>) {
         let id = key_of(&token.accessor_id);
         self.remove(&id);
         self.by_secret.insert(token.secret_id.hash(), id.clone());
         self.by_accessor.insert(id, token);
     }
 
-    fn remove(&mut self, id: &str) -> bool {
+    pub(super) fn remove(&mut self, id: &str) -> bool {
         let Some(token) = self.by_accessor.remove(id) else { return false };
         self.by_secret.remove(&token.secret_id.hash());
         true

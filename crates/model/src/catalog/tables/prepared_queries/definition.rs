@@ -73,7 +73,7 @@ pub struct Template {
 pub struct ServiceQuery {
     /// The service's name.
     pub service: String,
-    /// Failover settings. Stored but without effect, because there is only one datacenter.
+    /// The datacenters to search if this one has no healthy instance.
     pub failover: Failover,
     /// Whether to exclude instances in the warning state.
     pub only_passing: bool,
@@ -103,6 +103,20 @@ pub struct Failover {
     /// Datacenters and peers to try, in order. Clients for Consul before 1.14 do not support this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub targets: Option<Vec<FailoverTarget>>,
+}
+
+impl Failover {
+    /// The datacenters to try, given all other datacenters with the nearest first. Unknown names are skipped.
+    pub fn order<'a>(&self, nearest: &'a [String]) -> Vec<&'a str> {
+        let mut order: Vec<&str> =
+            nearest.iter().take(usize::try_from(self.nearest_n).unwrap_or(0)).map(String::as_str).collect();
+        let targets = self.targets.iter().flatten().map(|target| &target.datacenter);
+        for name in self.datacenters.iter().flatten().chain(targets) {
+            let known = nearest.iter().map(String::as_str).find(|known| known.eq_ignore_ascii_case(name));
+            order.extend(known.filter(|known| !order.contains(known)));
+        }
+        order
+    }
 }
 
 /// One failover target.
