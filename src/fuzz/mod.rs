@@ -46,6 +46,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("proxy", crate::model::proxy::fuzz::answers),
     ("rpc_frames", crate::agent::rpc::fuzz::frames),
     ("rpc_greetings", crate::agent::rpc::fuzz::greetings),
+    ("wan_messages", crate::agent::federation::fuzz::messages),
     ("rpc_messages", crate::agent::consensus::fuzz::messages),
     ("snapshot", crate::agent::consensus::fuzz::snapshot),
     ("snapshot_file", crate::model::snapshot_file::fuzz),

@@ -95,6 +95,7 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         "proxy" => proxies(),
         "rpc_frames" => rpc::fuzz::seeds(),
         "rpc_greetings" => rpc::fuzz::greeting_seeds(),
+        "wan_messages" => crate::agent::federation::fuzz::seeds(),
         "rpc_messages" => consensus::fuzz::message_seeds(),
         "snapshot" => consensus::fuzz::snapshot_seeds(),
         "consul_snapshot" => crate::model::snapshot_file::fuzz_consul_seeds(),

@@ -7,6 +7,7 @@ mod connection_limits;
 pub mod consensus;
 pub mod dns;
 mod features;
+pub mod federation;
 mod formation;
 pub mod handle;
 pub mod http;

@@ -82,14 +82,22 @@ impl Inspector {
     }
 
     /// Builds the report. Blocks while it reads the files.
-    pub(crate) fn report(&self, is_server: bool, anonymous: Option<Vec<String>>) -> Protection {
+    pub(crate) fn report(
+        &self,
+        is_server: bool,
+        wan: Option<SocketAddr>,
+        anonymous: Option<Vec<String>>,
+    ) -> Protection {
         let listeners =
             self.listeners.iter().filter(|listener| is_server || listener.service != Service::Rpc);
         let loaded = self.loaded.load_full();
         let certificates =
             loaded.0.iter().map(|(files, own)| Certificates { loaded: own.clone(), ..files.inspect() });
         Protection {
-            listeners: listeners.cloned().collect(),
+            listeners: listeners
+                .cloned()
+                .chain(wan.map(|address| Listener { service: Service::Wan, address: address.to_string() }))
+                .collect(),
             certificates: certificates.collect(),
             rejections: self.encryption.rejections().recent(),
             anonymous,

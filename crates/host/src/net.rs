@@ -288,6 +288,26 @@ impl Stream {
         }
     }
 
+    /// Borrows the receiving direction.
+    pub fn reader(&mut self) -> &mut (dyn AsyncRead + Send + Unpin) {
+        match self {
+            Self::Host(stream) => stream,
+            Self::Encrypted(stream) => stream,
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Simulated(stream) => &mut stream.reading,
+        }
+    }
+
+    /// Borrows the sending direction.
+    pub fn writer(&mut self) -> &mut (dyn AsyncWrite + Send + Unpin) {
+        match self {
+            Self::Host(stream) => stream,
+            Self::Encrypted(stream) => stream,
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Simulated(stream) => &mut stream.writing,
+        }
+    }
+
     /// Waits for the first byte from the peer, without consuming it.
     ///
     /// # Errors

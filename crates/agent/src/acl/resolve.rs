@@ -45,6 +45,7 @@ impl Inner {
                     },
                 )))
             }
+            Err(Denied::NotFound) => Box::pin(self.resolve_in_primary(hash)).await.ok_or(Denied::NotFound),
             resolved => resolved,
         }
     }

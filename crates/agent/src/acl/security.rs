@@ -39,6 +39,10 @@ impl LocalTokens {
         Self { root: ArcSwapOption::empty(), watches: (secret, hash), state: Mutex::new(TokenState::Absent) }
     }
 
+    pub(super) fn is_for_watches(&self, secret: &Secret) -> bool {
+        secret.hash() == self.watches.1
+    }
+
     pub(super) fn state(&self) -> TokenState {
         *self.state.lock()
     }

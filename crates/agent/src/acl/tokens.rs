@@ -20,8 +20,7 @@ pub enum TokenKind {
     ConfigFileServiceRegistration,
     /// DNS questions.
     Dns,
-    /// The token that Consul uses to replicate ACLs from another datacenter. Unused, because there is only
-    /// one datacenter.
+    /// Reading the ACLs of the primary datacenter.
     Replication,
 }
 
@@ -53,6 +52,7 @@ impl OwnTokens {
             (TokenKind::AgentRecovery, &configured.agent_recovery),
             (TokenKind::ConfigFileServiceRegistration, &configured.config_file_service_registration),
             (TokenKind::Dns, &configured.dns),
+            (TokenKind::Replication, &configured.replication),
         ];
         let configured = configured.into_iter().filter_map(|(kind, token)| Some((kind, token.clone()?)));
         let mut tokens: BTreeMap<TokenKind, Secret> = configured.collect();

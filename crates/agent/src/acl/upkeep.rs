@@ -25,7 +25,7 @@ use super::{Acl, Inner};
 use crate::handle::{ProposeError, ReadMode, Replica, ServerRead, Topic};
 
 /// The tokens for DNS questions, in order of precedence.
-const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];
+pub(super) const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];
 /// Retry delay when no server is reachable.
 const RETRY: Duration = Duration::from_secs(1);
 

@@ -86,6 +86,7 @@ impl AclFragment {
             "acl.tokens.default" | "acl_token" => tokens.default = secret()?,
             "acl.tokens.agent" | "acl_agent_token" => tokens.agent = secret()?,
             "acl.tokens.dns" => tokens.dns = secret()?,
+            "acl.tokens.replication" | "acl_replication_token" => tokens.replication = secret()?,
             "acl.tokens.config_file_service_registration" => {
                 tokens.config_file_service_registration = secret()?;
             }
@@ -117,6 +118,7 @@ impl AclFragment {
                     .config_file_service_registration
                     .or(old.config_file_service_registration),
                 dns: new.dns.or(old.dns),
+                replication: new.replication.or(old.replication),
             },
         }
     }

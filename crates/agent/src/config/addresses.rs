@@ -91,6 +91,8 @@ impl Fragment {
             ("addresses.http", &mut self.addresses_http),
             ("addresses.https", &mut self.addresses_https),
             ("addresses.dns", &mut self.addresses_dns),
+            ("serf_wan", &mut self.wan.bind),
+            ("advertise_addr_wan", &mut self.wan.advertise),
         ] {
             let Some(text) = value.as_deref().filter(|text| text.contains("{{")) else { continue };
             let Ok(parsed) = template::parse(text) else { continue };
@@ -241,6 +243,16 @@ impl Machine {
         };
         self.words(key, text)?.iter().map(address).collect()
     }
+}
+
+/// Evaluates a value with the syntax of `bind_addr`.
+pub(super) fn bind_address(text: &str) -> anyhow::Result<IpAddr> {
+    Machine::default().bind(Some(text), false)
+}
+
+/// Evaluates a value with the syntax of `advertise_addr`.
+pub(super) fn advertise_address(text: &str) -> anyhow::Result<IpAddr> {
+    Ok(Machine::default().advertise(Some(text), Ipv4Addr::UNSPECIFIED.into(), &mut Vec::new())?.0)
 }
 
 /// Parses an IP address, with or without brackets.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::item::{Converted, Item};
+use super::wan::WanFragment;
 use super::{
     AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment,
     TelemetryFragment, TlsFragment, WatchDefinition,
@@ -85,6 +86,7 @@ pub struct Fragment {
     pub encrypt: EncryptFragment,
     pub tls: TlsFragment,
     pub connect: ConnectFragment,
+    pub wan: WanFragment,
     pub acl: AclFragment,
     pub autopilot: AutopilotFragment,
     pub http: HttpFragment,
@@ -112,6 +114,7 @@ impl Fragment {
         Ok(self.tls.read(name, item)?
             || optional(self.encrypt.read(name, item))?
             || optional(self.connect.read(name, item))?
+            || self.wan.read(name, item)?
             || optional(self.acl.read(name, item))?
             || optional(self.autopilot.read(name, item))?
             || optional(self.http.read(name, item))?
@@ -132,6 +135,7 @@ impl Fragment {
         self.encrypt = self.encrypt.merge(later.encrypt);
         self.tls = self.tls.merge(later.tls);
         self.connect = self.connect.merge(later.connect);
+        self.wan = self.wan.merge(later.wan);
         self.acl = self.acl.merge(later.acl);
         self.autopilot = self.autopilot.merge(later.autopilot);
         self.http = self.http.merge(later.http);

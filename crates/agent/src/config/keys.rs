@@ -8,7 +8,7 @@ pub(super) use corediscover_model::configuration::table::Row;
 pub use corediscover_model::configuration::table::Support;
 use corediscover_model::configuration::table::{self, Keys};
 
-const ONE_DATACENTER: &str = "clusters have a single datacenter";
+const NO_GATEWAYS: &str = "there are no mesh gateways; join the servers with retry_join_wan";
 const NO_CLOUD: &str = "list the addresses in `retry_join`";
 
 /// Every key and its level of support. Nested keys are written as dotted paths.
@@ -23,7 +23,7 @@ pub const KEYS: Keys = &[
     ("data_dir", Works),
     ("pid_file", Works),
     ("disable_host_node_id", NoEffect),
-    ("primary_datacenter", NoEffect),
+    ("primary_datacenter", Works),
     ("locality", NoEffect),
     // The cluster.
     ("server", Works),
@@ -66,21 +66,21 @@ pub const KEYS: Keys = &[
     ("read_replica", NotSupported("all servers are voters")),
     ("non_voting_server", NotSupported("all servers are voters")),
     // Other datacenters.
-    ("retry_join_wan", NotSupported(ONE_DATACENTER)),
-    ("start_join_wan", NotSupported(ONE_DATACENTER)),
-    ("primary_gateways", NotSupported(ONE_DATACENTER)),
+    ("retry_join_wan", Works),
+    ("start_join_wan", Works),
+    ("primary_gateways", NotSupported(NO_GATEWAYS)),
     ("primary_gateways_interval", NoEffect),
-    ("retry_interval_wan", NoEffect),
+    ("retry_interval_wan", Works),
     ("retry_max_wan", NoEffect),
     ("reconnect_timeout_wan", NoEffect),
-    ("advertise_addr_wan", NoEffect),
+    ("advertise_addr_wan", Works),
     ("advertise_addr_wan_ipv4", NoEffect),
     ("advertise_addr_wan_ipv6", NoEffect),
-    ("translate_wan_addrs", NoEffect),
+    ("translate_wan_addrs", Works),
     ("gossip_wan", NoEffect),
-    ("serf_wan", NoEffect),
-    ("serf_wan_bind", NoEffect),
-    ("serf_wan_allowed_cidrs", NoEffect),
+    ("serf_wan", Works),
+    ("serf_wan_bind", Works),
+    ("serf_wan_allowed_cidrs", Works),
     // Addresses and ports.
     ("bind_addr", Works),
     ("advertise_addr", Works),
@@ -103,7 +103,7 @@ pub const KEYS: Keys = &[
     ("ports.https", Works),
     ("ports.server", Works),
     ("ports.serf_lan", Works),
-    ("ports.serf_wan", NoEffect),
+    ("ports.serf_wan", Works),
     ("ports.grpc", NoEffect),
     ("ports.grpc_tls", NoEffect),
     ("ports.rpc", NoEffect),
@@ -145,7 +145,7 @@ pub const KEYS: Keys = &[
     ("dns_config.soa.expire", Works),
     ("dns_config.soa.min_ttl", Works),
     ("dns_config.allow_stale", NoEffect),
-    ("dns_config.max_stale", NoEffect),
+    ("dns_config.max_stale", Works),
     ("dns_config.disable_compression", NoEffect),
     ("dns_config.enable_additional_node_meta_txt", NoEffect),
     ("dns_config.use_cache", NoEffect),
@@ -205,7 +205,7 @@ pub const KEYS: Keys = &[
     ("acl.tokens.agent_master", Works),
     ("acl.tokens.dns", Works),
     ("acl.tokens.config_file_service_registration", Works),
-    ("acl.tokens.replication", NoEffect),
+    ("acl.tokens.replication", Works),
     ("acl.tokens.managed_service_provider", NoEffect),
     ("acl.policy_ttl", NoEffect),
     ("acl.role_ttl", NoEffect),
@@ -223,7 +223,7 @@ pub const KEYS: Keys = &[
     ("acl_master_token", Works),
     ("acl_disabled_ttl", NoEffect),
     ("acl_enforce_version_8", NoEffect),
-    ("acl_replication_token", NoEffect),
+    ("acl_replication_token", Works),
     ("enable_acl_replication", NoEffect),
     // Encryption.
     ("encrypt", Works),

@@ -28,6 +28,7 @@ mod tests;
 mod tls;
 #[cfg(test)]
 mod usual_files;
+mod wan;
 mod watch;
 
 use corediscover_model::configuration::{item, json};
@@ -51,4 +52,5 @@ pub use self::settings::{DnsTtl, HttpAddress, Ports, Settings, Soa};
 pub use self::source::Source;
 pub use self::telemetry::TelemetryFragment;
 pub use self::tls::{CheckTls, RpcTls, Tls, TlsFragment};
+pub use self::wan::{Wan, WanFragment};
 pub use self::watch::{PostSettings, WatchDefinition, WatchHandler};

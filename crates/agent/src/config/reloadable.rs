@@ -54,6 +54,7 @@ impl Settings {
             dns_on_port_53 "ports"
             connect "connect or auto_encrypt"
                 acl "acl"
+                wan "WAN settings"
                 retry_join "retry_join"
                 retry_interval "retry_interval"
                 recursors "recursors"

@@ -18,6 +18,7 @@ use super::fragment::Fragment;
 use super::protection;
 use super::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
 use super::tls::{Tls, TlsContext};
+use super::wan::Wan;
 use super::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
 use crate::formation::members;
 use crate::telemetry;
@@ -158,6 +159,8 @@ pub struct Settings {
     pub encrypt: Encrypt,
     /// The cluster CA.
     pub connect: Connect,
+    /// The connections to other datacenters.
+    pub wan: Wan,
     pub acl: Acl,
     /// Addresses that DNS listens on.
     pub dns: Vec<IpAddr>,
@@ -288,6 +291,7 @@ impl Settings {
             https,
             tls,
             connect,
+            wan: fragment.wan.check(bind, advertise, &mut warnings)?,
             encrypt: fragment.encrypt.check(dev, &mut warnings)?,
             acl: fragment.acl.check(&mut warnings),
             dns,

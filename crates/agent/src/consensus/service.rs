@@ -107,9 +107,11 @@ impl Service {
             Method::Status => encode(&state.status()),
             Method::Order => encode(&state.order(decode(&body)?).await),
             Method::OrderHere => encode(&state.order_here(decode(&body)?).await),
-            Method::Follow | Method::Birth | Method::Promise => {
-                Err(RemoteError::Unavailable(format!("{:?}", request.method)))
-            }
+            Method::Follow
+            | Method::Birth
+            | Method::Promise
+            | Method::FederatedRead
+            | Method::FederatedWrite => Err(RemoteError::Unavailable(format!("{:?}", request.method))),
         }
     }
 

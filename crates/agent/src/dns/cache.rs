@@ -108,7 +108,7 @@ impl Cache {
         let (hidden, sight) = (self.responder.dead_nodes.load_full(), self.responder.sight_number());
         let head = query.head(self.responder.recursion);
         let response = self.responder.respond(&question, head, Transport::Udp, None, rand::random());
-        if response.outside != RecursorQuery::Nothing {
+        if response.outside != RecursorQuery::Nothing || matches!(response.basis, Dependency::Loading(_)) {
             return CacheOutcome::Unusual;
         }
         output.extend_from_slice(&response.bytes);
@@ -118,7 +118,7 @@ impl Cache {
         let size = response.bytes.len();
         let order = Variant::new(response.bytes);
         match self.young.get_mut(self.key.as_slice()) {
-            Some(entry) if entry.version == version => {
+            Some(entry) if entry.version == version && !has_remote_change(entry) => {
                 if let Some(place) = entry.orders.get_mut(entry.next) {
                     *place = order;
                 } else {
@@ -161,7 +161,11 @@ impl Cache {
 
 /// Whether a cached answer is still valid. If only unrelated data has changed, updates the entry's version.
 fn is_current(entry: &mut Entry, version: u64, responder: &Responder) -> bool {
-    if entry.version == version {
+    if has_remote_change(entry) {
+        return false;
+    }
+    if entry.version == version || matches!(entry.basis, Dependency::Remote { is_failover: false, .. }) {
+        entry.version = version;
         return true;
     }
     let Dependency::Service { name, index } = &entry.basis else { return false };
@@ -172,6 +176,10 @@ fn is_current(entry: &mut Entry, version: u64, responder: &Responder) -> bool {
         entry.version = version;
     }
     is_same
+}
+
+fn has_remote_change(entry: &Entry) -> bool {
+    matches!(&entry.basis, Dependency::Remote { name, version, .. } if name.use_version() != *version)
 }
 
 /// Copies a cached answer and patches in the query's ID, RD flag and letter case of the name.

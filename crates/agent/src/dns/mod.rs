@@ -1,7 +1,8 @@
 //! The DNS server, over UDP and TCP. Dedicated threads answer common queries; async tasks answer all others.
 //!
 //! A query for the agent's own zone never waits for the network (invariant I5 in `ARCHITECTURE.md`), except
-//! to resolve a CNAME to an external name. `model::dns` computes the answers; this module provides the
+//! to resolve a CNAME to an external name, and for the first query of a name in another datacenter.
+//! `model::dns` computes the answers; this module provides the
 //! sockets, caches, limits and recursion.
 
 mod backlog;
@@ -10,6 +11,7 @@ mod cache;
 mod forward;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod remote;
 mod responder;
 mod searches;
 mod shares;
@@ -135,6 +137,7 @@ pub fn start(
     let forwarder = forward::Forwarder::new(recursors, settings.strategy, settings.recursor_timeout);
     let responder = Arc::new(Responder {
         searches: searches::Searches::default(),
+        remote: remote::RemoteNames::new(agent.clone(), spawner.clone()),
         replica: agent.replica.clone(),
         dead_nodes: agent.dead_nodes.clone(),
         zones,

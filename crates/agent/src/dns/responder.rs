@@ -7,12 +7,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use corediscover_model::catalog::Catalog;
+use corediscover_model::catalog::tables::prepared_queries::PreparedQueries;
 use corediscover_model::dns::wire::{Edns, Head};
 use corediscover_model::dns::{
-    LargeService, Name, Policy, Queries, Question, Rcode, RecordType, RecursorQuery, Target, Transport, View,
-    Zones, answer, depends_on_client, fit, records_needed,
+    Answer, LargeService, Name, Policy, Queries, Question, Rcode, RecordType, RecursorQuery, Target,
+    Transport, View, Zones, answer, answer_remote, datacenter_in, depends_on_client, fit, records_needed,
 };
 
+use super::remote::{RemoteName, RemoteNames, State};
 use super::searches::Searches;
 use crate::acl::{DnsFilter, DnsView};
 use crate::handle::Replica;
@@ -30,6 +32,7 @@ pub(super) struct Responder {
     /// The part of the catalog that DNS may expose, if ACLs are enabled.
     pub(super) sight: Option<Arc<DnsFilter>>,
     pub(super) searches: Searches,
+    pub(super) remote: RemoteNames,
 }
 
 /// The data that an answer depends on, which determines when a cached answer expires.
@@ -37,6 +40,10 @@ pub(super) struct Responder {
 pub(super) enum Dependency {
     /// The whole catalog.
     Catalog,
+    /// One version of a name in another datacenter. A failover also depends on the whole catalog.
+    Remote { name: Arc<RemoteName>, version: u64, is_failover: bool },
+    /// A name in another datacenter whose rows have not arrived yet. The answer is SERVFAIL.
+    Loading(Arc<RemoteName>),
     /// One service.
     Service {
         /// The service's name as in the question.
@@ -127,13 +134,14 @@ impl Responder {
         let is_self_contained = |name| addresses_only.unwrap_or_else(|| has_addresses_only(catalog, name));
         // An SOA answer also lists the zone's name servers, so it depends on more than one service.
         let has_servers = question.kind == RecordType::SOA;
-        let basis = match &question.target {
+        let remote = self.answer_elsewhere(&view, question, &mut found);
+        let basis = remote.unwrap_or_else(|| match &question.target {
             _ if found.rcode == Rcode::ServFail => Dependency::Catalog,
             Target::Service { name, .. } if !has_servers && is_self_contained(name) => {
                 Dependency::Service { name: Arc::from(name.as_str()), index: catalog.service_index(name) }
             }
             _ => Dependency::Catalog,
-        };
+        });
         let outside = std::mem::replace(&mut found.outside, RecursorQuery::Nothing);
         let outside = if self.recursion { outside } else { RecursorQuery::Nothing };
         if found.rcode == Rcode::Refused {
@@ -141,6 +149,62 @@ impl Responder {
         }
         let bytes = fit(&mut found, &head, transport, &self.policy);
         Response { bytes, outside, basis }
+    }
+
+    /// Replaces a negative answer if the name is in another datacenter, or is a prepared query that fails over.
+    fn answer_elsewhere(
+        &self,
+        view: &View<'_>,
+        question: &Question,
+        found: &mut Answer,
+    ) -> Option<Dependency> {
+        let federation = &self.remote.agent.federation;
+        let (datacenter, is_failover) = match &question.target {
+            Target::Query(name) if found.answers.is_empty() && found.rcode != Rcode::ServFail => {
+                let catalog = self.replica.load();
+                let query = catalog.table::<PreparedQueries>().resolve(name).ok()??;
+                let has_none = || {
+                    answer(view, &Question { kind: RecordType::SRV, ..question.clone() }).answers.is_empty()
+                };
+                (federation.may_fail_over(&query.service) && has_none())
+                    .then(|| (self.zones.datacenter.clone(), true))?
+            }
+            _ => {
+                (datacenter_in(question).filter(|name| federation.table().others.contains_key(name))?, false)
+            }
+        };
+        if matches!(question.kind, RecordType::SOA | RecordType::AXFR | RecordType::IXFR) {
+            return None;
+        }
+        let mut zones = Zones { datacenter, ..self.zones.clone() };
+        let question = &Question::parse(&question.name, question.kind, &zones);
+        let Some(name) = self.remote.follow(&zones.datacenter, &question.target) else {
+            *found = answer(&View { zones: &zones, ..*view }, question);
+            return None;
+        };
+        let version = name.use_version();
+        match name.state() {
+            State::Loading => {
+                *found = Answer::empty(Rcode::ServFail);
+                return Some(Dependency::Loading(name));
+            }
+            // As in Consul, a query that finds nothing in any reachable datacenter has a negative answer.
+            State::Failed if is_failover => {}
+            State::Failed => *found = Answer::empty(Rcode::ServFail),
+            State::Known(known) => {
+                zones.datacenter.clone_from(&known.datacenter);
+                // The local catalog and the local failures say nothing about nodes of the same name elsewhere.
+                let view = View {
+                    zones: &zones,
+                    catalog: &Catalog::default(),
+                    hidden: &BTreeSet::new(),
+                    queries: None,
+                    ..*view
+                };
+                *found = answer_remote(&view, question, &known.rows, &known.query_ttl);
+            }
+        }
+        Some(Dependency::Remote { name, version, is_failover })
     }
 }
 

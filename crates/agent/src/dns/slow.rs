@@ -11,7 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::Counters;
 use super::forward::Forwarder;
-use super::responder::Responder;
+use super::remote::RemoteName;
+use super::responder::{Dependency, Responder};
 use super::shares::{Share, Shares};
 use super::udp::ReplyTo;
 use super::unusual::{DecodedRequest, error_reply, read, with_records_of};
@@ -29,6 +30,9 @@ const RECURSIONS_MAX: usize = 256;
 /// forwards the queries of every program on the machine.
 const RECURSIONS_PER_CLIENT_MAX: usize = 128;
 
+/// Maximum number of queries that wait for another datacenter; further ones get SERVFAIL immediately.
+const REMOTE_QUERIES_MAX: usize = 1024;
+
 /// A UDP question that a worker handed to the slow path.
 pub(super) struct UnusualQuestion {
     pub(super) bytes: Vec<u8>,
@@ -43,6 +47,7 @@ pub(super) struct SlowPath {
     forwarder: Forwarder,
     recursions: Arc<Semaphore>,
     recursions_of: Shares,
+    remote_queries: Arc<Semaphore>,
     counters: Arc<Counters>,
 }
 
@@ -54,6 +59,8 @@ enum LocalOutcome {
     NotARequest,
     /// The query needs a recursor.
     Recursion(Recursion),
+    /// The query waits for the first rows of a name in another datacenter.
+    Remote(Arc<RemoteName>, OwnedSemaphorePermit),
 }
 
 /// A query for the recursors, together with its slots in the global and per-client recursion limits.
@@ -88,10 +95,10 @@ pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slo
             match slow.local(&bytes, peer, Transport::Udp) {
                 LocalOutcome::Answer(answer) => reply_to.send(&answer),
                 LocalOutcome::NotARequest => {}
-                LocalOutcome::Recursion(recursion) => {
+                waiting => {
                     let slow = slow.clone();
                     helpers.start_short("dns recursion", async move {
-                        if let Some(answer) = slow.recurse(recursion).await {
+                        if let Some(answer) = slow.finish(waiting, &bytes, peer, Transport::Udp).await {
                             reply_to.send(&answer);
                         }
                     });
@@ -104,7 +111,14 @@ pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slo
 impl SlowPath {
     pub(super) fn new(responder: Arc<Responder>, forwarder: Forwarder, counters: Arc<Counters>) -> Self {
         let recursions = Arc::new(Semaphore::new(RECURSIONS_MAX));
-        Self { responder, forwarder, recursions, recursions_of: Shares::default(), counters }
+        Self {
+            responder,
+            forwarder,
+            recursions,
+            recursions_of: Shares::default(),
+            remote_queries: Arc::new(Semaphore::new(REMOTE_QUERIES_MAX)),
+            counters,
+        }
     }
 
     /// Answers a request. Returns `None` if the bytes are not a DNS request.
@@ -114,7 +128,23 @@ impl SlowPath {
         peer: SocketAddr,
         transport: Transport,
     ) -> Option<Vec<u8>> {
-        match self.local(bytes, peer, transport) {
+        self.finish(self.local(bytes, peer, transport), bytes, peer, transport).await
+    }
+
+    /// Does the part of a query that needs the network.
+    async fn finish(
+        &self,
+        mut outcome: LocalOutcome,
+        bytes: &[u8],
+        peer: SocketAddr,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        if let LocalOutcome::Remote(name, _permit) = &outcome {
+            name.loaded().await;
+            outcome = self.look_up(bytes, peer, transport);
+        }
+        match outcome {
+            LocalOutcome::Remote(..) => error_reply(bytes, Rcode::ServFail),
             LocalOutcome::Answer(answer) => Some(answer),
             LocalOutcome::NotARequest => None,
             LocalOutcome::Recursion(recursion) => self.recurse(recursion).await,
@@ -147,6 +177,11 @@ impl SlowPath {
         let question = responder.question(&head.name, head.kind);
         let response =
             responder.respond(&question, head, transport, Some(peer.ip().to_canonical()), rand::random());
+        if let Dependency::Loading(name) = response.basis
+            && let Ok(permit) = self.remote_queries.clone().try_acquire_owned()
+        {
+            return LocalOutcome::Remote(name, permit);
+        }
         if response.outside == RecursorQuery::Nothing {
             return LocalOutcome::Answer(response.bytes);
         }

@@ -162,6 +162,7 @@ impl Server {
             debug_config: BTreeMap::new(),
         };
         let agent = AgentHandle {
+            federation: crate::federation::Federation::default(),
             identity: Arc::new(identity),
             replica,
             consensus: Arc::new(Stub),

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
@@ -20,6 +21,7 @@ use super::copied_disk;
 use super::members::{self, AnnouncedRole, ClusterInfo, TagSource};
 use crate::config::Settings;
 use crate::consensus::{self, Peer, Server};
+use crate::federation::Relay;
 use crate::handle::{ClusterKeys, Replica, Topic};
 use crate::keys::key_store::KeyStore;
 use crate::keys::{plain_text, rpc_certificates};
@@ -35,15 +37,18 @@ pub(crate) struct ClusterNode {
     how: Birth,
     site: Site,
     pub(crate) spawner: Spawner,
-    incarnation: Incarnation,
+    pub(crate) incarnation: Incarnation,
     pub(crate) node_id: String,
     /// The role that the disk records.
     role: disk::StartupRole,
-    link: rpc::Link,
+    pub(crate) link: rpc::Link,
     identity: Arc<rpc::Identity>,
     router: Arc<rpc::Router>,
     pub(crate) replica: Arc<Replica>,
     key_store: KeyStore,
+    pub(crate) relay: Relay,
+    /// Set when this process initialises a new cluster.
+    pub(crate) has_formed_cluster: Arc<AtomicBool>,
 }
 
 /// The sockets for other agents, bound but not served yet.
@@ -107,6 +112,8 @@ impl ClusterNode {
             link,
             router: Arc::default(),
             replica: Arc::default(),
+            relay: Relay::default(),
+            has_formed_cluster: Arc::default(),
             key_store,
             settings,
             how,
@@ -181,6 +188,7 @@ impl ClusterNode {
             replica: self.replica.clone(),
             spawner: self.spawner.clone(),
             told: self.identity.cluster(),
+            relay: self.relay.clone(),
             promises: Arc::new(role::Promises::new(
                 self.settings.node_name.clone(),
                 self.site.disk.clone(),
@@ -189,7 +197,7 @@ impl ClusterNode {
         };
         let rpc = rpc.map(|listener| (listener, self.router.clone()));
         let (roles, running) =
-            Roles::start(machine, gossip.clone(), self.role, rpc, self.identity.clone()).await?;
+            Box::pin(Roles::start(machine, gossip.clone(), self.role, rpc, self.identity.clone())).await?;
         tags.bound = self.identity.cluster();
         self.start_joining(&gossip, &tags, &roles.part()).await?;
         if let Running::Server(server) = &running
@@ -292,6 +300,7 @@ impl ClusterNode {
         let begun = server.is_initialized().await?;
         match &self.how {
             Birth::Decided { initial: Some(certificate), .. } if !begun => {
+                self.has_formed_cluster.store(true, Ordering::Relaxed);
                 initialise(server, certificate, settings.ports.server).await
             }
             Birth::Decided { .. } => Ok(()),
@@ -323,7 +332,15 @@ impl ClusterNode {
                 };
                 group.start("bootstrap", birth::run(context, questions, decided));
                 let stop = group.stop_token();
-                group.start("initialise", initialise_when_decided(server.clone(), outcome, stop));
+                group.start(
+                    "initialise",
+                    initialise_when_decided(
+                        server.clone(),
+                        outcome,
+                        (!begun).then(|| self.has_formed_cluster.clone()),
+                        stop,
+                    ),
+                );
                 Ok(())
             }
         }
@@ -334,6 +351,7 @@ impl ClusterNode {
 async fn initialise_when_decided(
     server: Server,
     mut outcome: watch::Receiver<Option<Decided>>,
+    has_formed_cluster: Option<Arc<AtomicBool>>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let decided = tokio::select! {
@@ -347,6 +365,9 @@ async fn initialise_when_decided(
         return Ok(());
     };
     if let Some(Decided::Born(certificate)) = decided {
+        if let Some(flag) = has_formed_cluster {
+            flag.store(true, Ordering::Relaxed);
+        }
         // Certificates from this protocol contain addresses with ports.
         initialise(&server, &certificate, 0).await?;
     }

@@ -36,6 +36,7 @@ pub use self::round_trips::RoundTrips;
 pub use self::steward::{AutopilotHandle, Order, OrderError, OrderReply, ServerSelector, Steward, Which};
 pub use self::user_events::UserEvents;
 use super::acl::Acl;
+use crate::federation::Federation;
 
 /// Key in [`Identity::debug_config`]: whether the machines find each other through etcd or a shared file.
 pub const MEETS_IN_ETCD: &str = "MeetsInEtcd";
@@ -88,4 +89,6 @@ pub struct AgentHandle {
     pub keys: ClusterKeys,
     /// ACL enforcement.
     pub acl: Acl,
+    /// Access to other datacenters.
+    pub federation: Federation,
 }

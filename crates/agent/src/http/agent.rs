@@ -208,17 +208,20 @@ fn service_health(out: &mut Vec<u8>, api: &Api, service: &Service, checks: &[Arc
     out.push(b'}');
 }
 
-pub(super) fn members(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(super) async fn members(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     if !["", "_all"].contains(&request.query.text("segment")) {
         let text = "Network segments are not supported in this version of Consul";
         return Err(HttpError::Internal(text.to_owned()));
     }
+    let members = if request.query.text("wan").is_empty() {
+        api.agent.members.members()
+    } else {
+        super::federation::members(api).await?.into_iter().collect()
+    };
     let filter = request.filter(filter::MEMBER)?;
-    let members = api.agent.members.members();
     let is_visible = |member: &Member| request.caller.allows(Resource::Node(&member.name), Access::Read);
     request.hide(|| members.iter().any(|member| !is_visible(member)));
-    // There is one datacenter, so there are no WAN members.
-    let shown = members.iter().filter(|member| request.query.text("wan").is_empty() && is_visible(member));
+    let shown = members.iter().filter(|member| is_visible(member));
     let mut out = Vec::new();
     list(&mut out, filter.as_ref(), shown, rows::member);
     Ok(ApiResponse::json(out))
@@ -255,10 +258,7 @@ pub(super) async fn history(api: &Api, request: &Request) -> Result<ApiResponse,
 pub(super) async fn join(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let address = request.name("Missing address to join")?.to_owned();
     if !request.query.text("wan").is_empty() {
-        let text = format!(
-            "Cannot join {address}: this agent has no WAN pool because only one datacenter is supported"
-        );
-        return Err(HttpError::Internal(text));
+        return Box::pin(super::federation::join(api, request, &address)).await;
     }
     let report = api.agent.members.join(&[address]).await;
     if report.joined > 0 {
@@ -302,7 +302,15 @@ fn join_failure(report: &JoinReport) -> String {
 
 pub(super) async fn force_leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
-    api.agent.members.force_leave(name, request.query.has("prune")).await?;
+    // Consul before 1.11 has no `?wan`, and recognizes a WAN member by its name.
+    let is_wan =
+        request.query.has("wan") || name.contains('.') && api.agent.members.members().get(name).is_none();
+    let local = name.strip_suffix(&format!(".{}", api.agent.identity.datacenter)).filter(|_| is_wan);
+    if !is_wan || local.is_some() {
+        api.agent.members.force_leave(local.unwrap_or(name), request.query.has("prune")).await?;
+    } else if !Box::pin(api.agent.federation.force_leave(name)).await? {
+        return Err(crate::handle::NoSuchMember(name.to_owned()).into());
+    }
     Ok(ApiResponse::empty())
 }
 

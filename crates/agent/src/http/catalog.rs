@@ -147,10 +147,11 @@ pub(super) async fn gateway(api: &Api, request: &Request) -> Result<ApiResponse,
     Ok(read.json(|out, _| json::raw(out, "[]")))
 }
 
-pub(super) fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(super) async fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let source = request.cached()?.map(|_| Source::Copy(Duration::ZERO));
     let mut out = Vec::new();
-    json::texts(&mut out, [&api.agent.identity.datacenter]);
+    let others = api.agent.federation.nearest().await;
+    json::texts(&mut out, [&api.agent.identity.datacenter].into_iter().chain(&others));
     Ok(ApiResponse::json(out).source(source))
 }
 

@@ -67,11 +67,31 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     }
 }
 
-/// Lists the servers of the only datacenter. This agent is always listed, at the origin until the catalog has
-/// its coordinate.
-pub(super) fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+/// Lists the servers of all datacenters with their WAN coordinates.
+pub(super) async fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    request.refuse_enterprise()?;
+    if api.agent.federation.table().others.is_empty() {
+        return only_datacenter(api, request);
+    }
+    let mut views = api.agent.federation.view().await?.datacenters;
+    views.sort_by(|one, other| one.name.cmp(&other.name));
+    let all = views.iter().map(|view| {
+        let visible = view
+            .servers
+            .iter()
+            .filter(|server| request.caller.allows(Resource::Node(&server.node), Access::Read));
+        let rows = visible.filter_map(|server| {
+            Some(Row { node: server.node.clone(), segment: "", coord: server.coord.as_ref()? })
+        });
+        ServersOf { datacenter: &view.name, area: "wan", coordinates: rows.collect() }
+    });
+    ApiResponse::value(&all.collect::<Vec<_>>())
+}
+
+/// Lists the local servers with their LAN coordinates. This agent is always listed, at the origin until the catalog
+/// has its coordinate.
+fn only_datacenter(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let Identity { datacenter, node_name, .. } = &*api.agent.identity;
-    request.write_options(&api.agent.identity)?;
     let servers = Selection::Service(CONSUL_SERVICE.into());
     let catalog = Readable::new(api.agent.replica.snapshot(), request.caller.permissions(), &servers);
     let origin = Coordinate::default();

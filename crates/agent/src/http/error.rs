@@ -9,6 +9,7 @@ use hyper::StatusCode;
 use super::browser;
 use super::response::ApiResponse;
 use crate::acl::Denied;
+use crate::federation::Failure;
 use crate::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 
 /// Part of Consul's error message, which scripts may search for.
@@ -48,9 +49,15 @@ pub(super) enum HttpError {
          than {0} bytes is not read. Send a token with the required permission."
     )]
     BodyNotPermitted(usize),
-    /// `?dc=` names another datacenter; there are no routes between datacenters.
+    /// The request must be forwarded to this datacenter, which `Api::answer` does.
     #[error("No path to datacenter")]
-    NoPathToDatacenter,
+    OtherDatacenter(String),
+    /// Another datacenter has refused the request with this status and message.
+    #[error("{1}")]
+    Remote(StatusCode, String),
+    /// A request to another datacenter has failed.
+    #[error(transparent)]
+    Federation(#[from] Failure),
     /// 400 with the given message.
     #[error("{0}")]
     Invalid(String),
@@ -155,7 +162,7 @@ impl HttpError {
                 | LocalError::UnknownServiceOfCheck(_),
             )
             | Self::NotFound(_) => StatusCode::NOT_FOUND,
-            Self::Login(LoginError::Busy) => StatusCode::TOO_MANY_REQUESTS,
+            Self::Login(LoginError::Busy) | Self::Federation(Failure::Busy) => StatusCode::TOO_MANY_REQUESTS,
             Self::Stopping | Self::Login(LoginError::NoKeys) | Self::Denied(Denied::PolicyUnknown) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
@@ -164,6 +171,7 @@ impl HttpError {
             | Self::BodyNotPermitted(_)
             | Self::Forbidden(_)
             | Self::Denied(_) => StatusCode::FORBIDDEN,
+            Self::Remote(status, _) => *status,
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::BodyTooLarge { .. }
@@ -177,7 +185,8 @@ impl HttpError {
             | Self::NoLeader(_)
             | Self::NoSuchMember(_)
             | Self::Filter(_)
-            | Self::NoPathToDatacenter
+            | Self::OtherDatacenter(_)
+            | Self::Federation(_)
             | Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }

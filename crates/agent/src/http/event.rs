@@ -94,7 +94,13 @@ async fn check(event: &UserEvent) -> Result<(), HttpError> {
 /// Lists events. The index is derived from the latest event and is not monotonic, so a blocking query waits
 /// until it differs.
 pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    let options = request.read_options(&api.agent.identity)?;
+    // As in Consul, the list is always this agent's, whatever the datacenter.
+    let local = Request {
+        query: request.query.without(&["dc", "datacenter"]),
+        waits: request.waits,
+        ..Request::default()
+    };
+    let options = local.read_options(&api.agent.identity)?;
     let name = request.query.text("name");
     let mut recent = api.agent.members.user_events().recent();
     let deadline = Instant::now() + options.wait;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use corediscover_model::acl::{Access, Resource};
 use corediscover_model::catalog::{Extent, Instance};
-use corediscover_model::dns::{Name, Queries, RecordType, View, Zones};
+use corediscover_model::dns::{Name, Queries, Question, RecordType, View, Zones, datacenter_in};
 use corediscover_model::explain::{self, Facts};
 use corediscover_model::limits::Repeats;
 use corediscover_model::membership::Member;
@@ -16,6 +16,7 @@ use super::request::Request;
 use super::response::ApiResponse;
 use crate::handle::{Identity, ReadMode};
 
+pub(super) const PATH: &str = "/v1/agent/explain/*";
 /// Maximum name length in bytes. The name is compared with every name in the catalog, to suggest similar ones.
 const NAME_BYTES_MAX: usize = 1024;
 
@@ -36,12 +37,7 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse,
         mode => agent.consensus.barrier(mode).await.ok(),
     };
     let freshness = confirmed.unwrap_or_else(|| agent.consensus.freshness());
-    let primary = identity.domain.parse::<Name>();
-    let zones = Zones {
-        primary: primary.map_err(|error| HttpError::Internal(format!("invalid agent domain: {error}")))?,
-        alternative: api.settings.alternative_zone.clone(),
-        datacenter: identity.datacenter.clone(),
-    };
+    let zones = zones(api)?;
     let seen = request.caller.look(&agent.replica, Extent::ReadableNodes);
     request.hide(|| seen.hides_discovery());
     let catalog = seen.part;
@@ -91,6 +87,41 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse,
             || request.rest.contains(".query") && hides(Resource::Query(subject));
     explanation.allow_for_acls(may_hide_name, |node| hides(Resource::Node(node)));
     ApiResponse::value(&explanation)
+}
+
+fn zones(api: &Api) -> Result<Zones, HttpError> {
+    let identity = &api.agent.identity;
+    let primary = identity.domain.parse::<Name>();
+    Ok(Zones {
+        primary: primary.map_err(|error| HttpError::Internal(format!("invalid agent domain: {error}")))?,
+        alternative: api.settings.alternative_zone.clone(),
+        datacenter: identity.datacenter.clone(),
+    })
+}
+
+/// The datacenter in a DNS name, unless it is the local one.
+pub(super) fn datacenter_of(api: &Api, name: &str) -> Option<String> {
+    datacenter_in(&Question::parse(&name.parse().ok()?, RecordType::SRV, &zones(api).ok()?))
+}
+
+/// The explanation for a name in a datacenter that cannot be reached.
+pub(super) fn unreachable(datacenter: &str, request: &Request) -> Result<ApiResponse, HttpError> {
+    if !request.query.datacenter().is_empty() {
+        return Err(crate::federation::Failure::Unreachable.into());
+    }
+    ApiResponse::value(&explain::Explanation {
+        name: request.rest.clone(),
+        kind: explain::Kind::Nothing,
+        subject: String::new(),
+        summary: format!(
+            "no server of {datacenter} is reachable. DNS returns the last known instances if the name was in use on this \
+             machine, and otherwise SERVFAIL. `corediscover operator federation` shows the cause"
+        ),
+        dns: None,
+        chains: Vec::new(),
+        omitted: 0,
+        suggestions: Vec::new(),
+    })
 }
 
 fn record_type(text: &str) -> Result<Option<RecordType>, HttpError> {

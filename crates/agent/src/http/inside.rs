@@ -11,12 +11,12 @@ use tokio_util::sync::CancellationToken;
 use super::request::{Query, Request};
 use super::router::routes;
 use super::{Api, Settings, not_found, refusal};
-use crate::acl::Peer;
+use crate::acl::{Caller, Peer};
 use crate::handle::AgentHandle;
 
 /// The API without its listeners.
 pub struct InProcessApi {
-    api: Api,
+    pub(super) api: Api,
 }
 
 // The former name, for compatibility.
@@ -36,7 +36,11 @@ pub struct InsideReply {
 impl InProcessApi {
     /// Creates an in-process API for this agent. Blocking queries end when `stop` is cancelled.
     pub fn new(agent: AgentHandle, stop: CancellationToken) -> Self {
-        Self { api: Api::new(agent, Settings::default(), stop) }
+        Self::with(agent, Settings::default(), stop)
+    }
+
+    pub(crate) fn with(agent: AgentHandle, settings: Settings, stop: CancellationToken) -> Self {
+        Self { api: Api::new(agent, settings, stop) }
     }
 
     /// The token that a configured watch uses.
@@ -56,8 +60,13 @@ impl InProcessApi {
         let datacenter = datacenter.map(|name| ("dc".to_owned(), name.to_owned()));
         let query = own.chain(datacenter).collect::<Query>();
         let route = routes().find(|route| (route.method, route.path) == ("GET", question.route));
-        let answer = match &route {
-            Some(route) => {
+        let remote = route.and_then(|route| self.api.remote_datacenter(&route, question.name, &query));
+        let answer = match (&route, remote) {
+            (Some(route), Some(name)) => {
+                let (rest, caller) = (question.name.to_owned(), Caller::anybody(token.clone()));
+                self.api.forward(&name, route, &Request { rest, query, caller, ..Request::default() }).await
+            }
+            (Some(route), None) => {
                 match self.api.admitted_by_cluster(route, question.name, &query, || token.clone()).await {
                     Ok(caller) => {
                         let caller = self.api.audited(caller, route, &Peer::Agent, &HeaderMap::new());
@@ -67,7 +76,7 @@ impl InProcessApi {
                     Err(error) => refusal(route, &error),
                 }
             }
-            None => not_found(),
+            (None, _) => not_found(),
         };
         let (head, body) = answer.into_response().into_parts();
         let index = head.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());

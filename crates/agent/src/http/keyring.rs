@@ -15,11 +15,12 @@ use corediscover_model::membership::{Member, MemberList, MemberStatus, TAG_KEYS}
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::Api;
 use super::error::HttpError;
 use super::request::{Request, parse_truth};
 use super::response::ApiResponse;
+use super::{Api, keyring_wan};
 
+pub(super) const PATH: &str = "/v1/operator/keyring";
 const KEY: Table = Table { type_name: "agent.keyringArgs", names: &["Key", "Token"], aliases: &[] };
 /// Consul's maximum for `relay-factor`, the number of members that relay a response.
 const RELAY_FACTOR_MAX: i64 = 5;
@@ -28,21 +29,21 @@ const RELAY_FACTOR_MAX: i64 = 5;
 const FOLLOW_WAIT: Duration = Duration::from_secs(10);
 
 /// The keys of one pool of members, as Consul shows them.
-#[derive(Serialize)]
+#[derive(Serialize, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Pool<'a> {
+pub(super) struct Pool {
     #[serde(rename = "WAN")]
-    wan: bool,
-    datacenter: &'a str,
-    segment: &'static str,
+    pub(super) wan: bool,
+    datacenter: String,
+    segment: String,
     /// How many members have each key.
-    keys: BTreeMap<String, usize>,
+    pub(super) keys: BTreeMap<String, usize>,
     /// How many members encrypt with each key.
-    primary_keys: BTreeMap<String, usize>,
-    num_nodes: usize,
+    pub(super) primary_keys: BTreeMap<String, usize>,
+    pub(super) num_nodes: usize,
 }
 
-pub(super) fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let local_only = check(api, request)?;
     let Some(ring) = api.agent.keys.current().ring else {
         return Err(refused(api, "Keyring is empty (encryption not enabled)", local_only));
@@ -53,8 +54,8 @@ pub(super) fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpErro
         let states: Vec<Option<RingState>> = members.map(state).collect();
         let mut pool = Pool {
             wan,
-            datacenter: &api.agent.identity.datacenter,
-            segment: "",
+            datacenter: api.agent.identity.datacenter.clone(),
+            segment: String::new(),
             keys: BTreeMap::new(),
             primary_keys: BTreeMap::new(),
             num_nodes: states.len(),
@@ -70,20 +71,23 @@ pub(super) fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpErro
         }
         pool
     };
-    let pools: Vec<Pool<'_>> =
+    let mut pools: Vec<Pool> =
         [true, false].into_iter().filter(|wan| !(*wan && local_only)).map(pool).collect();
+    if !local_only {
+        Box::pin(keyring_wan::add_pools(api, request, &mut pools)).await?;
+    }
     ApiResponse::value(&pools)
 }
 
 pub(super) async fn install(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, KeyRing::install)?;
-    spread(api, ring).await
+    spread_everywhere(api, request, "POST", ring).await
 }
 
 /// Makes a key the primary one.
 pub(super) async fn use_key(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, |ring, key| ring.make_primary(&key))?;
-    spread(api, ring).await
+    spread_everywhere(api, request, "PUT", ring).await
 }
 
 /// Removes an encryption key. Without `?force`, fails if a server would have none of the remaining keys.
@@ -101,6 +105,23 @@ pub(super) async fn remove(api: &Api, request: &Request) -> Result<ApiResponse, 
              remove the key, or use -force",
             names.join(", ")
         )));
+    }
+    spread_everywhere(api, request, "DELETE", ring).await
+}
+
+/// The other datacenters come first, because removing a key here may close the connections to them.
+async fn spread_everywhere(
+    api: &Api,
+    request: &Request,
+    method: &str,
+    ring: KeyRing,
+) -> Result<ApiResponse, HttpError> {
+    let before = current(api)?;
+    Box::pin(keyring_wan::change(api, request, method, &given(request)?, &ring)).await?;
+    if current(api)? != before {
+        return Err(HttpError::Internal(
+            "the keyring was changed during the request; send the request again".to_owned(),
+        ));
     }
     spread(api, ring).await
 }
@@ -243,7 +264,8 @@ fn check_origin(api: &Api, request: &Request) -> Result<(), HttpError> {
         auditor.record(Resource::Acl, Access::Write);
     }
     let is_ruled = request.caller.is_restricted() && api.agent.acl.denies_by_default();
-    if is_ruled || is_local_client(request.client, api.agent.identity.advertise) {
+    // The server of another datacenter has proved that it has a key, and its agent has made this check.
+    if is_ruled || request.origin.is_some() || is_local_client(request.client, api.agent.identity.advertise) {
         return Ok(());
     }
     Err(HttpError::Forbidden(
@@ -258,7 +280,7 @@ fn is_local_client(client: Option<IpAddr>, own: IpAddr) -> bool {
 
 /// Validates the parameters and returns the value of `local-only`.
 fn check(api: &Api, request: &Request) -> Result<bool, HttpError> {
-    request.write_options(&api.agent.identity)?;
+    request.refuse_enterprise()?;
     check_origin(api, request)?;
     let factor = request.query.text("relay-factor");
     if !factor.is_empty() {

@@ -24,7 +24,10 @@ mod coordinate;
 mod error;
 mod event;
 mod explain;
+mod federation;
 mod filter;
+mod forward;
+mod forwarded;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod header_timeout;
@@ -36,6 +39,7 @@ mod import;
 mod inside;
 mod internal;
 mod keyring;
+mod keyring_wan;
 mod kv;
 mod listeners;
 mod mesh;
@@ -153,6 +157,7 @@ impl Api {
         };
         let mut answer = match request.check_filter_work().and(dispatched) {
             Ok(answer) => answer,
+            Err(HttpError::OtherDatacenter(name)) => return self.forward(&name, route, request).await,
             Err(error) => refusal(route, &error),
         };
         if request.has_hidden() {
@@ -165,6 +170,9 @@ impl Api {
     }
 
     async fn dispatch(&self, route: &Route, request: &Request) -> Result<ApiResponse, HttpError> {
+        if route.method != "GET" && route.path.starts_with("/v1/acl/") {
+            Box::pin(acl::require_owner(self, route, request)).await?;
+        }
         let waits = request.may_wait();
         if !waits && !request.caller.is_restricted() {
             return router::dispatch(route, self, request).await;

@@ -42,12 +42,20 @@ pub(super) async fn myself(api: &Api, request: &Request) -> Result<ApiResponse, 
         debug_config.insert("ServerMode".to_owned(), server.into());
     }
     add_acl_state(api, &members, &mut debug_config).await;
+    if agent.federation.is_requested() {
+        debug_config.insert(corediscover_model::federation::IS_FEDERATED.to_owned(), true.into());
+    }
+    if let Some(primary) = agent.federation.table().primary {
+        debug_config.insert("PrimaryDatacenter".to_owned(), (*primary).into());
+    }
     if request.query.has(protection::PARAMETER) {
         // A nominated client opens the RPC port before it has a Raft state.
         let serves_rpc = server
             || members.get(&identity.node_name).is_some_and(|own| own.tags.get(TAG_NOMINATION).is_some());
         let (inspector, anonymous) = (api.settings.inspector.clone(), anonymous_permissions(api).await);
-        let report = spawn_blocking(move || serde_json::json!(inspector.report(serves_rpc, anonymous))).await;
+        let wan = agent.federation.listener();
+        let report =
+            spawn_blocking(move || serde_json::json!(inspector.report(serves_rpc, wan, anonymous))).await;
         let report =
             report.map_err(|error| HttpError::Internal(format!("cannot inspect the TLS files: {error}")))?;
         debug_config.insert(protection::KEY.to_owned(), report);
@@ -156,7 +164,7 @@ fn stats(api: &Api, status: &ConsensusStatus, freshness: Freshness, members: &Me
         let leader = status.state == ConsensusState::Leader;
         consul.insert("acl", if agent.acl.is_enabled() { "enabled" } else { "disabled" }.to_owned());
         consul.insert("bootstrap", is_bootstrap(&agent.identity.debug_config).to_string());
-        consul.insert("known_datacenters", "1".to_owned());
+        consul.insert("known_datacenters", (1 + agent.federation.table().others.len()).to_string());
         consul.insert("leader", leader.to_string());
         consul.insert("leader_addr", status.leader_address.clone().unwrap_or_default());
         sections.insert("raft", raft(status, freshness));

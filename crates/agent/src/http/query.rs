@@ -11,9 +11,10 @@ use corediscover_model::catalog::tables::prepared_queries::{
     Source, TemplateError,
 };
 use corediscover_model::catalog::tables::sessions::Sessions;
-use corediscover_model::catalog::{Catalog, Command, Listed as _, Selection, TableCommand, key_of};
+use corediscover_model::catalog::{Catalog, Command, Listed as _, NodeRow, Selection, TableCommand, key_of};
 use corediscover_model::limits::Repeats;
 use corediscover_model::names::{is_uuid, uuid_text};
+use corediscover_model::shuffle::shuffle;
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -277,13 +278,28 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<ApiResponse,
     let catalog = Readable::new(read.whole.clone(), caller.permissions(), &selection);
     let identity = &api.agent.identity;
     let source = Source {
-        agent: &identity.node_name,
+        agent: request.node(identity),
         client: request.forwarded_for.or(request.client),
         near,
         seed: rand::random(),
     };
     let is_long = read.is_large_service(&query.service.service);
     let mut found = compute(is_long, || query.run(&catalog, &source)).await;
+    let (mut datacenter, mut failovers, mut remote) = (identity.datacenter.clone(), 0, Vec::new());
+    if found.is_empty() {
+        let (federation, token) =
+            (&api.agent.federation, api.agent.acl.token_to_forward(caller.secret().clone()));
+        let result = Box::pin(federation.fail_over(&query.service, &token, true)).await;
+        failovers = result.tried;
+        if let Some(rows) = result.found {
+            // The agent that received a forwarded request translates the response itself.
+            let translates = federation.translates() && request.origin.is_none();
+            remote.extend(rows.rows.into_iter().map(|row| row.into_node_row(translates)));
+            datacenter = rows.datacenter;
+        }
+        found.extend(remote.iter().flat_map(NodeRow::instances));
+        shuffle(&mut found, source.seed);
+    }
     found.truncate(limit.unwrap_or(usize::MAX));
     let mut by_node = found.clone();
     by_node.sort_by_key(|instance| &instance.node().node);
@@ -296,8 +312,8 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<ApiResponse,
         service: &query.service.service,
         nodes,
         dns: &query.dns,
-        datacenter: &identity.datacenter,
-        failovers: 0,
+        datacenter: &datacenter,
+        failovers,
         meta: Meta::of(&read),
     };
     Ok(ApiResponse::value(&executed)?.meta(read.meta).source(fetched))

@@ -91,6 +91,16 @@ impl Query {
         self.pairs.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
+    /// The requested datacenter; empty for the local one.
+    pub(super) fn datacenter(&self) -> &str {
+        self.first("datacenter").filter(|name| !name.is_empty()).unwrap_or_else(|| self.text("dc"))
+    }
+
+    /// A copy without these parameters.
+    pub(super) fn without(&self, names: &[&str]) -> Self {
+        self.pairs.iter().filter(|(name, _)| !names.contains(&name.as_str())).cloned().collect()
+    }
+
     /// All parameters sorted by name, as Go encodes them.
     pub(super) fn encoded(&self) -> String {
         let mut pairs: Vec<_> = self.pairs.iter().collect();
@@ -134,6 +144,16 @@ pub(super) struct Request {
     /// The work spent on evaluating `?filter=`, which is limited per request.
     pub(super) filter_work: Mutex<Work>,
     pub(super) waits: BlockingLimits,
+    /// Set if the request comes from another datacenter.
+    pub(super) origin: Option<Origin>,
+}
+
+/// The source of a forwarded request.
+#[derive(Debug, Clone)]
+pub(super) struct Origin {
+    /// The node whose agent received the request.
+    pub(super) node: String,
+    pub(super) hops: u8,
 }
 
 /// Options of a read.
@@ -151,7 +171,9 @@ pub(super) struct ReadOptions {
 impl Request {
     /// Records whether ACLs filtered the response. As in Consul, this is reported only to callers with a token.
     pub(super) fn hide(&self, hides: impl FnOnce() -> bool) {
-        if !self.caller.secret().is_empty() && hides() {
+        if !["", corediscover_model::acl::Secret::ANONYMOUS].contains(&self.caller.secret().expose())
+            && hides()
+        {
             self.hides.store(true, Ordering::Relaxed);
         }
     }
@@ -173,10 +195,9 @@ impl Request {
 
     /// Copies the request without its blocking parameters, for a caller whose permissions have changed.
     pub(super) fn at_once(&self, caller: Caller) -> Self {
-        let pairs = self.query.pairs.iter().filter(|(name, _)| name != "index" && name != "hash");
         Self {
             rest: self.rest.clone(),
-            query: pairs.cloned().collect(),
+            query: self.query.without(&["index", "hash"]),
             body: self.body.clone(),
             client: self.client,
             forwarded_for: self.forwarded_for,
@@ -186,6 +207,7 @@ impl Request {
             hides: AtomicBool::new(false),
             filter_work: Mutex::default(),
             waits: self.waits,
+            origin: self.origin.clone(),
         }
     }
 
@@ -194,11 +216,15 @@ impl Request {
         Ok(syntax::parse_first(&self.body)?)
     }
 
-    /// Parses the options of a read that supports blocking queries.
-    pub(super) fn read_options(&self, identity: &Identity) -> Result<ReadOptions, HttpError> {
-        self.refuse_enterprise()?;
+    /// The node whose agent received the request, which may be in another datacenter.
+    pub(super) fn node<'a>(&'a self, identity: &'a Identity) -> &'a str {
+        self.origin.as_ref().map_or(&identity.node_name, |origin| &origin.node)
+    }
+
+    /// How long a blocking query may wait, without jitter.
+    pub(super) fn wait(&self) -> Result<Duration, HttpError> {
         let BlockingLimits { usual, longest } = self.waits;
-        let wait = match self.query.first("wait").filter(|text| !text.is_empty()) {
+        Ok(match self.query.first("wait").filter(|text| !text.is_empty()) {
             None => usual,
             Some(text) => {
                 let nanoseconds =
@@ -208,7 +234,13 @@ impl Request {
                     _ => usual,
                 }
             }
-        };
+        })
+    }
+
+    /// Parses the options of a read that supports blocking queries.
+    pub(super) fn read_options(&self, identity: &Identity) -> Result<ReadOptions, HttpError> {
+        self.refuse_enterprise()?;
+        let wait = self.wait()?;
         let index = match self.query.first("index").filter(|text| !text.is_empty()) {
             None => 0,
             Some(text) => text.parse().map_err(|_| HttpError::invalid("Invalid index"))?,
@@ -258,8 +290,7 @@ impl Request {
     }
 
     fn own_datacenter(&self, identity: &Identity) -> Result<(), HttpError> {
-        let other = self.query.first("datacenter").filter(|name| !name.is_empty());
-        same_datacenter(other.unwrap_or_else(|| self.query.text("dc")), identity)
+        same_datacenter(self.query.datacenter(), identity)
     }
 
     /// Whether the request is for data from a cluster peer (`?peer=`). There are no peers, so nothing is found.
@@ -301,9 +332,13 @@ pub(super) fn parse_truth(text: &str) -> Option<bool> {
     }
 }
 
-/// Rejects the name of another datacenter. An empty name means the local datacenter.
+/// Ends the handler if the request is for another datacenter. An empty name means the local datacenter.
 pub(super) fn same_datacenter(name: &str, identity: &Identity) -> Result<(), HttpError> {
-    if name.is_empty() || name == identity.datacenter { Ok(()) } else { Err(HttpError::NoPathToDatacenter) }
+    if name.is_empty() || name == identity.datacenter {
+        Ok(())
+    } else {
+        Err(HttpError::OtherDatacenter(name.to_owned()))
+    }
 }
 
 /// Parses an unsigned number as Go does, with Go's error message.

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::cache_control::Source;
 use super::error::HttpError;
 use super::monitor::Lines;
+use crate::federation::messages::ApiReply;
 use crate::handle::{Freshness, ReadMode};
 
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
@@ -92,6 +93,8 @@ pub(super) struct ApiResponse {
     source: Option<Source>,
     is_filtered: bool,
     extra: Option<(HeaderName, HeaderValue)>,
+    /// The headers from another datacenter.
+    relayed: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl ApiResponse {
@@ -107,7 +110,38 @@ impl ApiResponse {
             source: None,
             is_filtered: false,
             extra: None,
+            relayed: Vec::new(),
         }
+    }
+
+    /// Another datacenter's response. Only known headers and content types pass, so that it cannot serve a page here.
+    pub(super) fn relayed(reply: ApiReply) -> Self {
+        let header = |name: &HeaderName| {
+            let (_, value) = reply.headers.iter().find(|(known, _)| known == name.as_str())?;
+            HeaderValue::from_str(value).ok()
+        };
+        let kind = match header(&CONTENT_TYPE) {
+            None if reply.body.is_empty() => Kind::Empty,
+            Some(value) if value == JSON => Kind::Json,
+            Some(value) if value == TEXT => Kind::Text,
+            Some(value) if value == GZIP => Kind::Archive,
+            _ => Kind::Raw,
+        };
+        let names = [INDEX, KNOWN_LEADER, LAST_CONTACT, CONSISTENCY, BACKEND, FILTERED, REASON, CACHE, AGE];
+        let relayed = names.into_iter().filter_map(|name| header(&name).map(|value| (name, value))).collect();
+        let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::BAD_GATEWAY);
+        Self { relayed, ..Self::new(status, kind, reply.body) }
+    }
+
+    /// Converts to the form that is sent to another datacenter.
+    pub(super) fn into_reply(self) -> ApiReply {
+        let (status, body) = (self.status.as_u16(), self.body.clone());
+        let response = self.into_response();
+        let headers = response
+            .headers()
+            .iter()
+            .filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())));
+        ApiReply { status, headers: headers.collect(), body, acl_index: 0 }
     }
 
     /// 200 with JSON.
@@ -323,6 +357,7 @@ impl ApiResponse {
         if self.is_filtered {
             headers.insert(FILTERED, HeaderValue::from_static("true"));
         }
+        headers.extend(self.relayed);
         if let Some((name, value)) = self.extra {
             headers.insert(name, value);
         }

@@ -157,12 +157,12 @@ routes! {
     GET    "/v1/catalog/connect/*"              Indexed Visible       catalog::connect.await;
     GET    "/v1/catalog/gateway-services/*"     Indexed Visible       catalog::gateway.await;
     GET    "/v1/catalog/proxy-routes"           Indexed Visible       proxy_routes::list.await;
-    GET    "/v1/catalog/datacenters"            Plain   Anyone        catalog::datacenters;
+    GET    "/v1/catalog/datacenters"            Plain   Anyone        catalog::datacenters.await;
     PUT    "/v1/catalog/register"               Plain   PerItem       catalog::register.await;
     PUT    "/v1/catalog/deregister"             Plain   PerItem       catalog::deregister.await;
     GET    "/v1/coordinate/nodes"               Indexed Visible       coordinate::nodes.await;
     GET    "/v1/coordinate/node/*"              Indexed Visible       coordinate::node.await;
-    GET    "/v1/coordinate/datacenters"         Plain   Visible       coordinate::datacenters;
+    GET    "/v1/coordinate/datacenters"         Plain   Visible       coordinate::datacenters.await;
     PUT    "/v1/coordinate/update"              Plain   PerItem       coordinate::update.await;
     PUT    "/v1/session/create"                 Plain   PerItem       session::create.await;
     PUT    "/v1/session/destroy/*"              Plain   PerItem       session::destroy.await;
@@ -194,7 +194,7 @@ routes! {
     GET    "/v1/agent/health/service/id/*"      Plain   PerItem       agent::health_by_id;
     GET    "/v1/agent/health/service/name/*"    Plain   PerItem       agent::health_by_name;
     GET    "/v1/agent/self"                     Plain   AgentRead     myself::myself.await;
-    GET    "/v1/agent/members"                  Plain   PerItem       agent::members;
+    GET    "/v1/agent/members"                  Plain   PerItem       agent::members.await;
     GET    "/v1/agent/history"                  Plain   AgentRead     agent::history.await;
     GET    "/v1/agent/audit"                    Plain   AclRead       audit::list;
     DELETE "/v1/agent/audit"                    Plain   AclWrite      audit::clear;
@@ -267,7 +267,7 @@ routes! {
     GET    "/v1/acl/binding-rule/*"             Indexed AclRead       acl::binding_rule.await;
     PUT    "/v1/acl/binding-rule/*"             Plain   AclWrite      acl::update_binding_rule.await;
     DELETE "/v1/acl/binding-rule/*"             Plain   AclWrite      acl::delete_binding_rule.await;
-    GET    "/v1/acl/replication"                Plain   Anyone        acl::replication;
+    GET    "/v1/acl/replication"                Plain   Anyone        acl::replication.await;
     POST   "/v1/acl/login"                      Plain   Anyone        acl::login.await;
     POST   "/v1/acl/logout"                     Plain   PerItem       acl::logout.await;
     POST   "/v1/internal/acl/authorize"         Plain   PerItem       acl::authorize;
@@ -281,7 +281,7 @@ routes! {
     PUT    "/v1/operator/autopilot/configuration" Plain   OperatorWrite operator::set_autopilot.await;
     GET    "/v1/operator/autopilot/health"      Plain   OperatorRead  operator::autopilot_health.await;
     GET    "/v1/operator/autopilot/state"       Plain   OperatorRead  operator::autopilot_state.await;
-    GET    "/v1/operator/keyring"               Plain   KeyringRead   keyring::list;
+    GET    "/v1/operator/keyring"               Plain   KeyringRead   keyring::list.await;
     POST   "/v1/operator/keyring"               Plain   KeyringWrite  keyring::install.await;
     PUT    "/v1/operator/keyring"               Plain   KeyringWrite  keyring::use_key.await;
     DELETE "/v1/operator/keyring"               Plain   KeyringWrite  keyring::remove.await;
@@ -289,6 +289,9 @@ routes! {
     PUT    "/v1/operator/keyring/plain-text/*"  Plain   KeyringWrite  keyring::plain_text.await;
     GET    "/v1/operator/security"              Plain   Anyone        security::show;
     PUT    "/v1/operator/security"              Plain   AclWrite      security::set.await;
+    GET    "/v1/operator/federation"            Plain   OperatorRead  federation::show.await;
+    PUT    "/v1/operator/federation"            Plain   OperatorWrite federation::enable.await;
+    DELETE "/v1/operator/federation"            Plain   OperatorWrite federation::disable.await;
     GET    "/v1/operator/usage"                 Indexed OperatorRead  usage::usage.await;
     GET    "/v1/operator/servers"               Plain   OperatorRead  operator::servers.await;
     PUT    "/v1/operator/servers"               Plain   OperatorWrite operator::set_servers.await;

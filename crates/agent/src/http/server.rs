@@ -33,6 +33,8 @@ use crate::handle::AgentHandle;
 
 /// The header of the FleetLock protocol.
 const FLEET_LOCK: &str = "fleet-lock-protocol";
+/// The header that announces `translate_wan_addrs`.
+const TRANSLATE_ADDRESSES: &str = "x-consul-translate-addresses";
 /// The header in which proxies list the client addresses, starting with the original client.
 const FORWARDED_FOR: &str = "x-forwarded-for";
 /// Maximum bytes of a rejected body to read and discard. Clients read the error only after they have sent the
@@ -228,6 +230,16 @@ fn prepare(stream: &TcpStream) {
     }
 }
 
+/// The limits on the body of one request.
+pub(super) struct BodyLimit {
+    pub(super) limit: usize,
+    deadline: Duration,
+    /// The configuration key of the limit.
+    pub(super) setting: &'static str,
+    /// Whether the limit is lower than usual, because the caller has no permission on the route.
+    pub(super) is_unpermitted: bool,
+}
+
 impl Api {
     /// Responds to a request. `loopback_port` is the listener's port if it serves plain HTTP on a loopback address.
     pub(super) async fn handle(
@@ -250,6 +262,11 @@ impl Api {
         let mut response = answer.into_response();
         if self.agent.acl.denies_by_default() {
             deny_by_default(response.headers_mut());
+        }
+        if self.agent.federation.translates() {
+            response
+                .headers_mut()
+                .insert(TRANSLATE_ADDRESSES, hyper::header::HeaderValue::from_static("true"));
         }
         self.settings.headers.add_to(response.headers_mut());
         if let Some(logged) = logged {
@@ -305,7 +322,18 @@ impl Api {
             return refusal(route, &self.skip(head, body).await.err().unwrap_or(error));
         };
         let token = || token_of(&query, &head.headers);
-        let caller = match self.admitted_by_cluster(route, &rest, &query, token).await {
+        let remote = self.remote_datacenter(route, &rest, &query);
+        let admitted = match &remote {
+            Some(name)
+                if body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES_MAX as u64) =>
+            {
+                Box::pin(self.admitted_remotely(name, route, &rest, token())).await
+            }
+            // The other datacenter checks the token, which need not exist here.
+            Some(_) => Ok(Caller::anybody(token())),
+            None => self.admitted_by_cluster(route, &rest, &query, token).await,
+        };
+        let caller = match admitted {
             Ok(caller) => self.audited(caller, route, peer, &head.headers),
             Err(error) => {
                 if route.takes_snapshot() && matches!(error, HttpError::Denied(Denied::Lacks(_))) {
@@ -340,11 +368,15 @@ impl Api {
             caller,
             hides,
             filter_work: Mutex::default(),
+            origin: None,
             waits,
         };
         // Drop the URI and headers, which would keep the 8 KiB read buffer alive while a blocking query waits.
         (head.uri, head.headers) = Default::default();
-        self.answer(route, &request).await
+        match remote {
+            Some(name) => self.forward(&name, route, &request).await,
+            None => self.answer(route, &request).await,
+        }
     }
 
     /// Discards the body of a rejected request; see [`DRAIN_BYTES_MAX`].
@@ -357,7 +389,7 @@ impl Api {
         skipped.map_err(|_| HttpError::BodyTooSlow)
     }
 
-    async fn body(&self, route: &Route, caller: &Caller, body: Incoming) -> Result<Bytes, HttpError> {
+    pub(super) fn body_limit(&self, route: &Route, caller: &Caller) -> BodyLimit {
         let limits = &self.settings.limits;
         let setting = if route.takes_transaction() { "txn_max_req_len" } else { "kv_max_value_size" };
         let (limit, deadline) = if route.takes_transaction() {
@@ -372,6 +404,11 @@ impl Api {
         let is_unpermitted = !may_send_large_body(route, caller) && limit > SMALL_BODY_BYTES_MAX;
         let is_small = is_unpermitted || route.permission == Permission::Anyone;
         let limit = if is_small { limit.min(SMALL_BODY_BYTES_MAX) } else { limit };
+        BodyLimit { limit, deadline, setting, is_unpermitted }
+    }
+
+    async fn body(&self, route: &Route, caller: &Caller, body: Incoming) -> Result<Bytes, HttpError> {
+        let BodyLimit { limit, deadline, setting, is_unpermitted } = self.body_limit(route, caller);
         let announced = body.size_hint().lower();
         let reading = async {
             if announced > limit as u64 {

@@ -27,7 +27,7 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, 
     request.write_options(identity)?;
     let body = if request.body.is_empty() { Value::Null } else { request.json()? };
     let id = uuid::Uuid::new_v4().to_string();
-    let session = decode_session(&body, id.clone(), &identity.node_name).map_err(|error| match error {
+    let session = decode_session(&body, id.clone(), request.node(identity)).map_err(|error| match error {
         SessionError::Decode(error) => HttpError::Api(ApiError::from(error)),
         SessionError::Refused(text) => HttpError::Internal(text),
     })?;

@@ -70,6 +70,7 @@ pub(super) struct Machine {
     /// The cluster that the machine was assigned to when the agent started.
     pub(super) told: Option<ClusterId>,
     pub(super) promises: Arc<Promises>,
+    pub(super) relay: crate::federation::Relay,
 }
 
 impl Machine {
@@ -239,7 +240,6 @@ impl Roles {
     }
 
     /// Whether the shared replica is a server's, which includes the KV entries.
-    #[cfg(test)]
     pub(super) fn is_whole_server(&self) -> bool {
         self.part.borrow().server.is_some() && self.nominee.lock().is_none()
     }

@@ -86,6 +86,7 @@ impl RunningServer {
             Server::open(server_settings, identity.clone(), replica.clone(), &router, group.clone()).await?;
         let promises = machine.promises.clone();
         router.set_promises(PromiseHandler { promises, server: server.clone(), platform: platform.clone() });
+        router.set_federation(machine.relay.clone());
         server.follow_addresses(gossip.changes());
         group.start("rpc", listener.run(group.clone()));
         let (name, full) = (settings.node_name.clone(), server.storage_changes());

@@ -87,6 +87,8 @@ pub(super) enum TrustBasis {
     Plain(Side),
     /// A verified certificate.
     Certificate,
+    /// Certificates that both datacenters have verified, while neither has a key.
+    WanCertificate,
     /// A key that both sides have.
     Key(KeyId),
 }
@@ -167,6 +169,17 @@ impl Encryption {
         &self.0.rejections
     }
 
+    /// Whether this agent has a key or verifies certificates.
+    pub(crate) fn is_configured(&self) -> bool {
+        self.terms().calls_encrypted()
+    }
+
+    /// Whether this agent can authenticate the servers of other datacenters.
+    pub(crate) fn can_federate(&self) -> bool {
+        let terms = self.terms();
+        terms.ring().is_some() || terms.federates_without_key()
+    }
+
     /// The security policy for a connection that starts now.
     pub(super) fn terms(&self) -> SecurityPolicy<'_> {
         let (keys, certificates) = (self.0.keys.current(), self.0.certificates.borrow().clone());
@@ -239,6 +252,7 @@ impl SecurityPolicy<'_> {
             TrustBasis::Plain(Side::Client) => self.calls_plain(),
             TrustBasis::Plain(Side::Server) => self.needed().is_none(),
             TrustBasis::Certificate => !self.keys.demanded,
+            TrustBasis::WanCertificate => self.federates_without_key(),
             TrustBasis::Key(id) => self.ring().is_some_and(|ring| ring.get(id).is_some()),
         }
     }
@@ -246,6 +260,14 @@ impl SecurityPolicy<'_> {
     /// The keys that this agent can authenticate with.
     pub(super) fn ring(&self) -> Option<&KeyRing> {
         self.keys.ring.as_deref()
+    }
+
+    /// Whether certificates alone authenticate other datacenters. A cluster that has a key always requires it,
+    /// because keyring operations travel over these connections.
+    pub(super) fn federates_without_key(&self) -> bool {
+        self.ring().is_none()
+            && self.has_certificate()
+            && self.certificates.as_ref().is_some_and(|own| own.verify_incoming && own.verify_outgoing)
     }
 
     fn verifies_servers(&self) -> bool {

@@ -34,6 +34,7 @@ pub fn frames(bytes: &[u8]) {
 
 /// Reads the first frame of an encrypted connection, as the server and as the client.
 pub fn greetings(bytes: &[u8]) {
+    drop(super::wan::read_banner(&mut &*bytes).now_or_never());
     let (ring, ours, refusal) = parties();
     let session = Session { ring: Some(&ring), binding: [0; BINDING_BYTES], is_trusted: false };
     let mut sent = Vec::new();

@@ -25,6 +25,9 @@ pub(super) struct Established {
 
 /// Connects to the server at this address.
 pub(super) async fn connect(address: SocketAddr, identity: &Identity) -> Result<Established, RpcError> {
+    if identity.is_wan {
+        return super::wan::connect(address, identity).await;
+    }
     let encryption = identity.encryption();
     let terms = encryption.terms();
     if terms.awaits_certificate() {
@@ -92,6 +95,9 @@ pub(super) async fn accept(
     identity: &Identity,
     formed: impl Fn() -> Option<ClusterId>,
 ) -> Result<Established, RpcError> {
+    if identity.is_wan {
+        return super::wan::accept(stream, identity).await;
+    }
     let terms = identity.encryption().terms();
     let met = if terms.answers_encrypted() {
         let first = in_time(async { stream.first_byte().await.map_err(broken) }).await?;

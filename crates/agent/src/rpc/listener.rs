@@ -11,6 +11,7 @@ use bytes::Bytes;
 use corediscover_host::interfaces::not_bound;
 use corediscover_host::net::{self, Stream};
 use corediscover_host::tasks::Spawner;
+use corediscover_model::address::networks::Network;
 use corediscover_model::names::ClusterId;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, Abortable};
@@ -50,6 +51,7 @@ const KEY_CHANGED: &str = "the cluster's key has changed";
 pub struct Router {
     birth: ArcSwapOption<Box<dyn Handler>>,
     promises: ArcSwapOption<Box<dyn Handler>>,
+    federation: ArcSwapOption<Box<dyn Handler>>,
     consensus: ArcSwapOption<Box<dyn Handler>>,
 }
 
@@ -62,6 +64,11 @@ impl Router {
     /// Sets the handler of [`Method::Promise`].
     pub fn set_promises(&self, handler: impl Handler) {
         self.promises.store(Some(Arc::new(Box::new(handler))));
+    }
+
+    /// Sets the handler of [`Method::FederatedRead`] and [`Method::FederatedWrite`].
+    pub(crate) fn set_federation(&self, handler: impl Handler) {
+        self.federation.store(Some(Arc::new(Box::new(handler))));
     }
 
     /// Sets the handler of all other methods.
@@ -83,6 +90,7 @@ impl Router {
         let slot = match request.method {
             Method::Birth => &self.birth,
             Method::Promise => &self.promises,
+            Method::FederatedRead | Method::FederatedWrite => &self.federation,
             _ => &self.consensus,
         };
         let handler = slot.load_full();
@@ -101,6 +109,8 @@ pub struct Listener {
     servers: Connections,
     others: Connections,
     per_address_max: usize,
+    /// The networks from which connections are accepted; all if empty.
+    allowed: Vec<Network>,
 }
 
 impl Listener {
@@ -108,6 +118,15 @@ impl Listener {
     #[must_use]
     pub fn limited(self, per_address_max: Option<usize>) -> Self {
         Self { per_address_max: per_address_max.unwrap_or(self.per_address_max), ..self }
+    }
+
+    /// Accepts connections only from these networks, if any are given.
+    pub(crate) fn restricted_to(self, allowed: Vec<Network>) -> Self {
+        Self { allowed, ..self }
+    }
+
+    fn allows(&self, address: IpAddr) -> bool {
+        self.allowed.is_empty() || self.allowed.iter().any(|network| network.contains(address.to_canonical()))
     }
 
     /// Binds the port. Requests are served only once [`Listener::run`] is called.
@@ -132,6 +151,7 @@ impl Listener {
             servers: Connections::default(),
             others: Connections::default(),
             per_address_max: CONNECTIONS_PER_ADDRESS_MAX,
+            allowed: Vec::new(),
         })
     }
 
@@ -157,6 +177,9 @@ impl Listener {
                 accepted = self.socket.accept() => accepted,
             };
             match accepted {
+                Ok((_, from)) if !self.allows(from.ip()) => {
+                    tracing::debug!(%from, "refusing a connection from outside serf_wan_allowed_cidrs");
+                }
                 Ok((stream, from)) => {
                     if let Some(slot) = self.slot_for(from.ip().to_canonical()) {
                         RPC_ACCEPT.count();
@@ -216,7 +239,8 @@ async fn serve(
     slot: &Slot,
 ) -> Result<(), RpcError> {
     let lost = |error: std::io::Error| RpcError::Lost(error.to_string());
-    if let Some(issuer) = identity.encryption().issuer()
+    if !identity.is_wan
+        && let Some(issuer) = identity.encryption().issuer()
         && in_time(async { stream.first_byte().await.map_err(lost) }).await? == enrollment::MARKER
     {
         return Box::pin(enrollment::serve(stream, identity, &*issuer)).await;

@@ -24,6 +24,7 @@ mod rejections;
 mod server_read;
 #[cfg(test)]
 mod tests;
+mod wan;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -97,6 +98,10 @@ pub enum Method {
     Promise = 16,
     /// Reads server-only data.
     Read = 17,
+    /// A read that concerns another datacenter.
+    FederatedRead = 18,
+    /// Like `FederatedRead`, for a request that must not be repeated.
+    FederatedWrite = 19,
 }
 
 impl Method {
@@ -123,6 +128,8 @@ impl Method {
             OrderHere,
             Promise,
             Read,
+            Self::FederatedRead,
+            Self::FederatedWrite,
         ]
         .into_iter()
         .find(|method| *method as u8 == byte)
@@ -132,6 +139,7 @@ impl Method {
     pub fn protocol(self) -> u32 {
         match self {
             Self::Read => 2,
+            Self::FederatedRead | Self::FederatedWrite => 8,
             _ => protocol::FIRST,
         }
     }
@@ -143,7 +151,10 @@ impl Method {
 
     /// Whether a request must not be repeated while its outcome is unknown.
     fn is_write(self) -> bool {
-        matches!(self, Self::Propose | Self::ProposeHere | Self::Order | Self::OrderHere)
+        matches!(
+            self,
+            Self::Propose | Self::ProposeHere | Self::Order | Self::OrderHere | Self::FederatedWrite
+        )
     }
 
     /// Whether the method is part of the Raft protocol, which is restricted to members of the same cluster.
@@ -193,6 +204,8 @@ pub struct Identity {
     name: String,
     cluster: RwLock<Option<ClusterId>>,
     link: Link,
+    /// Whether the connections lead to other datacenters. `name` is then the name of this datacenter.
+    is_wan: bool,
 }
 
 impl Identity {
@@ -203,7 +216,12 @@ impl Identity {
 
     /// Like [`Identity::new`], on the given link.
     pub fn on(link: Link, node: u64, name: impl Into<String>, cluster: Option<ClusterId>) -> Arc<Self> {
-        Arc::new(Self { node, name: name.into(), cluster: RwLock::new(cluster), link })
+        Arc::new(Self { node, name: name.into(), cluster: RwLock::new(cluster), link, is_wan: false })
+    }
+
+    /// A server's identity for connections between datacenters.
+    pub(crate) fn for_wan(link: Link, node: u64, datacenter: &str) -> Arc<Self> {
+        Arc::new(Self { node, name: datacenter.to_owned(), cluster: RwLock::default(), link, is_wan: true })
     }
 
     /// An identity on the same link that belongs to no cluster.

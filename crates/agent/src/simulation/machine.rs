@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{EncryptFragment, Fragment, GivenKey, Settings};
 use crate::consensus::Server;
+use crate::federation::Federation;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
 use crate::handle::{ClusterKeys, Consensus, Replica};
 use crate::role::{Part, Roles};
@@ -53,6 +54,8 @@ pub(super) struct Machine {
     expect: Option<usize>,
     /// The cluster key in its configuration.
     pub(super) key: Option<ClusterKey>,
+    /// Its datacenter and its WAN join addresses, if it takes part in federation.
+    pub(super) wan: Option<(String, Vec<String>)>,
     pub(super) disk: SimulatedDisk,
     /// The machine's last Raft id as a server, unless its disk was replaced.
     pub(super) raft_id: Option<u64>,
@@ -80,6 +83,7 @@ pub(super) struct Process {
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) replica: Arc<Replica>,
     pub(super) keys: ClusterKeys,
+    pub(super) federation: Federation,
 }
 
 impl Process {
@@ -112,6 +116,7 @@ impl Machine {
             server: expect.is_some(),
             expect,
             key: None,
+            wan: None,
             disk: SimulatedDisk::new(seed()),
             raft_id: None,
             blank: true,
@@ -133,6 +138,7 @@ impl Machine {
             server,
             expect,
             key: self.key.clone(),
+            wan: self.wan.clone(),
             disk,
             raft_id: None,
             blank,
@@ -224,7 +230,7 @@ impl Machine {
     }
 
     fn settings(&self, join: &[SocketAddr]) -> anyhow::Result<Settings> {
-        let fragment = Fragment {
+        let mut fragment = Fragment {
             data_dir: Some(PathBuf::from(DATA)),
             server: Some(self.server),
             bootstrap_expect: self.expect.and_then(|expect| i64::try_from(expect).ok()),
@@ -234,6 +240,9 @@ impl Machine {
             encrypt: EncryptFragment { encrypt: self.key.as_ref().map(given), ..EncryptFragment::default() },
             ..Fragment::default()
         };
+        if let Some((datacenter, join)) = self.wan.clone() {
+            (fragment.datacenter, fragment.wan.retry_join) = (Some(datacenter), join);
+        }
         Settings::check(fragment, &self.name)
     }
 
@@ -267,6 +276,7 @@ impl Machine {
             gone: CancellationToken::new(),
             leave,
             ended,
+            federation: self.wan.as_ref().map(|_| Federation::start(&node, &running)).unwrap_or_default(),
             consensus: running.roles.consensus(),
             running,
             keys: node.keys().clone(),

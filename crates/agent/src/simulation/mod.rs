@@ -4,6 +4,7 @@
 
 mod cluster_history;
 mod copies;
+mod datacenters;
 mod final_checks;
 mod keys;
 mod locks;
@@ -82,6 +83,17 @@ fn in_world_with(key: Option<&ClusterKey>, seed: u64, happens: impl AsyncFnOnce(
 
 /// Like [`in_world_with`], without the final checks.
 fn simulate(key: Option<&ClusterKey>, seed: u64, happens: impl AsyncFnOnce(&mut World)) -> u64 {
+    on_simulated_clock(seed, async {
+        let mut world = World::new(seed);
+        if let Some(key) = key {
+            world.configure_key(key);
+        }
+        world.begin().await;
+        happens(&mut world).await;
+    })
+}
+
+fn on_simulated_clock(seed: u64, run: impl Future<Output = ()>) -> u64 {
     let guard = running::begin(seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_time().start_paused(true);
@@ -89,14 +101,7 @@ fn simulate(key: Option<&ClusterKey>, seed: u64, happens: impl AsyncFnOnce(&mut 
     #[cfg(tokio_unstable)]
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
     let runtime = builder.build().expect("a runtime");
-    runtime.block_on(async {
-        let mut world = World::new(seed);
-        if let Some(key) = key {
-            world.configure_key(key);
-        }
-        world.begin().await;
-        happens(&mut world).await;
-    });
+    runtime.block_on(run);
     drop(runtime);
     let hash = running::hash();
     drop(guard);

@@ -170,6 +170,12 @@ pub(crate) fn local_settings(settings: &Settings, node_id: &str) -> anyhow::Resu
         &settings.node_meta,
     );
     let addresses = node.tagged_addresses.get_or_insert_default();
+    let wan = settings.wan.advertise;
+    addresses.retain(|name, _| !name.starts_with("wan"));
+    addresses.extend(
+        ["wan", if wan.is_ipv4() { "wan_ipv4" } else { "wan_ipv6" }]
+            .map(|name| (name.to_owned(), wan.to_string())),
+    );
     for (name, address) in &settings.tagged_addresses {
         // As in Consul, `lan` and `wan` are always the agent's own.
         addresses.entry(name.clone()).or_insert_with(|| address.clone());
@@ -235,6 +241,7 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
     [
         ("ACLsEnabled", json!(settings.acl.settings.enabled)),
         ("AdvertiseAddrLAN", json!(settings.advertise.to_string())),
+        ("AdvertiseAddrWAN", json!(settings.wan.advertise.to_string())),
         ("BindAddr", json!(settings.bind.to_string())),
         ("Bootstrap", json!(settings.bootstrap)),
         ("BootstrapExpect", json!(settings.expect.unwrap_or(0))),
@@ -256,11 +263,12 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
         ("RetryJoinLAN", settings.retry_join.iter().map(|text| without_credentials(text)).collect()),
         ("SerfAdvertiseAddrLAN", json!(format!("tcp://{gossip}"))),
         ("SerfPortLAN", json!(settings.ports.serf_lan)),
+        ("SerfPortWAN", port(settings.wan.port)),
         ("ServerMode", json!(settings.server)),
         ("ServerPort", json!(settings.ports.server)),
         (
             "TaggedAddresses",
-            json!({ "lan": settings.advertise.to_string(), "wan": settings.advertise.to_string() }),
+            json!({ "lan": settings.advertise.to_string(), "wan": settings.wan.advertise.to_string() }),
         ),
     ]
     .into_iter()

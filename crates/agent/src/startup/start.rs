@@ -13,6 +13,7 @@ use super::assembly::{self, Sockets};
 use super::{consul_data, reload};
 use crate::acl::PolicyFile;
 use crate::config::{Connect, Settings, Source, remember_protection};
+use crate::federation::{self, Federation};
 use crate::formation::cluster_node::{self, ClusterNode};
 use crate::formation::gossip_members::GossipMembers;
 use crate::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
@@ -62,6 +63,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     let node = ClusterNode::look(settings, how, Site::default(), spawner.clone())?;
     let Bound { cluster, dns, http, https, sockets } = bind(&node).await?;
     let running = Box::pin(node.start(cluster)).await?;
+    let federation = Federation::start(&node, &running);
     let asker = node.stranger();
     let (meets_in_etcd, keys) = (node.meets_in_etcd(), node.keys().clone());
     let encryption = node.encryption();
@@ -90,6 +92,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
         history: History::default(),
         keys: keys.clone(),
         acl: acl.clone(),
+        federation,
     };
     auto_encrypt::start(&settings, &agent, asker, &encryption, &spawner)?;
     let Connect { enabled, leaf_ttl, cluster_id, .. } = settings.connect.clone();
@@ -122,6 +125,8 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     };
     tasks.start("reload", reload::run(source, parts, requests, spawner.stop_token()));
     let http_settings = assembly::http_settings(&settings, open_files_max, asks, inspector)?;
+    let api = http::InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
+    federation::serve_agent(&agent, api, &spawner);
     tasks.start("http", http::run(http, agent, http_settings, spawner.stop_token()));
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let agent = Agent {
@@ -145,6 +150,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
 async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
     let settings = &node.settings;
     let cluster = node.bind().await?;
+    Federation::check(node).await?;
     let dns = settings.ports.dns.map(|port| bind_dns(settings, port)).transpose()?;
     let mut http = http::bind(&assembly::http_addresses(settings)).await?;
     http.give(&settings.http_rules.sockets)?;

@@ -100,6 +100,9 @@ metrics! { Counter, COUNTERS:
     RPC_ERROR           "rpc.request_error"       "Failed RPC requests from other agents.";
     CLIENT_RPC          "client.rpc"              "RPC requests to other agents.";
     CLIENT_RPC_FAILED   "client.rpc.failed"       "Failed RPC requests to other agents.";
+    RPC_CROSS_DC        "rpc.cross-dc"            "Requests from this server to other datacenters.";
+    RPC_CROSS_DC_FAILED "rpc.cross-dc.failed"     "Failed requests from this server to other datacenters.";
+    DNS_STALE           "dns.stale_names"         "Times that a name of an unreachable datacenter became stale.";
     CATALOG_SERVICE     "catalog.service.query"   "Queries for the instances of a service.";
     HEALTH_SERVICE      "health.service.query"    "Queries for the instances of a service and their checks.";
     SERF_JOIN           "serf.member.join"        "Members that joined or rejoined.";

@@ -66,6 +66,7 @@ pub(super) async fn gauges(agent: &AgentHandle) -> Vec<Gauge> {
         add_catalog(&mut all, &catalog, &agent.identity.datacenter);
         add_members(&mut all, agent);
         add_scheduler(&mut all, catalog.table());
+        add_federation(&mut all, agent, leads).await;
     }
     add_states(&mut all, agent);
     all.add("rpc.queries_blocking", "Blocking queries waiting at this agent.", BLOCKING_QUERIES.now());
@@ -79,6 +80,36 @@ pub(super) async fn gauges(agent: &AgentHandle) -> Vec<Gauge> {
     all.add("version", "The version of Consul that clients see.", 1);
     all.with("version", CONSUL_VERSION);
     all.0
+}
+
+async fn add_federation(all: &mut Gauges, agent: &AgentHandle, leads: bool) {
+    for view in agent.federation.view().await.unwrap_or_default().datacenters.iter().skip(1) {
+        let alive = view.servers.iter().filter(|server| server.alive).count();
+        all.add("wan.servers", "Servers of another datacenter that this server reaches.", number(alive));
+        all.with("datacenter", &view.name);
+        if let Some(value) = view.round_trip_ms {
+            let labels = vec![("datacenter", view.name.clone())];
+            all.0.push(Gauge {
+                name: "wan.rtt",
+                help: "Round-trip time to another datacenter in milliseconds.",
+                labels,
+                value,
+            });
+        }
+    }
+    if leads
+        && agent.acl.is_in_force()
+        && agent.federation.table().primary.is_some()
+        && let Ok(status) = agent.federation.replication_status().await
+    {
+        let works = status.error.is_none() && status.last_success.is_some();
+        all.add("leader.replication.acl-tokens.status", "1 while ACL replication works.", works.into());
+        all.add(
+            "leader.replication.acl-tokens.index",
+            "The primary's ACL index that was replicated last.",
+            status.index,
+        );
+    }
 }
 
 fn add_catalog(all: &mut Gauges, catalog: &Catalog, datacenter: &str) {

@@ -36,6 +36,7 @@ pub(crate) enum Peer {
     },
     /// A watch in the agent's configuration.
     Agent,
+    OtherDatacenter,
 }
 
 impl Peer {
@@ -51,6 +52,7 @@ impl Peer {
             }
             Self::Unix { uid } => ("unix".to_owned(), uid),
             Self::Agent => ("agent".to_owned(), None),
+            Self::OtherDatacenter => ("another datacenter".to_owned(), None),
         }
     }
 }

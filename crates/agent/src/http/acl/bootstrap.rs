@@ -1,5 +1,4 @@
-//! ACL bootstrap, which creates the first management token. Also serves the replication endpoint, which
-//! responds like a Consul server that does not replicate tokens.
+//! ACL bootstrap, which creates the first management token. Also serves the status of ACL replication.
 
 use std::path::PathBuf;
 
@@ -78,6 +77,11 @@ async fn reset_index(path: Option<PathBuf>) -> Option<u64> {
     tokio::fs::read_to_string(path?).await.ok()?.trim().parse().ok()
 }
 
-pub(in crate::http) fn replication(_api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
-    ApiResponse::value(&ReplicationRow::default())
+pub(in crate::http) async fn replication(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    request.write_options(&api.agent.identity)?;
+    let federation = &api.agent.federation;
+    ApiResponse::value(&match federation.table().primary {
+        Some(primary) => ReplicationRow::of(&primary, &federation.replication_status().await?),
+        None => ReplicationRow::default(),
+    })
 }

@@ -9,6 +9,7 @@ mod bootstrap;
 mod explain;
 mod login;
 mod policies;
+mod primary;
 mod roles;
 mod rules;
 mod templates;
@@ -34,6 +35,7 @@ pub(super) use self::login::{login, logout};
 pub(super) use self::policies::{
     create_policy, delete_policy, policies, policy, policy_by_name, update_policy,
 };
+pub(super) use self::primary::require_owner;
 pub(super) use self::roles::{create_role, delete_role, role, role_by_name, roles, update_role};
 pub(super) use self::rules::{translate_rules, translate_token};
 pub(super) use self::templates::{preview_template, template, templates};

@@ -207,7 +207,7 @@ async fn members_are_listed_joined_and_removed() {
     subject.expect("/v1/agent/members?segment=foo", 500, text).await;
     subject.expect("/v1/agent/members?filter=Tags.role==node", 200, "[]").await;
     subject.expect_put("/v1/agent/join/10.0.0.2", "", 200, "").await;
-    let text = "Cannot join 10.0.0.2: this agent has no WAN pool because only one datacenter is supported";
+    let text = "1 error occurred:\n\t* Failed to join 10.0.0.2: No path to datacenter";
     subject.expect_put("/v1/agent/join/10.0.0.2?wan=1", "", 500, text).await;
     let text = "1 error occurred:\n\t* Failed to join 10.0.0.9: connection refused\n\n";
     subject.expect_put("/v1/agent/join/10.0.0.9", "", 500, text).await;

@@ -83,6 +83,7 @@ impl TestApi {
         })
         .unwrap();
         let agent = AgentHandle {
+            federation: crate::federation::Federation::default(),
             identity: Arc::new(identity(pretty)),
             replica: replica.clone(),
             consensus: consensus.clone(),

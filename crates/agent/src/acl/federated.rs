@@ -1,0 +1,92 @@
+//! Selects and resolves tokens for requests between datacenters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use corediscover_model::acl::{ResolveToken, Secret, SecretHash};
+use tokio::time::timeout;
+
+use super::known::ResolvedToken;
+use super::resolve::now;
+use super::upkeep::FOR_DNS;
+use super::{Acl, Caller, Denied, Inner, TokenKind};
+use crate::federation::Federation;
+use crate::federation::messages::{Call, Reply};
+
+/// How long a request with an unknown token waits for the primary datacenter.
+const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The token with which a request from another datacenter runs. It is never this agent's default token.
+pub(crate) fn or_anonymous(secret: Secret) -> Secret {
+    if secret.is_empty() { Secret::ANONYMOUS.into() } else { secret }
+}
+
+impl Acl {
+    pub(crate) fn set_federation(&self, federation: Federation) {
+        if let Some(acl) = &self.0 {
+            acl.federation.get_or_init(|| federation);
+        }
+    }
+
+    /// Resolves the token of a request from another datacenter.
+    pub(crate) async fn remote_caller(&self, secret: Secret) -> Result<Caller, Denied> {
+        self.caller(or_anonymous(secret)).await
+    }
+
+    /// The token that another datacenter receives for a request with this token.
+    pub(crate) fn token_to_forward(&self, secret: Secret) -> Secret {
+        match &self.0 {
+            Some(acl) if secret.is_empty() || acl.security.is_for_watches(&secret) => {
+                acl.tokens.of(TokenKind::Default)
+            }
+            Some(acl) if acl.tokens.is_recovery(&secret) => Secret::default(),
+            _ => secret,
+        }
+    }
+
+    pub(crate) fn dns_token(&self) -> Secret {
+        self.0.as_ref().map(|acl| acl.tokens.first_of(&FOR_DNS)).unwrap_or_default()
+    }
+
+    /// Completes when this agent has a replication token that differs from `known`.
+    pub(crate) async fn replication_token_other_than(&self, known: &Secret) -> Secret {
+        self.token_when(|acl| {
+            Some(acl.tokens.of(TokenKind::Replication)).filter(|token| !token.is_empty() && token != known)
+        })
+        .await
+    }
+
+    /// Completes when the token for DNS differs from `known`.
+    pub(crate) async fn dns_token_other_than(&self, known: &Secret) -> Secret {
+        self.token_when(|acl| Some(acl.tokens.first_of(&FOR_DNS)).filter(|token| token != known)).await
+    }
+
+    async fn token_when(&self, select: impl Fn(&Inner) -> Option<Secret>) -> Secret {
+        let Some(acl) = &self.0 else { return std::future::pending().await };
+        let mut replaced = acl.token_replaced.subscribe();
+        loop {
+            match select(acl) {
+                Some(token) => return token,
+                // The sender lives as long as `self`.
+                None => drop(replaced.changed().await),
+            }
+        }
+    }
+}
+
+impl Inner {
+    /// Resolves a global token that has no copy here: it is new, or replication has not been set up yet. The result
+    /// is not cached, because this datacenter would not notice a revocation.
+    pub(super) async fn resolve_in_primary(&self, secret: SecretHash) -> Option<Arc<ResolvedToken>> {
+        let federation = self.federation.get()?;
+        let default_policy = self.state().enforced().default_policy();
+        let request =
+            ResolveToken { secret, default_policy, datacenter: self.datacenter.clone(), now: now() };
+        match timeout(PRIMARY_TIMEOUT, federation.call(&federation.table().primary?, Call::WhoIs(request)))
+            .await
+        {
+            Ok(Ok(Reply::Identity(identity))) => Some(Arc::new(ResolvedToken::remembered(*identity?))),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! The requests and responses of [`Method::FederatedRead`] and [`Method::FederatedWrite`].
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use corediscover_model::acl::{Identity, ResolveToken, Secret};
+use corediscover_model::catalog::tables::acl::{AclRow, RowId};
+use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
+use corediscover_model::catalog::tables::prepared_queries::ServiceQuery;
+use corediscover_model::federation::{Problem, Record, RemoteRows, ReplicationStatus, Report};
+use serde::{Deserialize, Serialize};
+
+use crate::rpc::{Connection, Method, RpcError, decode, encode};
+
+/// Maximum size of a forwarded request's body. It leaves room for the rest of the RPC message.
+pub(crate) const BODY_BYTES_MAX: usize = 30 << 20;
+/// The time that a server may need for a request that does not block: it waits for a leader, then for a majority.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The slowest upload that does not time out.
+const BYTES_PER_SECOND_MIN: usize = 64 << 10;
+/// Upper limit of the time that a call may block.
+pub(super) const WAIT_MAX: Duration = Duration::from_hours(24);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Envelope {
+    /// The datacenter that serves the call.
+    pub(crate) datacenter: String,
+    pub(crate) call: Call,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Call {
+    /// Exchanges records, and measures the round-trip time.
+    Ping(Box<Record>),
+    Api(Box<ApiRequest>),
+    Lookup(Box<Lookup>),
+    /// Reads all replicated ACL rows, once the ACL index differs from `known`.
+    Acls {
+        token: Secret,
+        known: u64,
+        wait: Duration,
+    },
+    /// Resolves a global token that has not been replicated.
+    WhoIs(ResolveToken),
+    /// Only agents of the same datacenter may send these calls.
+    Local(LocalCall),
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum LocalCall {
+    Report,
+    ReplicationStatus,
+    Join(String),
+    /// Whether an ACL row belongs to this datacenter rather than to the primary.
+    Owns(RowId),
+}
+
+/// A request to the HTTP API.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ApiRequest {
+    pub(crate) method: String,
+    /// The route's path, with `*` for the parameter.
+    pub(crate) route: String,
+    pub(crate) parameter: String,
+    /// The encoded query, without the token.
+    pub(crate) query: String,
+    pub(crate) cache_control: String,
+    /// `None` only checks whether the token may send a large body.
+    pub(crate) body: Option<Bytes>,
+    pub(crate) token: Secret,
+    pub(crate) wait: Duration,
+    /// The node whose agent received the request.
+    pub(crate) node: String,
+    /// How often the request has been forwarded, including this time.
+    pub(crate) hops: u8,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ApiReply {
+    pub(crate) status: u16,
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) body: Bytes,
+    /// After an ACL write, the ACL index that includes it.
+    pub(crate) acl_index: u64,
+}
+
+/// A read of the rows for one DNS name or for one failover.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Lookup {
+    pub(crate) subject: Subject,
+    pub(crate) token: Secret,
+    /// The digest of the last result. The call blocks for up to `wait` while the result is the same.
+    pub(crate) known: Option<u64>,
+    pub(crate) wait: Duration,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Subject {
+    Node(String),
+    Service(String),
+    /// A prepared query of the serving datacenter, including its failover.
+    Query(String),
+    /// Only the failover of such a query, for an agent that has found no local instance.
+    Failover(String),
+    /// The instances that match another datacenter's prepared query.
+    Instances {
+        query: Box<ServiceQuery>,
+        with_checks: bool,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Pong {
+    pub(super) record: Record,
+    pub(super) has_leader: bool,
+    pub(super) coordinate: Coordinate,
+    /// The servers of other datacenters that the responding server reaches.
+    pub(super) reachable: Vec<(String, SocketAddr)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Pong(Box<Pong>),
+    Api(ApiReply),
+    Rows {
+        digest: u64,
+        rows: RemoteRows,
+    },
+    Acls {
+        index: u64,
+        rows: Vec<AclRow>,
+    },
+    /// The caller already has the result.
+    Unchanged,
+    Identity(Option<Box<Identity>>),
+    Report(Box<Report>),
+    ReplicationStatus(ReplicationStatus),
+    Bool(bool),
+}
+
+/// Why a call failed. The first two messages are Consul's.
+#[derive(Debug, Clone, PartialEq, thiserror::Error, Serialize, Deserialize)]
+pub(crate) enum Failure {
+    #[error("No path to datacenter")]
+    NoPath,
+    /// No server has executed the call, or the call is a read.
+    #[error("Remote DC has no server currently reachable")]
+    Unreachable,
+    #[error("No known Consul servers")]
+    NoLocalServer,
+    #[error("too many requests between the two datacenters are in progress; send the request again later")]
+    Busy,
+    #[error("the other datacenter did not respond, so the write may or may not have been applied: {0}")]
+    Uncertain(String),
+    /// A cause, and its fix.
+    #[error("{0}\nhint: {1}")]
+    Refused(String, String),
+    #[error("{0}")]
+    Other(String),
+}
+
+pub(crate) type Outcome = Result<Reply, Failure>;
+
+impl Failure {
+    pub(crate) fn other(error: impl std::fmt::Display) -> Self {
+        Self::Other(error.to_string())
+    }
+
+    /// The failure for a [`Reply`] that belongs to another kind of call.
+    pub(crate) fn unexpected() -> Self {
+        Self::other("the server sent an unexpected response")
+    }
+
+    pub(super) fn into_problem(self, is_error: bool, message: String) -> Problem {
+        let (cause, fix) = match self {
+            Self::Refused(cause, fix) => (cause, fix),
+            other => (other.to_string(), "run `corediscover status` in both datacenters".to_owned()),
+        };
+        Problem { is_error, message, cause, fix }
+    }
+}
+
+impl Call {
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self, Self::Api(request) if request.method != "GET" && request.body.is_some())
+    }
+
+    pub(super) fn body_bytes(&self) -> usize {
+        match self {
+            Self::Api(request) => request.body.as_ref().map_or(0, Bytes::len) + request.query.len(),
+            _ => 0,
+        }
+    }
+
+    /// How long the call may block.
+    pub(super) fn wait(&self) -> Duration {
+        match self {
+            Self::Api(request) => request.wait,
+            Self::Lookup(lookup) => lookup.wait,
+            Self::Acls { wait, .. } => *wait,
+            _ => Duration::ZERO,
+        }
+        .min(WAIT_MAX)
+    }
+
+    /// Deducts the time of a failed attempt, so that a repeated blocking query returns when its client expects it.
+    pub(super) fn spend(&mut self, elapsed: Duration) {
+        let rest = self.wait().saturating_sub(elapsed);
+        match self {
+            Self::Api(request) => request.wait = rest,
+            Self::Lookup(lookup) => lookup.wait = rest,
+            Self::Acls { wait, .. } => *wait = rest,
+            _ => {}
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        let upload = Duration::from_secs((self.body_bytes() / BYTES_PER_SECOND_MIN) as u64);
+        // A blocking query adds up to a sixteenth of jitter.
+        self.wait() + self.wait() / 16 + upload + RESPONSE_TIMEOUT
+    }
+
+    /// The failure for a transport error; `None` if the call may be sent to another server.
+    pub(super) fn failure(&self, error: &RpcError) -> Option<Failure> {
+        match error {
+            RpcError::Remote(crate::rpc::RemoteError::Busy) => Some(Failure::Busy),
+            _ if error.may_repeat(!self.is_write()) => None,
+            _ if self.is_write() => Some(Failure::Uncertain(error.to_string())),
+            _ => Some(Failure::Other(format!("the other datacenter did not respond: {error}"))),
+        }
+    }
+}
+
+impl Envelope {
+    pub(super) async fn send(&self, connection: &Connection, timeout: Duration) -> Result<Outcome, RpcError> {
+        let method = if self.call.is_write() { Method::FederatedWrite } else { Method::FederatedRead };
+        if connection.peer().protocol < method.protocol() {
+            return Err(RpcError::TooOld(connection.peer().name.clone()));
+        }
+        let response = connection.call(method, encode(self)?, timeout).await?;
+        Ok(decode(&response).unwrap_or_else(|error| Err(Failure::other(error))))
+    }
+}

@@ -1,0 +1,33 @@
+//! Tests that the messages and commands of protocol 8 keep their format.
+
+use corediscover_model::acl::Secret;
+use corediscover_model::catalog::tables::acl::{AclReplication, AclTokens};
+use corediscover_model::catalog::tables::datacenters::Datacenters;
+use corediscover_model::catalog::{Catalog, Command};
+
+use super::messages::{Envelope, Outcome};
+use crate::rpc::recorded::recorded_by;
+use crate::rpc::{decode, encode};
+
+#[test]
+fn messages_between_datacenters_keep_their_format() {
+    let [requests, responses] = ["requests", "responses"].map(|name| recorded_by(8, name));
+    assert_eq!(encode(&decode::<Vec<Envelope>>(&requests).unwrap()).unwrap(), requests);
+    assert_eq!(encode(&decode::<Vec<Outcome>>(&responses).unwrap()).unwrap(), responses);
+}
+
+#[test]
+fn log_and_snapshot_of_a_secondary_datacenter_are_read() {
+    let mut replayed = Catalog::default();
+    for command in decode::<Vec<Command>>(&recorded_by(8, "log")).unwrap() {
+        replayed.apply(replayed.index() + 1, &command).result.unwrap();
+    }
+    let restored = Catalog::from_bytes(&recorded_by(8, "catalog")).unwrap();
+    assert_eq!(restored.table::<AclReplication>(), replayed.table());
+    assert_eq!(restored.table::<Datacenters>(), replayed.table());
+    assert_eq!(
+        restored.table::<Datacenters>().others["dc1"].servers["s1"].address.to_string(),
+        "192.0.2.1:8302"
+    );
+    assert!(replayed.table::<AclTokens>().with_secret(&Secret::from("copied").hash()).is_some());
+}

@@ -1,0 +1,44 @@
+//! Serves the calls that carry a token. Each is authorized like a request from the network: a missing token is the
+//! anonymous one, never this agent's default token.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use corediscover_host::tasks::Spawner;
+
+use super::messages::{Call, Outcome, Reply};
+use super::{Backend, Failure, lookup, replication};
+use crate::handle::AgentHandle;
+use crate::http::InProcessApi;
+use crate::management::acl_tasks::leading;
+
+struct Services {
+    agent: AgentHandle,
+    api: InProcessApi,
+}
+
+/// Lets other datacenters use this agent, and starts ACL replication.
+pub(crate) fn serve_agent(agent: &AgentHandle, api: InProcessApi, spawner: &Spawner) {
+    let Some(inner) = &agent.federation.0 else { return };
+    agent.acl.set_federation(agent.federation.clone());
+    agent.federation.set_backend(Arc::new(Services { agent: agent.clone(), api }));
+    let task = replication::Replicator { inner: inner.clone(), agent: agent.clone() };
+    spawner.start_cancellable("ACL replication", task.run(leading(inner.state.clone(), spawner)));
+}
+
+#[async_trait]
+impl Backend for Services {
+    async fn serve(&self, call: Call) -> Outcome {
+        let agent = &self.agent;
+        agent.acl.await_cluster_policy().await.map_err(Failure::other)?;
+        match call {
+            Call::Api(request) => Ok(Reply::Api(Box::pin(self.api.serve_forwarded(*request)).await)),
+            Call::Lookup(request) => Box::pin(lookup::serve(agent, *request)).await,
+            Call::Acls { token, known, wait } => {
+                Box::pin(replication::export(agent, token, known, wait)).await
+            }
+            Call::WhoIs(request) => replication::resolve(agent, request).await,
+            Call::Ping(_) | Call::Local(_) => Err(Failure::NoPath),
+        }
+    }
+}

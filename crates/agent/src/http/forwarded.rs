@@ -1,0 +1,63 @@
+//! Serves a request that another datacenter has forwarded, with the same permissions and limits as any other.
+
+use hyper::HeaderMap;
+
+use super::error::HttpError;
+use super::forward::is_forwarded;
+use super::request::{BlockingLimits, Origin, Query, Request};
+use super::response::ApiResponse;
+use super::server::BodyLimit;
+use super::{InProcessApi, Route, keyring, not_found, refusal, routes};
+use crate::acl::{Peer, or_anonymous};
+use crate::federation::messages::{ApiReply, ApiRequest};
+use crate::handle::ReadMode;
+
+impl InProcessApi {
+    pub(crate) async fn serve_forwarded(&self, forwarded: ApiRequest) -> ApiReply {
+        let route = routes().find(|route| route.method == forwarded.method && route.path == forwarded.route);
+        let Some(route) = route.filter(|route| is_forwarded(route) || route.path == keyring::PATH) else {
+            return not_found().into_reply();
+        };
+        let mut reply = self
+            .respond(&route, forwarded)
+            .await
+            .unwrap_or_else(|error| refusal(&route, &error))
+            .into_reply();
+        let agent = &self.api.agent;
+        if route.method != "GET"
+            && route.path.starts_with("/v1/acl/")
+            && reply.status == 200
+            && agent.consensus.barrier(ReadMode::Default).await.is_ok()
+        {
+            reply.acl_index = agent.replica.load().acl_index();
+        }
+        reply
+    }
+
+    async fn respond(&self, route: &Route, forwarded: ApiRequest) -> Result<ApiResponse, HttpError> {
+        let ApiRequest { parameter, query, cache_control, body, token, wait, node, hops, .. } = forwarded;
+        let query = Query::parse(&query).ok_or_else(|| HttpError::invalid("Invalid query parameters"))?;
+        let caller = self.api.admitted_by_cluster(route, &parameter, &query, || or_anonymous(token)).await?;
+        let BodyLimit { limit, setting, is_unpermitted, .. } = self.api.body_limit(route, &caller);
+        let body = match body {
+            Some(body) if body.len() <= limit => body,
+            _ if is_unpermitted => return Err(HttpError::BodyNotPermitted(limit)),
+            Some(body) => return Err(HttpError::BodyTooLarge { length: body.len() as u64, limit, setting }),
+            None => return Ok(ApiResponse::empty()),
+        };
+        let wait = wait.min(self.api.settings.limits.waits.longest);
+        let request = Request {
+            rest: parameter,
+            query,
+            body,
+            // A request without an address would count as one from this machine's Unix socket.
+            client: Some(std::net::Ipv4Addr::UNSPECIFIED.into()),
+            cache_control,
+            caller: self.api.audited(caller, route, &Peer::OtherDatacenter, &HeaderMap::new()),
+            waits: BlockingLimits { usual: wait, longest: wait },
+            origin: Some(Origin { node, hops }),
+            ..Request::default()
+        };
+        Ok(self.api.answer(route, &request).await)
+    }
+}
