@@ -42,7 +42,7 @@ pub(crate) struct ConnectionArgs {
     token: Option<String>,
     /// Datacenter to query.
     #[arg(long)]
-    datacenter: Option<String>,
+    pub(super) datacenter: Option<String>,
     /// Allow any server to respond, even with stale data.
     #[arg(long)]
     stale: bool,
@@ -83,7 +83,7 @@ impl ConnectionArgs {
     /// A client that sends `token`, whatever the flags and the environment specify.
     pub(super) fn client_with(&self, token: Secret) -> anyhow::Result<Client> {
         let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
-        self.tls.client(address, token)
+        Ok(self.tls.client(address, token)?.with_datacenter(self.datacenter.as_deref()))
     }
 
     /// Sends a PUT request to the agent; `what` is the prefix of the error message.
@@ -126,6 +126,17 @@ pub(super) fn accepted(
     }
 }
 
+/// The datacenters other than the agent's own; empty if the request fails.
+pub(super) async fn other_datacenters(client: &Client) -> Vec<String> {
+    client
+        .get_json::<Vec<String>>("/v1/catalog/datacenters", &[])
+        .await
+        .unwrap_or_default()
+        .into_iter()
+        .skip(1)
+        .collect()
+}
+
 /// Prints a hint if ACLs may have filtered what `client` has read. `needed` names the permissions for a full result.
 pub(super) fn note_filtering(client: &Client, needed: &str, output: &mut Output) {
     if client.may_be_filtered() {
@@ -137,9 +148,15 @@ pub(super) fn note_filtering(client: &Client, needed: &str, output: &mut Output)
     }
 }
 
-/// Returns a hint if the agent rejected a request because of its token.
-fn token_advice(code: u16, body: &str) -> Option<&'static str> {
+/// Returns a hint if the agent rejected a request because of its token or its datacenter.
+fn advice_for(code: u16, body: &str) -> Option<&'static str> {
     match code {
+        500 if body.contains("Remote DC has no server") => {
+            Some("`corediscover operator federation` shows the cause")
+        }
+        403 if body.contains("token is local to") => Some(
+            "pass a global token from the primary datacenter with -token-file; `acl token create -local` creates a token here",
+        ),
         403 if body.contains("lacks permission") => Some(TOKEN_ADVICE),
         403 if body.contains("ACL not found") => Some(
             "the token was deleted, has expired, or is not a SecretID of this cluster; pass another token with \
@@ -154,7 +171,7 @@ fn refusal<'a>(what: &str, code: u16, body: &'a str) -> (String, Option<&'a str>
     let (body, advice) = split_answer(body);
     let sudo =
         (code == 403 && body.contains("anonymous token") && token::needs_sudo()).then_some(SUDO_ADVICE);
-    let advice = sudo.or(advice).or_else(|| token_advice(code, body));
+    let advice = sudo.or(advice).or_else(|| advice_for(code, body));
     let error = ClientError::Status { code, body: body.to_owned() };
     (format!("{what}: {error}"), advice)
 }

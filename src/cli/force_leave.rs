@@ -1,7 +1,7 @@
 //! `corediscover force-leave`: marks a failed member as having left.
 
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, usage_of};
+use super::{EXIT_FINE, Output, block_on, usage_of};
 use crate::client::{Reply, escape};
 
 /// Arguments of `force-leave`.
@@ -12,7 +12,7 @@ pub(crate) struct Args {
     /// Remove the member from the member list immediately.
     #[arg(long)]
     prune: bool,
-    /// Not supported: there is only one datacenter.
+    /// Remove an unreachable datacenter, or one of its servers (`NODE.DATACENTER`).
     #[arg(long)]
     wan: bool,
     /// Name of the member.
@@ -26,14 +26,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let text = format!("A single node name must be specified to force leave.\n\n{usage}");
         return Ok(output.refuse(text.trim_end()));
     };
-    if args.wan {
-        output.note("Error force leaving: -wan is not supported because there is only one datacenter");
-        return Ok(EXIT_FAILED);
-    }
     let client = args.connection.client()?;
     let path = format!("/v1/agent/force-leave/{}", escape(node));
-    let query: &[(&str, &str)] = if args.prune { &[("prune", "")] } else { &[] };
-    let answer = block_on(async { Ok(client.put(&path, query, "").await.and_then(Reply::accepted)) })?;
+    let query: Vec<_> =
+        args.prune.then_some(("prune", "")).into_iter().chain(args.wan.then_some(("wan", "1"))).collect();
+    let answer = block_on(async { Ok(client.put(&path, &query, "").await.and_then(Reply::accepted)) })?;
     explain(answer, "Error force leaving")?;
     Ok(EXIT_FINE)
 }

@@ -10,7 +10,7 @@ use crate::hint::{HINT_PREFIX, split_answer};
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Not supported: there is only one datacenter, so the agent rejects WAN joins.
+    /// Join another datacenter, through the WAN addresses of its servers.
     #[arg(long)]
     wan: bool,
     /// Addresses of agents that are in the cluster.

@@ -41,7 +41,7 @@ pub(crate) struct Args {
     #[arg(long)]
     print: bool,
     /// Remove the key even if an offline server has no other key. You must then give that server the new key
-    /// manually.
+    /// manually. With any change, also skip the datacenters that cannot apply it.
     #[arg(long)]
     force: bool,
     /// Whether to accept machines without the key: `allow` to phase out encryption, `refuse` to enforce it

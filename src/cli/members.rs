@@ -24,7 +24,7 @@ pub(crate) struct Args {
     /// List only members that match this expression, such as `Tags.role == consul`.
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
-    /// List the WAN pool, which is always empty because there is only one datacenter.
+    /// List the servers of all datacenters.
     #[arg(long)]
     wan: bool,
     /// List only members of this network segment. The agent rejects this, as Consul's community edition does.
@@ -62,7 +62,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if members.is_empty() {
         if args.wan {
-            output.note(&format!("{HINT_PREFIX}there is only one datacenter; omit -wan to list its members"));
+            output.note(&format!(
+                "{HINT_PREFIX}`corediscover operator federation` shows whether the WAN port is open"
+            ));
         }
         return Ok(EXIT_NONE);
     }

@@ -6,8 +6,8 @@ use crate::hint::fault;
 
 const NO_MESH: &str = "there is no service mesh";
 const NO_MESH_ADVICE: &str = "services discover each other through DNS, for example web.service.consul";
-const ONE_DATACENTER: &str = "there is only one datacenter";
-const ONE_DATACENTER_ADVICE: &str = "`status` shows the cluster";
+const NO_PEERING: &str = "there is no cluster peering";
+const NO_PEERING_ADVICE: &str = "`join -wan` federates datacenters";
 const PAID: &str = "it is a Consul Enterprise feature";
 const PAID_ADVICE: &str = "`--help` lists the available commands";
 
@@ -17,10 +17,10 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("intention", NO_MESH, NO_MESH_ADVICE),
     ("resource", NO_MESH, NO_MESH_ADVICE),
     ("troubleshoot", NO_MESH, "`doctor` checks this machine for problems"),
-    ("peering", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
-    ("services export", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
-    ("services exported-services", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
-    ("services imported-services", ONE_DATACENTER, ONE_DATACENTER_ADVICE),
+    ("peering", NO_PEERING, NO_PEERING_ADVICE),
+    ("services export", NO_PEERING, NO_PEERING_ADVICE),
+    ("services exported-services", NO_PEERING, NO_PEERING_ADVICE),
+    ("services imported-services", NO_PEERING, NO_PEERING_ADVICE),
     ("operator usage", "usage counts are only available through the API", "use `GET /v1/operator/usage`"),
     ("operator utilization", PAID, PAID_ADVICE),
     ("operator area", PAID, PAID_ADVICE),

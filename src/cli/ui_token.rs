@@ -53,13 +53,18 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     };
     let user = std::env::var("SUDO_USER").map(|user| format!(" by {user}")).unwrap_or_default();
     let ttl = duration::format(args.ttl);
-    let body = json!({
+    let mut body = json!({
         "Description": format!("Web UI token, created{user} on {}", host::name()?),
         "Policies": [{"Name": policy}],
         "ExpirationTTL": ttl,
     });
     let query = args.connection.query();
-    let response = block_on(async { Ok(client.put(PATH, &query, body.to_string()).await) })?;
+    let response = block_on(async {
+        // A global token would be created in the primary datacenter, where this machine's token is not valid.
+        let replication = client.get_json::<serde_json::Value>("/v1/acl/replication", &query).await;
+        body["Local"] = replication.is_ok_and(|status| status["Enabled"] == true).into();
+        Ok(client.put(PATH, &query, body.to_string()).await)
+    })?;
     if response.as_ref().is_ok_and(|reply| reply.status == ACLS_DISABLED) {
         return Err(fault(
             "no token was created, because ACLs are disabled",

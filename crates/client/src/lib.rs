@@ -124,6 +124,7 @@ pub struct Client {
     /// The name in the agent's certificate, if it replaces the host in `base`.
     server_name: Option<Arc<str>>,
     may_be_filtered: Arc<AtomicBool>,
+    datacenter: Option<Arc<str>>,
 }
 
 impl Client {
@@ -175,6 +176,7 @@ impl Client {
             tls: Arc::new(tls),
             server_name,
             may_be_filtered: Arc::default(),
+            datacenter: None,
         })
     }
 
@@ -195,6 +197,12 @@ impl Client {
     pub fn with_token_file(mut self, path: Option<&Path>) -> Self {
         self.token.file = path.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
         self
+    }
+
+    /// Sets the datacenter of all requests that name none, except those about the agent itself.
+    #[must_use]
+    pub fn with_datacenter(self, datacenter: Option<&str>) -> Self {
+        Self { datacenter: datacenter.map(Arc::from), ..self }
     }
 
     /// How often this client has switched to a new token from its token file.
@@ -354,6 +362,9 @@ impl Client {
         path: &str,
         query: Query<'_>,
     ) -> Result<Response, ClientError> {
+        let is_settled = path.starts_with("/v1/agent/") || query.iter().any(|(name, _)| *name == "dc");
+        let datacenter = self.datacenter.as_deref().filter(|_| !is_settled).map(|name| ("dc", name));
+        let query = &[query, datacenter.as_slice()].concat()[..];
         if let Some(machine) = &self.machine {
             return Box::pin(self.send_as_machine(machine, request, path, query)).await;
         }

@@ -11,8 +11,8 @@ use crate::model::doctor::docker::Engine;
 use crate::model::doctor::exposure::{self, OpenPort};
 use crate::model::doctor::ports::{Listener, Protocol};
 use crate::model::doctor::{
-    Check, Report, address, certificates, clock, cluster, docker, etcd, files, identity, keys, open_docker,
-    ports, resolver, scheduler, security, tokens, units,
+    Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, files, identity, keys,
+    open_docker, ports, resolver, scheduler, security, tokens, units,
 };
 use crate::model::key_ring::PlainText;
 use crate::model::provision::units::AGENT;
@@ -83,6 +83,9 @@ pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
     });
     if let Some(overview) = &facts.scheduler {
         all.run(scheduler::NAME, |_| Some(scheduler::judge(overview)));
+    }
+    if let Some(report) = &facts.federation {
+        all.run(datacenters::NAME, |_| Some(datacenters::judge(report)));
     }
     run_security_checks(facts, &mut all);
     all

@@ -64,6 +64,7 @@ pub(super) struct Agent {
     pub(super) failed: Vec<String>,
     pub(super) protection: Result<Protection, Gap>,
     pub(super) scheduler: Option<Overview>,
+    pub(super) federation: Option<crate::model::federation::Report>,
 }
 
 impl Agent {
@@ -140,6 +141,7 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
     let cluster = own["Member"]["Tags"][TAG_CLUSTER].as_str().map(str::to_owned);
     Ok(Agent {
         scheduler: status.scheduler,
+        federation: status.federation,
         cluster: cluster.as_deref().and_then(|cluster| cluster.parse().ok()),
         role,
         security: status.enforced,

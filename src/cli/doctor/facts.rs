@@ -51,6 +51,8 @@ pub(super) struct Facts {
     pub(super) notes: Vec<String>,
     /// `None` if the cluster has no scheduler, or `agent` has a gap for it.
     pub(super) scheduler: Option<Overview>,
+    /// `None` if the cluster is not federated, or `agent` has a gap for that.
+    pub(super) federation: Option<crate::model::federation::Report>,
 }
 
 impl Facts {
@@ -91,6 +93,7 @@ impl Facts {
             members: known().and_then(Agent::all_members).into(),
             protection: known().and_then(|agent| agent.protection.clone()).into(),
             scheduler: agent.as_ref().ok().and_then(|agent| agent.scheduler.clone()),
+            federation: agent.as_ref().ok().and_then(|agent| agent.federation.clone()),
             agent: agent.into(),
             agent_error,
             certificates: certificates.into(),

@@ -86,7 +86,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         // Destroy the session first, so that no node can write more entries.
         session.destroy().await;
         let dir = announced.folder();
-        drop(timeout(GRACE, keys.client.kv_delete(&dir, &[("recurse", "")])).await);
+        drop(
+            timeout(GRACE, keys.client.kv_delete(&dir, &[&keys.query[..], &[("recurse", "")]].concat()))
+                .await,
+        );
         code
     })
 }

@@ -56,15 +56,28 @@ struct Document<'a> {
 pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let name = args.name.as_deref().unwrap_or_default();
+    // This machine's containers and units explain nothing about another datacenter.
+    let is_remote =
+        block_on(async { Ok(connection::other_datacenters(&client).await) })?.iter().any(|other| {
+            args.connection.datacenter.as_ref() == Some(other)
+                || name.split('.').skip(2).any(|label| label.eq_ignore_ascii_case(other))
+        });
     let (explanation, unseen) = block_on(async {
         let mut explanation = ask(&client, name, &args.connection).await?;
         // Older agents do not allow for ACLs, and no agent considers rules that hide single nodes.
         let may_hide = client.may_be_filtered();
         explanation.allow_for_acls(may_hide && explanation.kind == Kind::Nothing, |_| may_hide);
+        if is_remote {
+            return Ok((explanation, None));
+        }
         let added = containers::add(&mut explanation, &client, args.docker_host.as_deref()).await;
         Ok((explanation, added.err()))
     })?;
-    let related = block_on(async { Ok(units::related(&client, name, &explanation.subject).await) })?;
+    let related = if is_remote {
+        Ok(Overview::default())
+    } else {
+        block_on(async { Ok(units::related(&client, name, &explanation.subject).await) })?
+    };
     let related =
         connection::explain(related, "could not read the scheduler's units").unwrap_or_else(|error| {
             output.note(&crate::hint::answer(&error));

@@ -47,6 +47,10 @@ impl<'a> Session<'a> {
         } else {
             wanted["LockDelay"] = seconds(TTL + GRACE).into();
         }
+        if let Some(node) = remote_node(keys).await? {
+            // That node's health says nothing about this machine, so only the TTL ends the session.
+            (wanted["Node"], wanted["NodeChecks"]) = (node, json!([]));
+        }
         let id = keys.client.session_create(&wanted, &keys.query).await?;
         let safe = if among_several { TTL.saturating_sub(GRACE) } else { TTL };
         Ok(Self { id, keys, created, safe })
@@ -86,4 +90,16 @@ impl<'a> Session<'a> {
             tracing::debug!("cannot destroy session {}, leaving it to expire: {error}", self.id);
         }
     }
+}
+
+/// A server of the requested datacenter, unless that is the local one. A session needs a node there.
+async fn remote_node(keys: &Keys<'_>) -> Result<Option<serde_json::Value>, ClientError> {
+    let Some((_, datacenter)) = keys.query.iter().find(|(name, _)| *name == "dc") else { return Ok(None) };
+    if !crate::cli::connection::other_datacenters(&keys.client).await.iter().any(|other| other == datacenter)
+    {
+        return Ok(None);
+    }
+    let query = [("dc", *datacenter), ("passing", "")];
+    let servers: serde_json::Value = keys.client.get_json("/v1/health/service/consul", &query).await?;
+    Ok(servers.pointer("/0/Node/Node").cloned())
 }

@@ -4,6 +4,7 @@
 mod auth_methods;
 mod autopilot;
 mod export;
+pub(super) mod federation;
 mod import;
 mod raft;
 mod recover;
@@ -32,6 +33,8 @@ enum OperatorCommand {
     Servers(servers::Args),
     /// Show or set the cluster's security mode.
     Security(security::Args),
+    /// Show the other datacenters, or open or close the port for them.
+    Federation(federation::Args),
     /// Form a new cluster from one server after permanently losing quorum.
     Recover(recover::Args),
     /// Export all KV entries and services to a file.
@@ -48,6 +51,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         OperatorCommand::Autopilot(args) => autopilot::run(args, output),
         OperatorCommand::Servers(args) => servers::run(args, output),
         OperatorCommand::Security(args) => security::run(args, output),
+        OperatorCommand::Federation(args) => federation::run(&args, output),
         OperatorCommand::Recover(args) => recover::run(args, output),
         OperatorCommand::Export(args) => export::run(args, output),
         OperatorCommand::Import(args) => import::run(args, output),

@@ -70,6 +70,9 @@ pub(super) struct Status {
     /// The scheduler's units and machines, if the cluster uses it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) scheduler: Option<Overview>,
+    /// The datacenters, if the cluster is federated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) federation: Option<crate::model::federation::Report>,
     /// The security mode of the queried agent.
     security: SecurityMode,
     /// The parts of the status that could not be read.
@@ -102,6 +105,16 @@ pub(super) struct MemberLine {
 /// Prints the status. Exits with status 1 if there is no leader.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
+    if let Some(name) = &args.connection.datacenter
+        && block_on(async { Ok(connection::other_datacenters(&client).await) })?.contains(name)
+    {
+        return Err(fault(
+            "`status` describes only the agent's own datacenter",
+            format!(
+                "run it on a machine of {name}, or use `corediscover operator servers -datacenter {name}`"
+            ),
+        ));
+    }
     let status = block_on(async { Ok(read(&client).await) })?;
     let needs_token = |cause: &str| {
         let skip = Reason::Token.skip("status", cause);
@@ -166,6 +179,7 @@ fn assess(
         advice: Vec::new(),
         warnings: Vec::new(),
         scheduler: None,
+        federation: None,
         security: SecurityMode::Off,
         not_checked: Vec::new(),
         gaps: Vec::new(),
@@ -299,6 +313,9 @@ impl Status {
         let mut rows = vec![["Service", "Passing"].map(str::to_owned)];
         rows.extend(self.services.iter().map(|(name, passing)| [name.clone(), passing.to_string()]));
         writeln!(text, "\n{}", table::lay_out(&rows).trim_end())?;
+        if let Some(report) = &self.federation {
+            write!(text, "\n{}", super::operator::federation::table(report))?;
+        }
         if let Some(overview) = &self.scheduler {
             text.push_str(&units::table(overview)?);
         }

@@ -16,6 +16,7 @@ use crate::model::doctor::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAV
 use crate::model::doctor::cluster::{Disagreement, IGNORED_PROTECTION, WAITS_FOR_ACLS};
 use crate::model::doctor::coverage::{Gap, Reason};
 use crate::model::doctor::gossip_port::CutOff;
+use crate::model::federation;
 use crate::model::membership::OtherCluster;
 use crate::model::protection::{self, Protection};
 use crate::model::protocol;
@@ -129,6 +130,13 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
         Err(gap) => gaps.push(gap),
     }
     add_scheduler(client, &mut status, &mut gaps).await?;
+    if own["DebugConfig"][federation::IS_FEDERATED] == true {
+        status.federation =
+            optional(client.get_json(federation::PATH, &[]).await, "the other datacenters", &mut gaps)?;
+        status.warnings.extend(
+            status.federation.iter().flat_map(|report| &report.problems).map(operator::federation::describe),
+        );
+    }
     status.enforced = security(client, own).await?;
     status.security = status.enforced.mode;
     status.needs_token = members.is_empty() && !hides_members;
