@@ -12,6 +12,7 @@ mod birth;
 mod checks;
 mod consul;
 mod containers;
+mod datacenters;
 mod dns;
 mod echo;
 mod etcd;
@@ -55,6 +56,7 @@ const PARTS: &[&str] = &[
     "locks",
     "reads",
     "security",
+    "datacenters",
     "birth",
     "latency",
     "resources",
@@ -123,6 +125,7 @@ async fn bench(arguments: &[String]) -> Result<()> {
             "locks" => locks::measure(&place, seconds).await,
             "reads" => reads::measure(&place, seconds).await,
             "security" => security::measure(&place, seconds).await,
+            "datacenters" => datacenters::measure(&place, seconds).await,
             "birth" => birth::measure(&place).await,
             "latency" => latency::measure(&place).await,
             "waiting" => waiting::measure(&place).await,

@@ -24,7 +24,7 @@ const SHARE_MIN: f64 = 0.9;
 /// Duration of the measurement of idle CPU: long, because two small figures are compared.
 const IDLE: Duration = Duration::from_secs(16);
 /// A cluster key, as `corediscover keygen` prints it.
-const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+pub(crate) const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 /// The secret of the management token. It is also the default token, so only the measured requests need to
 /// send one.
 const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";

@@ -11,7 +11,7 @@ const TOOLS: &[(&str, &str, Option<&str>, &[&str])] = &[
     ("knotd", "knot", Some("--version"), &["dns"]),
     ("unbound", "unbound", Some("-V"), &["dns"]),
     ("haproxy", "haproxy", Some("-v"), &["proxy", "growth"]),
-    ("dnsperf", "dnsperf", None, &["consul", "dns", "resources"]),
+    ("dnsperf", "dnsperf", None, &["consul", "datacenters", "dns", "resources"]),
 ];
 
 /// Returns the versions of the peers of these parts.

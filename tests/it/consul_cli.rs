@@ -26,7 +26,7 @@ enum Difference {
 const SURPLUS: &str = "surplus arguments are an error";
 const NAMED: &str = "the error names the argument";
 const COLUMNS: &str = "the columns are those of Consul 1.21";
-const ONE_DATACENTER: &str = "there is only one datacenter, so there is no WAN pool";
+const NO_WAN_POOL: &str = "a cluster without a key or certificates has no WAN pool";
 const OWN_ERRORS: &str = "the error suggests a fix";
 const OWN_WARNINGS: &str = "only warnings that apply to corediscover are printed";
 const NOT_VALID: &str = "an agent would not start with this configuration";
@@ -73,11 +73,11 @@ const DIFFERENT: &[(&str, Difference, &str)] = &[
     ("consul members", Stdout, COLUMNS),
     ("consul members -status=alive", Stdout, COLUMNS),
     ("consul members -detailed", Stdout, "corediscover's gossip uses different tags"),
-    ("consul members -wan", Effect(""), ONE_DATACENTER),
+    ("consul members -wan", Effect(""), NO_WAN_POOL),
     ("consul members x", Effect(""), SURPLUS),
     ("consul info | cut -d= -f1 | sort -u", Stdout, "there are no Go runtime or Serf statistics"),
     ("consul info x | head -1", Effect(""), SURPLUS),
-    ("consul join -wan 127.0.0.1", Effect(""), ONE_DATACENTER),
+    ("consul join -wan 127.0.0.1", Effect(""), NO_WAN_POOL),
     ("consul reload x", Effect(""), SURPLUS),
     ("consul leave x", Stderr, NAMED),
     ("consul maint x", Effect(""), SURPLUS),

@@ -24,6 +24,7 @@ mod consul_answers;
 mod consul_cli;
 mod consul_clients;
 mod containers;
+mod datacenters;
 mod dependencies;
 mod dns;
 mod docs;

@@ -5,10 +5,11 @@ use std::path::Path;
 use crate::docs::{shell_lines, sources};
 
 /// The pages in `docs/` whose examples must all be run by a test.
-const PAGES: [&str; 11] = [
+const PAGES: [&str; 12] = [
     "automation",
     "backup",
     "configuration",
+    "datacenters",
     "fleet",
     "machines",
     "migrate",

@@ -113,6 +113,26 @@ fn check_prints_a_summary_and_cleans_up() {
 }
 
 #[test]
+fn documented_commands_use_one_local_datacenter_from_another() {
+    let [start, register, dig, put, report] = crate::manual::lines("Two datacenters on one machine");
+    let up = Up::new();
+    let mut process = up.start(&start.split(' ').skip(2).collect::<Vec<_>>());
+    eventually(TIMEOUT, "up is ready", || up.said().contains("Ctrl-C stops").then_some(()));
+    let second = Ipv4Addr::from_bits(up.base.to_bits() + 256).to_string();
+    let home = tempfile::tempdir().unwrap();
+    for (line, expected) in [(register, "Registered"), (dig, &second), (put, "Success"), (report, "dc2")] {
+        let line = line.replace("127.0.1.1", &up.base.to_string()).replace("127.0.2.1", &second);
+        eventually(TIMEOUT, &line, || {
+            let (code, text, _) =
+                crate::support::said(&crate::support::shell(home.path(), &line).output().unwrap());
+            (code == 0 && text.contains(expected)).then_some(())
+        });
+    }
+    process.signal(Signal::SIGINT);
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
+}
+
+#[test]
 fn check_finds_a_service_from_a_second_datacenter() {
     let up = Up::new();
     let (code, text, errors) = up.run(&["--check", "--no-docker", "--datacenters", "2"]);

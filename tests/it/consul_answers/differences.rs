@@ -60,7 +60,7 @@ const SORTED: &str = "tokens are sorted by their ids";
 const HIDDEN_BY_ACL: &str = "the index does not reveal changes to data that the token cannot read";
 
 const OWN_GOSSIP: &str = "members have the tags of our own gossip protocol";
-const ONE_DATACENTER: &str = "there is a single datacenter and no WAN pool";
+const NO_WAN_POOL: &str = "a cluster without a key or certificates has no WAN pool";
 const NO_MESH: &str = "there is no service mesh";
 const ONCE: &str = "the error names the address only once";
 
@@ -146,13 +146,13 @@ pub(super) const INTENTIONAL: &[Difference] = &[
     ("agent-maintenance", 11, "body[0].Node.ModifyIndex: {{index:2}} is", WRITTEN_ONCE),
     ("agent-maintenance", 11, "body[0].Service.Meta.version: expected", OUR_VERSION),
     ("agent-misc", ANY_STEP, "body[0].Tags.", OWN_GOSSIP),
-    ("agent-misc", 2, "body: expected 1 elements, got 0", ONE_DATACENTER),
+    ("agent-misc", 2, "body: expected 1 elements, got 0", NO_WAN_POOL),
     ("agent-misc", 6, "body.Config.Revision: expected", OUR_VERSION),
     ("agent-misc", 6, "body.Config.Version: expected", OUR_VERSION),
     ("agent-misc", 6, "body.Member.Tags.", OWN_GOSSIP),
     ("agent-misc", 6, "body.xDS.SupportedProxies: missing", NO_MESH),
     ("agent-misc", 8, "body: expected \"1 error occurred", ONCE),
-    ("agent-misc", 9, "status: expected 200, got 500", ONE_DATACENTER),
+    ("agent-misc", 9, "status: expected 200, got 500", NO_WAN_POOL),
     ("agent-misc", 10, "status: expected 500, got 400", NO_ID),
     ("agent-misc", 14, "status: expected 500, got 400", NO_ID),
     ("agent-misc", 18, "status: expected 404, got 200", NEWER_CONSUL),

@@ -37,6 +37,7 @@ pub(super) const SERVICES: DataSet = DataSet {
         linear("PUT agent/maintenance?enable=true", "").undo(&["PUT agent/maintenance?enable=false"]),
         flat("PUT kv/key $n", "true"),
         flat("PUT agent/reload", ""),
+        flat("GET operator/federation", "Mode"),
         linear("GET agent/health/service/name/web", "web-$last").before(&[CHANGE]),
     ],
     ..DEFAULTS
