@@ -141,7 +141,10 @@ impl Replica {
         }
         let index = catalog.index();
         self.current.store(catalog);
-        if changes.node_table || changes.service_table || changes.check_table {
+        let defines_names = [TableName::PreparedQueries, TableName::Datacenters]
+            .iter()
+            .any(|table| changes.tables.contains(table));
+        if changes.node_table || changes.service_table || changes.check_table || defines_names {
             self.touch();
         }
         self.applied.send_replace(index);
