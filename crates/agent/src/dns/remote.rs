@@ -91,6 +91,14 @@ impl RemoteName {
         self.version.fetch_add(1, Ordering::Release);
     }
 
+    /// The datacenter that the rows are from; `None` if there are no rows.
+    fn source(&self) -> Option<String> {
+        match &*self.state.borrow() {
+            State::Known(known) if !known.rows.is_empty() => Some(known.datacenter.clone()),
+            _ => None,
+        }
+    }
+
     fn has_rows(&self) -> bool {
         matches!(&*self.state.borrow(), State::Known(known) if !known.rows.is_empty())
     }
@@ -146,7 +154,13 @@ impl RemoteNames {
             let token = acl.dns_token();
             // After a failure, the rows must be confirmed at once.
             let wait = if known.is_some() && failed_since.is_none() { WAIT } else { Duration::ZERO };
-            let lookup = Lookup { subject: subject.clone(), token: token.clone(), known, wait };
+            let lookup = Lookup {
+                subject: subject.clone(),
+                token: token.clone(),
+                known,
+                wait,
+                held_from: name.source(),
+            };
             let outcome = tokio::select! {
                 outcome = federation.call(datacenter, Call::Lookup(Box::new(lookup))) => outcome,
                 _ = acl.dns_token_other_than(&token) => continue,
@@ -157,6 +171,11 @@ impl RemoteNames {
                     name.set(State::Known(Arc::new(self.convert(rows))));
                 }
                 Ok(_) => failed_since = None,
+                // The servers cannot follow more names, so this one is polled.
+                Err(Failure::Busy) if !wait.is_zero() => {
+                    sleep(RETRY_DELAY).await;
+                    failed_since = Some(Instant::now());
+                }
                 Err(Failure::NoPath) if !federation.table().others.contains_key(datacenter) => return,
                 Err(failure) => {
                     tracing::debug!(datacenter, ?subject, %failure, "cannot refresh a name of another datacenter");

@@ -193,7 +193,7 @@ impl Responder {
             State::Failed => *found = Answer::empty(Rcode::ServFail),
             State::Known(known) => {
                 zones.datacenter.clone_from(&known.datacenter);
-                // The local catalog and the local failures say nothing about nodes of the same name elsewhere.
+                // The local catalog and the local failures do not apply to nodes of the same name elsewhere.
                 let view = View {
                     zones: &zones,
                     catalog: &Catalog::default(),

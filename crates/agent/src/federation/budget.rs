@@ -16,8 +16,12 @@ const PERMIT_BYTES: usize = 64 << 10;
 pub(super) enum Budget {
     /// Requests to a datacenter that do not block.
     Outgoing,
-    /// Blocking queries to a datacenter. Together with `Outgoing`, they stay below the limit of one connection.
+    /// Blocking queries to a datacenter.
     Blocking,
+    /// Blocking lookups of DNS names, which anybody can cause.
+    Names,
+    /// ACL replication, which no load may delay. These four stay below the request limit of one connection.
+    Replication,
     /// Requests from a datacenter.
     Incoming,
     /// Responses that a datacenter has not read yet.
@@ -28,7 +32,8 @@ impl Budget {
     fn permits(self) -> u32 {
         match self {
             Self::Outgoing => 1024,
-            Self::Blocking => 3000,
+            Self::Blocking | Self::Names => 1500,
+            Self::Replication => 16,
             Self::Incoming => 16_384,
             Self::Unsent => 4096,
         }

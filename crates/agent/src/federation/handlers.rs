@@ -106,7 +106,8 @@ impl Inner {
                 let (own, other) = (&self.datacenter, &target.name);
                 let note =
                     format!(". The request's token is local to {own}, so {other} used the anonymous token");
-                reply.body = [&reply.body[..], note.as_bytes()].concat().into();
+                reply.body =
+                    [reply.body.strip_suffix(b".").unwrap_or(&reply.body), note.as_bytes()].concat().into();
             }
             if table.primary.as_deref() == Some(target.name.as_str()) {
                 self.await_replication(reply.acl_index).await;

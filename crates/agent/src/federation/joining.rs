@@ -28,13 +28,14 @@ const SUGGESTION_LIFETIME: Duration = Duration::from_secs(45);
 /// How long `join -wan` waits for this server to open its port and to publish its address.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(32);
-pub(super) const CHECK_THE_PORT: &str = "allow TCP to the WAN port (8302) in both directions, check advertise_addr_wan, \
-    and run `corediscover operator federation enable` in the other datacenter if its port is closed";
+pub(super) const CHECK_THE_PORT: &str = "make sure that a server is running there, allow TCP to the WAN port (8302) in both \
+    directions, check advertise_addr_wan, and run `corediscover operator federation enable` in the other \
+    datacenter if its port is closed";
 
 /// An address that has not led to a datacenter yet.
 #[derive(Default)]
 pub(super) struct Contact {
-    /// The datacenter that is said to be there, and when that was last said. `None` for a configured address.
+    /// The datacenter that another server has reported there, and the time of the last report. `None` for a configured address.
     pub(super) suggested: Option<(String, Instant)>,
     pub(super) failure: Option<Failure>,
 }
@@ -72,8 +73,8 @@ impl Federation {
         let inner = self.inner()?;
         let to = if is_enabled { Mode::Enabled } else { Mode::Disabled };
         if is_enabled {
-            // A client has neither the port nor a server's certificate.
-            if inner.roles.is_whole_server() {
+            // A client need not have a server's certificate.
+            if inner.roles.is_whole_server() || inner.settings.port.is_none() {
                 inner.wan_address()?;
             } else if !inner.lan.encryption.is_configured() {
                 return Err(super::server::no_credentials());

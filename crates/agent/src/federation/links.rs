@@ -35,7 +35,14 @@ const ATTEMPTS_MAX: usize = 8;
 #[derive(Clone)]
 pub(super) enum Link {
     Connecting,
-    Up { connection: Connection, address: SocketAddr, round_trip: Duration, has_leader: bool },
+    Up {
+        connection: Connection,
+        address: SocketAddr,
+        round_trip: Duration,
+        has_leader: bool,
+        /// Whether the other server has had no link to this datacenter for longer than connecting takes.
+        is_one_way: bool,
+    },
     Down(Failure),
 }
 
@@ -117,7 +124,7 @@ impl Inner {
             tokio::try_join!(biased; self.connect(address, tasks), self.connect(address, tasks))?;
         self.ping_member(name, &data, PING_TIMEOUT).await?;
         let pings = async {
-            let mut average = None;
+            let (mut average, mut last_two_way) = (None, Instant::now());
             loop {
                 let begin = Instant::now();
                 let pong = match self.ping_member(name, &control, PING_TIMEOUT).await {
@@ -126,10 +133,19 @@ impl Inner {
                 };
                 let sample = begin.elapsed();
                 let round_trip = *average.insert((average.unwrap_or(sample) * 3 + sample) / 4);
+                if pong.reachable.iter().any(|(datacenter, _)| datacenter == self.datacenter.as_str()) {
+                    last_two_way = begin;
+                }
                 self.observe(name, pong.coordinate, sample);
                 self.set_link(
                     name,
-                    Link::Up { connection: data.clone(), address, round_trip, has_leader: pong.has_leader },
+                    Link::Up {
+                        connection: data.clone(),
+                        address,
+                        round_trip,
+                        has_leader: pong.has_leader,
+                        is_one_way: last_two_way.elapsed() > 2 * PING_TIMEOUT,
+                    },
                 );
                 sleep_until(next_tick(PING_INTERVAL)).await;
                 if control.is_closed() || data.is_closed() {

@@ -33,8 +33,8 @@ pub(crate) struct FailedOver {
     pub(crate) found: Option<RemoteRows>,
     /// The number of datacenters that were tried.
     pub(crate) tried: u64,
-    /// The last failure.
-    failure: Option<Failure>,
+    /// Those that did not respond.
+    failed: Vec<String>,
 }
 
 impl Federation {
@@ -51,14 +51,15 @@ impl Federation {
         }
         for datacenter in query.failover.order(&self.nearest().await) {
             let subject = Subject::Instances { query: Box::new(query.clone()), with_checks };
-            let lookup = Lookup { subject, token: token.clone(), known: None, wait: Duration::ZERO };
+            let lookup =
+                Lookup { subject, token: token.clone(), known: None, held_from: None, wait: Duration::ZERO };
             result.tried += 1;
             match self.call(datacenter, Call::Lookup(Box::new(lookup))).await {
                 Ok(Reply::Rows { rows, .. }) => result.found = Some(rows),
-                outcome => result.failure = outcome.err(),
+                _ => result.failed.push(datacenter.to_owned()),
             }
             if result.found.as_ref().is_some_and(|found| !found.rows.is_empty()) {
-                return FailedOver { failure: None, ..result };
+                break;
             }
         }
         result
@@ -81,9 +82,8 @@ pub(super) async fn serve(agent: &AgentHandle, lookup: Lookup) -> Outcome {
     loop {
         let caller = caller(agent, &lookup.token).await?;
         let rows = match &lookup.subject {
-            Subject::Query(name) => Box::pin(execute(agent, name, &lookup.token, true)).await?,
-            Subject::Failover(name) => Box::pin(execute(agent, name, &lookup.token, false)).await?,
-            subject => find(agent, caller.as_ref(), subject).await?,
+            Subject::Query(name) | Subject::Failover(name) => Box::pin(execute(agent, name, &lookup)).await?,
+            subject => find(agent, &caller, subject).await?,
         };
         let mut hasher = DefaultHasher::new();
         encode(&rows).map_err(Failure::other)?.hash(&mut hasher);
@@ -91,62 +91,54 @@ pub(super) async fn serve(agent: &AgentHandle, lookup: Lookup) -> Outcome {
             return Ok(Reply::Rows { digest: hasher.finish(), rows });
         }
         drop(rows);
-        let token_changed = async {
-            match &caller {
-                Some(caller) if !polls => Box::pin(agent.acl.changed(caller)).await,
-                _ => sleep(QUERY_INTERVAL).await,
-            }
-        };
         tokio::select! {
             biased;
             () = sleep_until(deadline) => return Ok(Reply::Unchanged),
             () = changes.changed() => {}
-            () = token_changed => {}
+            () = sleep(QUERY_INTERVAL), if polls => {}
+            () = Box::pin(agent.acl.changed(&caller)) => {}
         }
         sleep(CHANGE_DELAY).await;
     }
 }
 
-/// `None` for a token that does not exist. That is no failure, because DNS would keep serving the earlier rows.
-async fn caller(agent: &AgentHandle, token: &Secret) -> Result<Option<Caller>, Failure> {
+/// A token that does not exist here counts as the anonymous one. A failure would make DNS keep the rows that a
+/// revoked token could read.
+async fn caller(agent: &AgentHandle, token: &Secret) -> Result<Caller, Failure> {
     match Box::pin(agent.acl.remote_caller(token.clone())).await {
-        Err(Denied::NotFound) => Ok(None),
-        caller => caller.map(Some).map_err(Failure::other),
+        Err(Denied::NotFound) => Box::pin(agent.acl.remote_caller(Secret::default())).await,
+        caller => caller,
     }
+    .map_err(Failure::other)
 }
 
-/// Executes a prepared query. Fails if it finds nothing while a failover datacenter is unreachable.
-async fn execute(
-    agent: &AgentHandle,
-    name: &str,
-    token: &Secret,
-    searches_here: bool,
-) -> Result<RemoteRows, Failure> {
+/// Executes a prepared query. Fails if it finds nothing while the caller's instances cannot be checked.
+async fn execute(agent: &AgentHandle, name: &str, lookup: &Lookup) -> Result<RemoteRows, Failure> {
     let catalog = agent.replica.snapshot();
     let Some(query) = catalog.table::<PreparedQueries>().resolve(name).map_err(Failure::other)? else {
         return Ok(RemoteRows::default());
     };
-    let token = if query.token.is_empty() { token.clone() } else { query.token.as_str().into() };
+    let token = if query.token.is_empty() { lookup.token.clone() } else { query.token.as_str().into() };
     let subject = Subject::Instances { query: Box::new(query.service.clone()), with_checks: false };
-    let mut found = if searches_here {
-        find(agent, caller(agent, &token).await?.as_ref(), &subject).await?
+    let mut found = if matches!(lookup.subject, Subject::Query(_)) {
+        find(agent, &caller(agent, &token).await?, &subject).await?
     } else {
         RemoteRows::default()
     };
     if found.rows.is_empty() {
         let result = agent.federation.fail_over(&query.service, &token, false).await;
-        found = result.failure.map_or(Ok(result.found.unwrap_or(found)), Err)?;
+        found = result.found.unwrap_or(found);
+        if found.rows.is_empty() && lookup.held_from.as_ref().is_some_and(|name| result.failed.contains(name))
+        {
+            return Err(Failure::Unreachable);
+        }
     }
     Ok(RemoteRows { ttl: query.dns.ttl.clone(), ..found })
 }
 
-async fn find(
-    agent: &AgentHandle,
-    caller: Option<&Caller>,
-    subject: &Subject,
-) -> Result<RemoteRows, Failure> {
+async fn find(agent: &AgentHandle, caller: &Caller, subject: &Subject) -> Result<RemoteRows, Failure> {
     let found = |rows| RemoteRows { datacenter: agent.identity.datacenter.clone(), rows, ttl: String::new() };
-    let Some(caller) = caller else { return Ok(found(Vec::new())) };
+
     let whole = agent.replica.snapshot();
     let readable = |selection| Readable::new(whole.clone(), caller.permissions(), &selection);
     let (service, query, with_checks) = match subject {

@@ -67,7 +67,7 @@ pub(crate) struct ApiRequest {
     /// The encoded query, without the token.
     pub(crate) query: String,
     pub(crate) cache_control: String,
-    /// `None` only checks whether the token may send a large body.
+    /// `None` only checks whether the token may use the route.
     pub(crate) body: Option<Bytes>,
     pub(crate) token: Secret,
     pub(crate) wait: Duration,
@@ -94,6 +94,9 @@ pub(crate) struct Lookup {
     pub(crate) token: Secret,
     /// The digest of the last result. The call blocks for up to `wait` while the result is the same.
     pub(crate) known: Option<u64>,
+    /// The datacenter whose instances the caller is serving.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) held_from: Option<String>,
     pub(crate) wait: Duration,
 }
 
@@ -158,6 +161,9 @@ pub(crate) enum Failure {
     /// A cause, and its fix.
     #[error("{0}\nhint: {1}")]
     Refused(String, String),
+    /// The primary has rejected the replication token.
+    #[error("{0}")]
+    Denied(String),
     #[error("{0}")]
     Other(String),
 }

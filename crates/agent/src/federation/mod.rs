@@ -12,6 +12,7 @@ mod joining;
 mod links;
 mod lookup;
 pub(crate) mod messages;
+mod primary;
 #[cfg(test)]
 mod recorded;
 mod replication;
@@ -84,6 +85,8 @@ struct Inner {
     estimator: Mutex<Estimator>,
     coordinates: Mutex<BTreeMap<ServerName, Coordinate>>,
     replication: Mutex<ReplicationStatus>,
+    /// The reason why this agent's replication token was not stored.
+    token_failure: Mutex<Option<Failure>>,
 }
 
 impl Inner {
@@ -124,6 +127,7 @@ impl Federation {
             estimator: Mutex::new(Estimator::new(seed)),
             coordinates: Mutex::default(),
             replication: Mutex::default(),
+            token_failure: Mutex::default(),
         });
         node.relay.attach(&inner);
         node.spawner.start_cancellable("federation", inner.clone().run(node.has_formed_cluster.clone()));

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::{Access, ResolveToken, Resource, Secret};
+use corediscover_model::acl::Secret;
 use corediscover_model::catalog::tables::acl::{
-    AclReplication, AclRevisions, AclRow, AclTokens, ReplicationCommand,
+    AclReplication, AclRow, AclTokens, ReplicationCommand, RowId,
 };
 use corediscover_model::catalog::tables::datacenters::Datacenters;
-use corediscover_model::catalog::{self, Catalog, Command, Listed as _, TableCommand};
+use corediscover_model::catalog::{self, Catalog, Command, Listed as _, TableCommand, key_of};
 use corediscover_model::federation::{Problem, ReplicationStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::messages::{Call, Envelope, LocalCall, Outcome, Reply};
+use super::messages::{ApiRequest, Call, Envelope, LocalCall, Reply};
 use super::{Failure, Federation, Inner};
 use crate::handle::{AgentHandle, NoLeader, ReadMode, Topic, blocking};
 use crate::leader::while_leading;
@@ -30,56 +30,11 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const BATCH_BYTES: usize = 512 << 10;
 /// Maximum number of removals in one log entry.
 const REMOVALS_MAX: usize = 4096;
+const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(16);
 const PASSES_MAX: usize = 3;
 const CONFLICTS_SHOWN_MAX: usize = 10;
 const SET_TOKEN: &str = "create a global token with `acl = \"write\"` in the primary datacenter, and pass it to \
     `corediscover acl set-agent-token replication -` on one machine of this datacenter";
-
-async fn require_primary(agent: &AgentHandle) -> Result<(), Failure> {
-    let own = &agent.identity.datacenter;
-    if let Some(primary) = agent.federation.table().primary {
-        return Err(Failure::Other(format!(
-            "{own} is not a primary, because its primary_datacenter is {primary}"
-        )));
-    }
-    if !agent.acl.is_in_force() {
-        return Err(Failure::Other(format!("ACLs are disabled in {own}")));
-    }
-    // A lagging server would bring back revoked tokens.
-    agent.consensus.barrier(ReadMode::Default).await.map(drop).map_err(Failure::other)
-}
-
-/// Serves [`Call::Acls`] in the primary.
-pub(super) async fn export(agent: &AgentHandle, token: Secret, known: u64, wait: Duration) -> Outcome {
-    let mut changes = agent.replica.watch(Topic::Table(AclRevisions::NAME));
-    let deadline = Instant::now() + wait;
-    loop {
-        require_primary(agent).await?;
-        // The snapshot precedes the check, so that a revoked token receives no later row.
-        let catalog = agent.replica.snapshot();
-        let caller = agent.acl.remote_caller(token.clone()).await.map_err(Failure::other)?;
-        caller.check(Resource::Acl, Access::Write).map_err(Failure::other)?;
-        if catalog.acl_index() != known {
-            return Ok(Reply::Acls {
-                index: catalog.acl_index(),
-                rows: compute(true, || AclReplication::export(&catalog)).await,
-            });
-        }
-        drop(catalog);
-        if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
-            return Ok(Reply::Unchanged);
-        }
-    }
-}
-
-/// Serves [`Call::WhoIs`] in the primary.
-pub(super) async fn resolve(agent: &AgentHandle, request: ResolveToken) -> Outcome {
-    require_primary(agent).await?;
-    let catalog = agent.replica.load();
-    let is_global =
-        catalog.table::<AclTokens>().with_secret(&request.secret).is_some_and(|token| !token.local);
-    Ok(Reply::Identity(catalog.who_is(&request).filter(|_| is_global).map(Box::new)))
-}
 
 impl Federation {
     /// Reads the status from the leader.
@@ -109,7 +64,7 @@ impl Federation {
             Ok(status) => (status.error, status.conflicts),
             Err(failure) => (Some(failure.to_string()), Vec::new()),
         };
-        let Some(cause) = cause else {
+        let Some(mut cause) = cause else {
             return (!conflicts.is_empty()).then(|| Problem {
                 is_error: false,
                 message: format!("changes in {primary} do not apply to {}", conflicts.join(", ")),
@@ -118,6 +73,9 @@ impl Federation {
             });
         };
         let is_about_token = cause.contains("token") || cause.contains("ACL not found");
+        if is_about_token && let Some(failure) = &*self.inner().ok()?.token_failure.lock() {
+            cause = format!("{cause}. The token of this agent was refused: {failure}");
+        }
         let fix = if is_about_token {
             SET_TOKEN
         } else {
@@ -177,20 +135,41 @@ impl Replicator {
             .map_err(Failure::other)
     }
 
-    /// Stores this agent's replication token for all servers, once the primary has accepted it.
-    async fn share_token(&self) -> Infallible {
-        let (mut shared, mut last_failure) = (Secret::default(), None);
+    /// Stores a token for all servers, if it may write ACLs in the primary.
+    async fn store_token(&self, token: &Secret) -> Result<(), Failure> {
+        let (method, route) = ("PUT".to_owned(), "/v1/acl/policy".to_owned());
+        let check = ApiRequest { method, route, token: token.clone(), body: None, ..ApiRequest::default() };
+        match self.agent.federation.call(&self.primary().await, Call::Api(Box::new(check))).await? {
+            Reply::Api(reply) if reply.status == 200 => {
+                self.propose(ReplicationCommand::SetToken(token.clone())).await.map(drop)
+            }
+            Reply::Api(reply) => Err(Failure::other(String::from_utf8_lossy(&reply.body))),
+            _ => Err(Failure::unexpected()),
+        }
+    }
+
+    async fn until_replication_fails(&self) {
         loop {
-            let token = self.agent.acl.replication_token_other_than(&shared).await;
-            let trial = Call::Acls { token: token.clone(), known: 0, wait: Duration::ZERO };
-            let stored = async {
-                self.agent.federation.call(&self.primary().await, trial).await?;
-                self.propose(ReplicationCommand::SetToken(token.clone())).await
+            sleep(TOKEN_CHECK_INTERVAL).await;
+            if self.agent.federation.replication_status().await.is_ok_and(|status| status.error.is_some()) {
+                return;
+            }
+        }
+    }
+
+    /// Offers this agent's replication token when it is new, and whenever replication fails: another agent may have
+    /// stored an older token, which was then revoked.
+    async fn share_token(&self) -> Infallible {
+        let mut shared = Secret::default();
+        loop {
+            let token = tokio::select! {
+                token = self.agent.acl.replication_token_other_than(&shared) => token,
+                () = self.until_replication_fails(), if !shared.is_empty() => shared.clone(),
             };
-            match stored.await {
-                Ok(_) => shared = token,
+            match self.store_token(&token).await {
+                Ok(()) => (shared, *self.inner.token_failure.lock()) = (token, None),
                 Err(failure) => {
-                    if last_failure.replace(failure.clone()).as_ref() != Some(&failure) {
+                    if self.inner.token_failure.lock().replace(failure.clone()).as_ref() != Some(&failure) {
                         tracing::warn!("cannot use this agent's replication token, retrying: {failure}");
                     }
                     sleep(RETRY_DELAY).await;
@@ -235,6 +214,9 @@ impl Replicator {
     async fn round(&self, source: &mut Source) -> Result<(), Failure> {
         let replica = &self.inner.replica;
         self.inner.consensus.barrier(ReadMode::Default).await.map_err(Failure::other)?;
+        if !self.inner.table().others.contains_key(&*source.datacenter) {
+            return Err(Failure::Other(format!("no datacenter named {} has joined", source.datacenter)));
+        }
         let token = replica.load().table::<AclReplication>().token.clone();
         if token.is_empty() {
             return Err(Failure::other(
@@ -245,17 +227,36 @@ impl Replicator {
         let fetch = self
             .agent
             .federation
-            .call(&source.datacenter, Call::Acls { token, known: source.index, wait: WAIT });
+            .call(&source.datacenter, Call::Acls { token: token.clone(), known: source.index, wait: WAIT });
         // The rows are compared even if they are unchanged, because a restore may have replaced the copies, or an
         // operator may have resolved a conflict.
-        if let Reply::Acls { index, rows } = fetch.await? {
-            (source.index, source.rows) = (index, rows);
+        match fetch.await {
+            Ok(Reply::Acls { index, rows }) => (source.index, source.rows) = (index, rows),
+            Ok(_) => {}
+            Err(denied @ Failure::Denied(_)) => return self.remove_copy_of(&token).await.and(Err(denied)),
+            Err(failure) => return Err(failure),
         }
         let begin = Instant::now();
         self.copy(source, if_index).await?;
         // Each round compares all rows, so at most half of the time is spent on that.
         sleep(begin.elapsed()).await;
         Ok(())
+    }
+
+    /// The revocation of the replication token cannot be replicated with that token.
+    async fn remove_copy_of(&self, secret: &Secret) -> Result<(), Failure> {
+        let catalog = self.inner.replica.snapshot();
+        let id = catalog
+            .table::<AclTokens>()
+            .with_secret(&secret.hash())
+            .map(|token| RowId::Token(key_of(&token.accessor_id)));
+        let Some(id) = id.filter(|id| !catalog.table::<AclReplication>().is_own(&catalog, id)) else {
+            return Ok(());
+        };
+        let if_index = catalog.table_index::<AclReplication>();
+        self.propose(ReplicationCommand::Copy { remove: vec![id], write: Vec::new(), index: None, if_index })
+            .await
+            .map(drop)
     }
 
     /// Writes until nothing differs. One pass may not suffice, because a row's name can become free during it.

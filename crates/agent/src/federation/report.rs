@@ -56,11 +56,14 @@ impl Inner {
         datacenters.sort_by(|one, other| distance(one).total_cmp(&distance(other)));
         self.add_join_problems(&table, &mut problems);
         self.add_setting_problems(&table, &mut problems);
+        let contacts = self.contacts.lock();
+        let joining = contacts.values().filter_map(|contact| Some(contact.suggested.as_ref()?.0.clone()));
         Report {
             mode: table.mode,
             server: self.node.clone(),
             primary_datacenter: table.primary.as_deref().unwrap_or(self.datacenter.as_str()).to_owned(),
             datacenters,
+            joining: joining.filter(|name| !table.others.contains_key(name)).collect(),
             problems,
         }
     }
@@ -78,7 +81,15 @@ impl Inner {
             let name = (datacenter.to_owned(), node.clone());
             let link = self.links.borrow().get(&name).cloned();
             let alive = match link {
-                Some(Link::Up { round_trip, .. }) => {
+                Some(Link::Up { round_trip, is_one_way, .. }) => {
+                    problems.extend(is_one_way.then(|| {
+                        Problem {
+is_error: false,
+message: format!("{node}.{datacenter} reaches no server of {}", self.datacenter),
+cause: "connections work only in the other direction".to_owned(),
+fix: "check the addresses in `corediscover members -wan`, and allow TCP to them from that server".to_owned(),
+}
+                    }));
                     round_trips.push(round_trip);
                     true
                 }

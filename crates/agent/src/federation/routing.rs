@@ -61,7 +61,7 @@ impl Inner {
                 Some(address) => self.send_to_local(address, &envelope).await,
             };
             match sent.map_err(|error| envelope.call.failure(&error)) {
-                Ok(Err(error @ (Failure::Unreachable | Failure::NoPath))) => failure = error,
+                Ok(Err(error @ (Failure::Unreachable | Failure::NoPath | Failure::Busy))) => failure = error,
                 Ok(outcome) => return outcome,
                 Err(Some(error)) => return Err(error),
                 Err(None) => {}
@@ -75,7 +75,12 @@ impl Inner {
         &self,
         envelope: &Envelope,
     ) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
-        let budget = if envelope.call.wait().is_zero() { Budget::Outgoing } else { Budget::Blocking };
+        let budget = match &envelope.call {
+            Call::Acls { .. } => Budget::Replication,
+            call if call.wait().is_zero() => Budget::Outgoing,
+            Call::Lookup(_) => Budget::Names,
+            _ => Budget::Blocking,
+        };
         self.budgets.take(&envelope.datacenter, budget, envelope.call.body_bytes())
     }
 

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use corediscover_host::tasks::Spawner;
 
 use super::messages::{Call, Outcome, Reply};
-use super::{Backend, Failure, lookup, replication};
+use super::{Backend, Failure, lookup, primary, replication};
 use crate::handle::AgentHandle;
 use crate::http::InProcessApi;
 use crate::management::acl_tasks::leading;
@@ -34,10 +34,8 @@ impl Backend for Services {
         match call {
             Call::Api(request) => Ok(Reply::Api(Box::pin(self.api.serve_forwarded(*request)).await)),
             Call::Lookup(request) => Box::pin(lookup::serve(agent, *request)).await,
-            Call::Acls { token, known, wait } => {
-                Box::pin(replication::export(agent, token, known, wait)).await
-            }
-            Call::WhoIs(request) => replication::resolve(agent, request).await,
+            Call::Acls { token, known, wait } => Box::pin(primary::export(agent, token, known, wait)).await,
+            Call::WhoIs(request) => primary::resolve(agent, request).await,
             Call::Ping(_) | Call::Local(_) => Err(Failure::NoPath),
         }
     }

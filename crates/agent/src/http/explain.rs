@@ -86,7 +86,22 @@ pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse,
         [Resource::Service(subject), Resource::Node(subject), Resource::Node("")].into_iter().any(hides)
             || request.rest.contains(".query") && hides(Resource::Query(subject));
     explanation.allow_for_acls(may_hide_name, |node| hides(Resource::Node(node)));
+    if request.origin.is_some() {
+        add_datacenter(&mut explanation.suggestions, identity);
+    }
     ApiResponse::value(&explanation)
+}
+
+/// Makes suggested names valid for a caller in another datacenter.
+fn add_datacenter(suggestions: &mut [explain::Suggestion], Identity { datacenter, domain, .. }: &Identity) {
+    for suggestion in suggestions {
+        let start = suggestion.name.strip_suffix(domain.as_str());
+        if let Some(start) =
+            start.filter(|start| [".service.", ".node.", ".query."].iter().any(|kind| start.ends_with(kind)))
+        {
+            suggestion.name = format!("{start}{datacenter}.{domain}");
+        }
+    }
 }
 
 fn zones(api: &Api) -> Result<Zones, HttpError> {

@@ -1,9 +1,13 @@
 //! `/v1/operator/federation`, and the `?wan` forms of the agent's routes.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use corediscover_model::acl::{Access, Resource};
+use corediscover_model::acl::{Access, Level, Resource, SECURITY_PATH, SecurityStatus};
+use corediscover_model::federation::Problem;
 use corediscover_model::membership::{Member, MemberStatus};
+use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use super::Api;
 use super::error::HttpError;
@@ -11,13 +15,43 @@ use super::request::Request;
 use super::response::ApiResponse;
 use crate::federation::Failure;
 
+/// How long the report waits for another datacenter's ACL policy.
+const SECURITY_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(super) async fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut report = api.agent.federation.view().await?;
     if api.agent.acl.is_in_force() {
         report.problems.extend(Box::pin(api.agent.federation.replication_problem()).await);
     }
+    let checks: Vec<_> =
+        report.datacenters.iter().skip(1).map(|view| acl_mismatch(api, &view.name)).collect();
+    let mismatches = join_all(checks).await;
+    report.problems.extend(mismatches.into_iter().flatten());
     ApiResponse::value(&report)
+}
+
+/// Reports that only one of two datacenters has ACLs. An unreachable datacenter is reported elsewhere.
+async fn acl_mismatch(api: &Api, other: &str) -> Option<Problem> {
+    let request = api.outgoing("GET", SECURITY_PATH, &Request::default()).ok()?;
+    let body = timeout(SECURITY_TIMEOUT, api.send_expecting_success(other, request)).await.ok()?.ok()?;
+    let own = api.agent.identity.datacenter.as_str();
+    let (open, protected) = match (
+        api.agent.acl.is_in_force(),
+        serde_json::from_slice::<SecurityStatus>(&body).ok()?.default_policy != Level::Off,
+    ) {
+        (true, false) => (other, own),
+        (false, true) => (own, other),
+        _ => return None,
+    };
+    Some(Problem {
+        is_error: false,
+        message: format!("{protected} has ACLs, but {open} has none"),
+        cause: format!(
+            "anybody can change {open} through any agent, and its local users can read the shared key"
+        ),
+        fix: format!("enable ACLs in {open}, for example with `corediscover fleet secure`"),
+    })
 }
 
 pub(super) async fn enable(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {

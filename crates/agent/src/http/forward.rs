@@ -67,6 +67,12 @@ pub(super) fn is_forwarded(route: &Route) -> bool {
         || route.method == "GET" && READ_ONLY.contains(&route.path)
 }
 
+pub(super) fn too_large() -> HttpError {
+    HttpError::ResultTooLarge(format!(
+        "A request to another datacenter is limited to {BODY_BYTES_MAX} bytes; send it to an agent in that datacenter"
+    ))
+}
+
 impl Api {
     /// The other datacenter that a request is for, if that datacenter has joined.
     pub(super) fn remote_datacenter(&self, route: &Route, parameter: &str, query: &Query) -> Option<String> {
@@ -153,9 +159,7 @@ impl Api {
             ));
         }
         if request.body.len() > BODY_BYTES_MAX {
-            return Err(HttpError::ResultTooLarge(format!(
-                "A request to another datacenter is limited to {BODY_BYTES_MAX} bytes; send it to an agent in that datacenter"
-            )));
+            return Err(too_large());
         }
         // This agent has no coordinate in the other datacenter.
         let near = if request.query.text("near") == NEAR_AGENT { "near" } else { "" };

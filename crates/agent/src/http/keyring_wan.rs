@@ -8,13 +8,19 @@ use super::Api;
 use super::error::HttpError;
 use super::keyring::{PATH, Pool};
 use super::request::Request;
+use crate::federation::Failure;
+
+const SKIP_ADVICE: &str = "No keyring was changed. Use -force to skip that datacenter";
 
 async fn send(api: &Api, request: &Request, method: &str, datacenter: &str) -> Result<Bytes, HttpError> {
     api.send_expecting_success(datacenter, api.outgoing(method, PATH, request)?).await
 }
 
 fn failure(datacenter: &str, error: &HttpError, advice: &str) -> HttpError {
-    HttpError::Remote(error.status(), format!("{datacenter}: {}. {advice}", error.to_string().trim_end()))
+    HttpError::Remote(
+        error.status(),
+        format!("{datacenter}: {}. {advice}", error.to_string().trim_end().trim_end_matches('.')),
+    )
 }
 
 /// Reads the pools of the other datacenters, unless the request comes from one of them.
@@ -67,6 +73,15 @@ pub(super) async fn change(
     ring: &KeyRing,
 ) -> Result<(), HttpError> {
     let key = key.parse::<ClusterKey>().map_err(|error| HttpError::invalid(error.to_string()))?.to_base64();
+    let federation = &api.agent.federation;
+    if federation.table().mode.is_open()
+        && request.origin.is_none()
+        && !request.query.has("force")
+        && let Ok(report) = federation.view().await
+        && let Some(name) = report.joining.first()
+    {
+        return Err(failure(name, &Failure::Unreachable.into(), SKIP_ADVICE));
+    }
     let mut ready = Vec::new();
     for (name, found) in pools(api, request).await {
         match found.and_then(|pools| {
@@ -77,11 +92,7 @@ pub(super) async fn change(
                 tracing::warn!("a keyring change skips {name}: {error}");
             }
             Err(error) => {
-                return Err(failure(
-                    &name,
-                    &error,
-                    "No keyring was changed. Use -force to skip that datacenter",
-                ));
+                return Err(failure(&name, &error, SKIP_ADVICE));
             }
         }
     }

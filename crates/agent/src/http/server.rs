@@ -29,6 +29,7 @@ use super::router::{Route, Target, find};
 use super::{Api, Settings, browser, https, not_found, refusal, ui};
 use crate::acl::{Caller, Denied, Peer};
 use crate::connection_limits::{self, Connections};
+use crate::federation::messages::BODY_BYTES_MAX;
 use crate::handle::AgentHandle;
 
 /// The header of the FleetLock protocol.
@@ -324,6 +325,7 @@ impl Api {
         let token = || token_of(&query, &head.headers);
         let remote = self.remote_datacenter(route, &rest, &query);
         let admitted = match &remote {
+            Some(_) if body.size_hint().lower() > BODY_BYTES_MAX as u64 => Err(super::forward::too_large()),
             Some(name)
                 if body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES_MAX as u64) =>
             {

@@ -160,7 +160,7 @@ fn servers_that_are_replaced_during_a_partition_are_found_without_a_join_address
         }
         sleep(Duration::from_secs(25)).await;
         pair.net.heal();
-        // Only the new server of dc1 has a route, and dc2 has never heard of it.
+        // Only the new server of dc1 has a route, and it is not in the list of dc2 yet.
         pair.cut(0..3, true);
         pair.await_remote_writes().await;
         let servers = |from, name: &str| {
@@ -176,13 +176,13 @@ fn blocking_queries_beyond_the_limit_are_refused_and_do_not_delay_writes() {
     on_simulated_clock(1, async {
         let pair = Pair::start(1).await;
         let reads =
-            futures_util::future::join_all((0..3100).map(|_| pair.call_other(3, request("GET", DETECTION))));
+            futures_util::future::join_all((0..1600).map(|_| pair.call_other(3, request("GET", DETECTION))));
         let (reads, (write, took)) = tokio::join!(reads, async {
             sleep(DETECTION / 2).await;
             pair.call_other(3, request("PUT", Duration::ZERO)).await
         });
         assert!(write.is_ok() && took < AT_ONCE, "{write:?} after {took:?}");
-        assert_eq!(reads.iter().filter(|(read, _)| read.is_ok()).count(), 3000);
+        assert_eq!(reads.iter().filter(|(read, _)| read.is_ok()).count(), 1500);
         assert_eq!(
             reads.iter().filter(|(read, took)| *read == Err(Failure::Busy) && took.is_zero()).count(),
             100

@@ -260,7 +260,7 @@ fn suggests_the_correct_name_for_common_mistakes() {
         ("web.consul", "web.service.consul", "`service` is missing"),
         ("m1.consul", "m1.node.consul", "`node` is missing"),
         ("service.web.consul", "web.service.consul", "after the name"),
-        ("web.service.dc2.consul", "web.service.consul", "no datacenter `dc2`; the only one is `dc1`"),
+        ("web.service.dc2.consul", "web.service.consul", "no datacenter `dc2`; this one is `dc1`"),
         ("web.v1.service.consul", "v1.web.service.consul", "the tag must come before"),
         ("v2.web.service.consul", "web.service.consul", "no instance has the tag `v2`"),
         ("my-app.service.consul", "my_app.service.consul", "hyphens and underscores"),

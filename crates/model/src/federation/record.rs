@@ -94,7 +94,10 @@ impl Record {
 
     /// Whether this record replaces `known`. An equal version restores servers that `force-leave` has removed.
     pub fn supersedes(&self, known: &Self) -> bool {
+        // Of two clusters that were recovered from the same one, the machines join the one with this higher rank.
+        let rank = |record: &Self| (record.predecessors.len(), std::cmp::Reverse(record.cluster.clone()));
         self.predecessors.contains(&known.cluster)
+            || self.predecessors.iter().any(|id| known.predecessors.contains(id)) && rank(self) > rank(known)
             || self.cluster == known.cluster && self.version >= known.version && self != known
     }
 

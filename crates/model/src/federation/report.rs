@@ -1,6 +1,6 @@
 //! One server's view of all datacenters, which `status`, `doctor` and `members -wan` show.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,8 @@ pub struct Report {
     pub primary_datacenter: String,
     /// The local datacenter, then the reachable ones by round-trip time, then the others.
     pub datacenters: Vec<DatacenterView>,
+    /// The datacenters that use this one, or that others reach, but that this one has not reached yet.
+    pub joining: BTreeSet<String>,
     pub problems: Vec<Problem>,
 }
 

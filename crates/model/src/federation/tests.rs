@@ -55,6 +55,8 @@ fn only_a_newer_record_or_a_recovered_cluster_replaces_a_datacenter() {
     let recovered = Record { predecessors: vec![ClusterId::from_random(2)], ..record("dc2", 3, 1) };
     assert!(learn(&mut catalog, &recovered));
     assert!(!learn(&mut catalog, &record("dc2", 2, 99)));
+    let twin = |id| Record { cluster: ClusterId::from_random(id), ..recovered.clone() };
+    assert_eq!([4, 1].map(|id| learn(&mut catalog, &twin(id))), [false, true]);
 }
 
 #[test]

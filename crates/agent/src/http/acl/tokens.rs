@@ -62,7 +62,11 @@ pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<A
     let (rows, meta) = read(api, request, query).await?;
     match rows.iter().find_map(found).filter(|_| !secret.is_empty()) {
         Some(token) => Ok(ApiResponse::value(&TokenRow::new(token, true))?.meta(meta)),
-        None => Ok(unknown(meta)),
+        // The request was admitted, so the token is a global one without a copy here.
+        None => match api.agent.federation.table().primary.filter(|_| !secret.is_empty()) {
+            Some(primary) => Err(HttpError::OtherDatacenter(primary.to_string())),
+            None => Ok(unknown(meta)),
+        },
     }
 }
 

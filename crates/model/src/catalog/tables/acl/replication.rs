@@ -168,9 +168,10 @@ impl AclReplication {
         is_replaceable.then_some(copy)
     }
 
-    /// Prepares a restored table: it keeps the current token, and the next comparison is not skipped.
+    /// Prepares a restored table: it keeps the current token, and the rows that are copies now stay copies.
     pub(in crate::catalog) fn restart_with(&mut self, current: &Self) {
         self.index = 0;
+        self.copies.extend(current.copies.clone());
         if !current.token.is_empty() {
             self.token = current.token.clone();
         }
