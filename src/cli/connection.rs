@@ -70,6 +70,19 @@ impl ConnectionArgs {
         token::or_root(self.client_with_given_token()?)
     }
 
+    /// Like [`Self::client`], for a command that cannot be forwarded to another datacenter.
+    pub(super) fn local_client(&self) -> anyhow::Result<Client> {
+        if let Some(name) = &self.datacenter
+            && block_on(async { Ok(other_datacenters(&self.client()?).await) })?.contains(name)
+        {
+            return Err(crate::hint::fault(
+                "this command works only in the agent's own datacenter",
+                format!("omit -datacenter, or run the command on a machine of {name}"),
+            ));
+        }
+        self.client()
+    }
+
     /// A client with the given token, or else with the machine token of a unit.
     pub(super) fn unit_client(&self, unit: MachineToken) -> anyhow::Result<Client> {
         token::or_unit(self.client_with_given_token()?, unit)
@@ -88,7 +101,7 @@ impl ConnectionArgs {
 
     /// Sends a PUT request to the agent; `what` is the prefix of the error message.
     pub(super) fn order(&self, path: &str, what: &str) -> anyhow::Result<()> {
-        let client = self.client()?;
+        let client = self.local_client()?;
         let answer = block_on(async { Ok(client.put(path, &[], "").await.and_then(Reply::accepted)) })?;
         explain(answer, what).map(drop)
     }
@@ -151,11 +164,14 @@ pub(super) fn note_filtering(client: &Client, needed: &str, output: &mut Output)
 /// Returns a hint if the agent rejected a request because of its token or its datacenter.
 fn advice_for(code: u16, body: &str) -> Option<&'static str> {
     match code {
+        500 if body.contains("No path to datacenter") => {
+            Some("`corediscover catalog datacenters` lists the names")
+        }
         500 if body.contains("Remote DC has no server") => {
             Some("`corediscover operator federation` shows the cause")
         }
         403 if body.contains("token is local to") => Some(
-            "pass a global token from the primary datacenter with -token-file; `acl token create -local` creates a token here",
+            "pass a token that the other datacenter accepts with -token-file, such as a global token of the primary",
         ),
         403 if body.contains("lacks permission") => Some(TOKEN_ADVICE),
         403 if body.contains("ACL not found") => Some(

@@ -26,7 +26,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let text = format!("A single node name must be specified to force leave.\n\n{usage}");
         return Ok(output.refuse(text.trim_end()));
     };
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     let path = format!("/v1/agent/force-leave/{}", escape(node));
     let query: Vec<_> =
         args.prune.then_some(("prune", "")).into_iter().chain(args.wan.then_some(("wan", "1"))).collect();

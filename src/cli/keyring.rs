@@ -116,7 +116,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Err(error) => return Ok(output.refuse(&error)),
     };
     output.data(&format!("==> {text}\n"))?;
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     let query: &[(&str, &str)] = if args.force { &[("force", "")] } else { &[] };
     let answer = block_on(async { Ok(client.change_key(change, &key, query).await) })?;
     Ok(if accepted(answer, "error", output)?.is_some() { EXIT_FINE } else { EXIT_FAILED })
@@ -125,7 +125,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 fn list(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let what = if args.list { "installed" } else { "installed primary" };
     output.data(&format!("==> Gathering {what} encryption keys...\n"))?;
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     let query: &[(&str, &str)] = if args.local_only { &[("local-only", "true")] } else { &[] };
     let Some(reply) = accepted(block_on(async { Ok(client.get(PATH, query).await) })?, "error", output)?
     else {
@@ -144,7 +144,7 @@ fn list(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 fn print(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     let answer = block_on(async { Ok(client.get(PATH, &[("local-only", "true")]).await) })?;
     let Some(reply) = accepted(answer, "error", output)? else { return Ok(EXIT_FAILED) };
     let pools = serde_json::from_slice::<Vec<Pool>>(&reply.body)?;
@@ -164,7 +164,7 @@ fn set_plain_text(args: &Args, choice: PlainText, output: &mut Output) -> anyhow
         PlainText::Allow => ("allow", "Machines without the key are now accepted\n"),
         PlainText::Refuse => ("refuse", "Machines without the key are now rejected\n"),
     };
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     let path = format!("{PATH}/plain-text/{word}");
     let answer = block_on(async { Ok(client.put(&path, &[], "").await.and_then(Reply::accepted)) })?;
     explain(answer, "Error changing the keyring")?;

@@ -11,7 +11,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     explain(block_on(async { Ok(client.leave().await) })?, "Error leaving")?;
     output.data("Graceful leave complete\n")?;
     Ok(EXIT_FINE)

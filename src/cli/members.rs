@@ -47,7 +47,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             return Ok(EXIT_FAILED);
         }
     };
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     let wanted = [
         ("segment", args.segment.as_deref()),
         ("filter", args.filter.as_deref()),

@@ -58,6 +58,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let mut nodes = args.nodes.clone();
         if nodes.len() == 1 {
             let own = explain(client.agent_self().await, "Unable to look up agent info")?;
+            if args.wan && own["Config"]["Server"] == false {
+                anyhow::bail!(
+                    "this agent is a client and has no WAN coordinate; name two servers from `members -wan`"
+                );
+            }
             let config = &own["Config"];
             let name = config["NodeName"].as_str().context("the agent did not report its node name")?;
             let datacenter = config["Datacenter"].as_str().unwrap_or_default();

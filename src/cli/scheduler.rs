@@ -86,7 +86,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 ));
             }
             connection.http_addr = settings_file::at_agent(connection.http_addr, settings.as_deref())?;
-            let client = connection.client()?;
+            let client = connection.local_client()?;
             logging::start("info")?;
             match block_on(crate::scheduler::run(&client, &first_signer))? {}
         }
@@ -94,7 +94,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Request(connection) => {
             let request: Request =
                 serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;
-            output.data(&request.send(&connection.client()?)?)?;
+            output.data(&request.send(&connection.local_client()?)?)?;
             Ok(EXIT_FINE)
         }
     }

@@ -157,7 +157,7 @@ fn defined(files: &[PathBuf], output: &mut Output) -> anyhow::Result<Vec<Value>>
 }
 
 fn register(connection: &ConnectionArgs, services: &[Value], output: &mut Output) -> anyhow::Result<u8> {
-    let client = connection.client()?;
+    let client = connection.local_client()?;
     for service in services {
         let name = service["Name"].as_str().unwrap_or_default();
         let registered = block_on(async { Ok(client.register_service(service).await) })?;
@@ -168,7 +168,7 @@ fn register(connection: &ConnectionArgs, services: &[Value], output: &mut Output
 }
 
 fn deregister(connection: &ConnectionArgs, services: &[Value], output: &mut Output) -> anyhow::Result<u8> {
-    let client = connection.client()?;
+    let client = connection.local_client()?;
     for service in services {
         // Like the agent, treat an empty ID as unset.
         let given = |key: &str| service[key].as_str().filter(|text| !text.is_empty());

@@ -182,7 +182,7 @@ fn prepare(args: &Args, output: &mut Output) -> anyhow::Result<Option<Leaving>> 
         }
         return Ok(None);
     }
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     if !is_here(client.address()) {
         return Err(fault(
             format!(

@@ -274,6 +274,7 @@ fn set_agent_token(
     if !AGENT_TOKENS.contains(&kind) {
         return Ok(output.refuse("Unknown token type"));
     }
+    connection.local_client()?;
     let kind = match kind {
         "recovery" | "master" => "agent_recovery",
         "config_file_registration" => "config_file_service_registration",

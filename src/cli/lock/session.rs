@@ -48,7 +48,7 @@ impl<'a> Session<'a> {
             wanted["LockDelay"] = seconds(TTL + GRACE).into();
         }
         if let Some(node) = remote_node(keys).await? {
-            // That node's health says nothing about this machine, so only the TTL ends the session.
+            // That node's health is unrelated to this machine, so only the TTL ends the session.
             (wanted["Node"], wanted["NodeChecks"]) = (node, json!([]));
         }
         let id = keys.client.session_create(&wanted, &keys.query).await?;

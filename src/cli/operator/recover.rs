@@ -22,7 +22,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.client()?;
+    let client = args.connection.local_client()?;
     let own = explain(block_on(async { Ok(client.agent_self().await) })?, "Error querying agent")?;
     let tags = &own["Member"]["Tags"];
     let has_keys = tags[TAG_ROLE] == ROLE_SERVER;

@@ -104,17 +104,7 @@ pub(super) struct MemberLine {
 
 /// Prints the status. Exits with status 1 if there is no leader.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.client()?;
-    if let Some(name) = &args.connection.datacenter
-        && block_on(async { Ok(connection::other_datacenters(&client).await) })?.contains(name)
-    {
-        return Err(fault(
-            "`status` describes only the agent's own datacenter",
-            format!(
-                "run it on a machine of {name}, or use `corediscover operator servers -datacenter {name}`"
-            ),
-        ));
-    }
+    let client = args.connection.local_client()?;
     let status = block_on(async { Ok(read(&client).await) })?;
     let needs_token = |cause: &str| {
         let skip = Reason::Token.skip("status", cause);

@@ -42,6 +42,9 @@ fn datacenter_with_acls_does_not_lend_its_default_token_to_an_open_one() {
     until("the name is hidden", || super::response_code(&open, "web.service.dc2.consul") == "NXDOMAIN");
     assert_contains(&run(&open, "corediscover keyring -list", 1), "keyring:read");
 
+    until("the open datacenter is reported", || {
+        run(&closed, "corediscover operator federation", 0).contains("dc1 has none")
+    });
     let anonymous = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
     manage(&closed, "PUT", anonymous, &json!({"Policies": [{"Name": "builtin/global-read-only"}]}));
     await_dns(&open, "web.service.dc2.consul", &["10.2.0.1"]);
@@ -60,6 +63,7 @@ fn secondary_replicates_global_tokens_and_keeps_working_without_the_primary() {
     let report = || agent.types(&with(&own, "corediscover operator federation"));
     until("the missing token is reported", || report().1.contains("set-agent-token replication"));
     until("the primary resolves its token", || write_status(&agent, &global, "dc2") == 200);
+    assert_eq!(call(&agent, &global, "GET", "/v1/acl/token/self", &Value::Null)["SecretID"], global);
     await_dns(&agent, "consul.service.dc1.consul", &[&primary.address.to_string()]);
 
     run(&primary, &with(&global, &format!("{policy} && {token}")), 0);
@@ -104,6 +108,18 @@ fn secondary_replicates_global_tokens_and_keeps_working_without_the_primary() {
     await_route(&agent, "dc1");
     call(&agent, &global, "DELETE", &format!("/v1/acl/token/{revoked_id}"), &Value::Null);
     until("the revocation arrives", || write_status(&agent, &revoked, "dc2") == 403);
+    let replication = fs::read_to_string(agent.home().join("replication.token")).unwrap().trim().to_owned();
+    let row = call(&primary, &replication, "GET", "/v1/acl/token/self", &Value::Null);
+    call(
+        &primary,
+        &global,
+        "DELETE",
+        &format!("/v1/acl/token/{}", row["AccessorID"].as_str().unwrap()),
+        &Value::Null,
+    );
+    until("the replication token itself is revoked", || {
+        ask(&agent, &replication, "GET", "/v1/acl/tokens", &Value::Null).unwrap().0 == 403
+    });
     primary.kill();
     assert_eq!(statuses("dc2"), [200, 403, 403, 200, 200]);
     assert_eq!(write_status(&agent, &create(&agent, true)[1], "dc2"), 200);

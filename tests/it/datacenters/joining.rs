@@ -142,3 +142,18 @@ fn key_rotation_reaches_all_datacenters_and_is_refused_while_one_is_down() {
     second.start();
     await_route(&first, "dc2");
 }
+
+#[test]
+fn wrong_wan_address_is_reported_on_both_sides_and_blocks_key_changes() {
+    let (first, nobody) = (server("dc1", &[]), crate::support::loopback().to_string());
+    let second = server("dc2", &["-retry-join-wan", &first.address.to_string(), "-advertise-wan", &nobody]);
+    let reports = |machine: &Machine, text| {
+        machine.get("/v1/operator/federation").is_some_and(|report| report.to_string().contains(text))
+    };
+    until("dc1 reports it", || reports(&first, "cannot join dc2 at"));
+    assert_contains(
+        &run(&first, &format!("corediscover keyring -install {OTHER_KEY}"), 1),
+        "No keyring was changed",
+    );
+    until("dc2 reports it", || reports(&second, "reaches no server of dc2"));
+}

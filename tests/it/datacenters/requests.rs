@@ -74,9 +74,8 @@ fn commands_templates_events_and_watches_use_another_datacenter() {
         ("watch -datacenter dc2 -type service -service web", "10.2.0.1"),
         ("event -datacenter dc2 -name deploy", "Event ID"),
         ("lock -datacenter dc2 job echo locked", "locked"),
-        ("exec -datacenter dc2 -verbose true", "server-dc2"),
         ("operator raft list-peers -datacenter dc2", "server-dc2"),
-        ("operator servers -datacenter dc2", "server-dc2"),
+        ("operator autopilot state -datacenter dc2", "server-dc2"),
         ("snapshot save -datacenter dc2 remote.snap", "Saved"),
         ("explain web.service.dc2.consul", "1 of 1"),
         ("rtt -wan server-dc1.dc1 server-dc2.dc2", "WAN coordinates"),
@@ -87,6 +86,15 @@ fn commands_templates_events_and_watches_use_another_datacenter() {
     ] {
         assert_contains(&run(&client, &format!("corediscover {line}"), 0), expected);
     }
+    for (line, expected) in [
+        ("leave -datacenter dc2", "own datacenter"),
+        ("explain webb.service.dc2.consul", "`web.service.dc2.consul`"),
+    ] {
+        assert_contains(&run(&client, &format!("corediscover {line}"), 1), expected);
+    }
+    until("exec runs in dc2", || {
+        client.types("corediscover exec -datacenter dc2 true").1.contains("server-dc2")
+    });
     until("the configured watch runs", || std::fs::read_to_string(seen.path()).unwrap().contains("10.2.0.1"));
     assert_eq!(second.get("/v1/event/list?name=deploy").unwrap()[0]["Name"], "deploy");
     assert_eq!(first.get("/v1/event/list?name=deploy"), Some(json!([])));
@@ -153,6 +161,27 @@ fn prepared_query_fails_over_past_empty_and_dead_datacenters_and_returns() {
     expect("dc2", 1, "10.2.0.1");
     second.kill();
     expect("dc3", 2, "10.3.0.1");
+    // The dead datacenter must not keep another one's removed instances in DNS.
+    assert!(third.put("/v1/catalog/deregister", r#"{"Node": "external"}"#));
+    await_dns(&client, "shop.query.consul", &[]);
     register_web(&first, "10.1.0.1");
     expect("dc1", 0, "10.1.0.1");
+}
+
+#[test]
+fn new_datacenter_or_prepared_query_replaces_cached_negative_answers() {
+    let first = server("dc1", &[]);
+    register_web(&first, "10.1.0.1");
+    let mut resolver = crate::support::resolver::Resolver::new(first.socket(8600), TIMEOUT);
+    // The cache keeps several variants of each answer.
+    let mut found =
+        |name| (0..8).filter(|_| resolver.addresses(name).is_some_and(|all| !all.is_empty())).count();
+    assert_eq!(found("web.service.dc2.consul"), 0);
+    let second = joined("dc2", &first, &[]);
+    register_web(&second, "10.2.0.1");
+    until("the name resolves", || first.dig(&["+tcp", "web.service.dc2.consul"]) == ["10.2.0.1"]);
+    assert_eq!([found("web.service.dc2.consul"), found("shop.query.consul")], [8, 0]);
+    send(&first, "POST", "/v1/query", r#"{"Name": "shop", "Service": {"Service": "web"}}"#);
+    assert!(first.get("/v1/query/shop/execute").is_some());
+    assert_eq!(found("shop.query.consul"), 8);
 }
