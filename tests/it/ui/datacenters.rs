@@ -19,7 +19,7 @@ fn server(name: &str, datacenter: &str, more: &[&str]) -> Machine {
 }
 
 fn switch_to(page: &mut Page, datacenter: &str) {
-    let link = format!("document.querySelector('#datacenters [data-key={datacenter}]')");
+    let link = format!("document.querySelector('#datacenter-switch [data-key={datacenter}]')");
     page.until(&link);
     page.value(&format!("setTimeout(() => {link}.click())")).unwrap();
     page.until(&format!("{link}.hasAttribute('aria-current')"));
@@ -30,7 +30,7 @@ fn reads_and_writes_go_to_the_selected_datacenter() {
     let near = server("near-1", "dc1", &[]);
     let mut page = page_of(&near, "machines");
     page.shows(&["near-1"]);
-    assert_eq!(page.value("document.querySelector('#datacenters').hidden"), Ok(json!(true)));
+    assert_eq!(page.value("document.querySelector('#datacenter-switch').hidden"), Ok(json!(true)));
 
     let mut far = server("far-1", "dc2", &["-retry-join-wan", &near.address.to_string()]);
     eventually(TIMEOUT, "dc1 reaches dc2", || near.get("/v1/kv/site?dc=dc2"));

@@ -19,7 +19,7 @@ function render() {
     return h('a', { href: page + view, 'data-key': target, 'aria-current': isCurrent && 'true' },
       plain(target), target === own && ' (local)');
   };
-  const bar = document.querySelector('#datacenters');
+  const bar = document.querySelector('#datacenter-switch');
   bar.hidden = !selected && known.length < 2;
   draw(bar, !bar.hidden && [h('span', { class: 'quiet' }, 'Datacenter'), own && link(own), others.map(link)]);
 }
