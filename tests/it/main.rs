@@ -62,6 +62,7 @@ mod public_paths;
 mod reboot;
 mod recovery;
 mod registrator;
+mod release_0_3;
 mod reload;
 mod replacement;
 mod replication;
