@@ -10,8 +10,8 @@ use crate::requests::{CHANGING, EVERYWHERE};
 use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{binary, eventually, loopback};
 
-/// A shell script that runs the binary behind a symlink (`$0`) instead of the default test binary (`$1`).
-const START_LINKED: &str = r#"shift; exec "$0" "$@""#;
+/// A shell script that runs another binary (`$0`) instead of the default test binary (`$1`).
+const START_OTHER: &str = r#"shift; exec "$0" "$@""#;
 
 /// Number of servers in every test cluster.
 pub(crate) const SERVERS: usize = 3;
@@ -26,7 +26,15 @@ pub(crate) enum Release {
 }
 
 impl Release {
-    fn program(self) -> PathBuf {
+    /// The protocol version that an agent of this release announces. Release 0.1 announces none.
+    pub(crate) fn protocol(self) -> u32 {
+        let machine = Machine::agent("probe", &[]).launched_by(launcher(&self.program())).started();
+        let own = eventually(TIMEOUT, &format!("the {self} responds"), || machine.get("/v1/agent/self"));
+        own["Member"]["Tags"]["protocol"].as_str().map_or(1, |number| number.parse().unwrap())
+    }
+
+    /// The path of this release's binary.
+    pub(crate) fn program(self) -> PathBuf {
         let named = |variable: &str| {
             let path = PathBuf::from(std::env::var_os(variable)?);
             assert!(
@@ -63,8 +71,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three servers and `clients` clients with `release`, and waits until the cluster is healthy.
-    pub(crate) fn formed(clients: usize, release: Release) -> Self {
+    /// Starts three servers and `clients` clients with `release` and `flags`, and waits until the cluster is healthy.
+    pub(crate) fn formed(clients: usize, release: Release, flags: &[&str]) -> Self {
         let links = tempfile::tempdir().unwrap();
         let addresses: Vec<_> = (0..SERVERS + clients).map(|_| loopback()).collect();
         let join = addresses[0].to_string();
@@ -72,9 +80,8 @@ impl Cluster {
         for (number, address) in addresses.into_iter().enumerate() {
             let server: &[&str] = if number < SERVERS { &["-server", "-bootstrap-expect", "3"] } else { &[] };
             let link = links.path().join(number.to_string());
-            let launcher = ["sh", "-c", START_LINKED, link.to_str().unwrap()].map(str::to_owned).to_vec();
-            let flags = [&["-retry-join", join.as_str()][..], server].concat();
-            machines.push(Machine::agent_at(&format!("m{}", number + 1), address, launcher, &flags));
+            let flags = [&["-retry-join", join.as_str()][..], server, flags].concat();
+            machines.push(Machine::agent_at(&format!("m{}", number + 1), address, launcher(&link), &flags));
         }
         let releases = vec![release; machines.len()];
         let mut cluster = Self { machines, releases, links };
@@ -158,6 +165,11 @@ impl Cluster {
             self.machines.iter().position(|machine| address == machine.socket(8300).to_string())
         })
     }
+}
+
+/// The command prefix that makes a machine run `program`.
+fn launcher(program: &Path) -> Vec<String> {
+    ["sh", "-c", START_OTHER, program.to_str().unwrap()].map(str::to_owned).to_vec()
 }
 
 /// Points a symlink at another binary.

@@ -1,16 +1,17 @@
 //! Tests that a feature of a new protocol version stays disabled while any server runs the old release, and
 //! is enabled once none does. After its first use, the old release rejects the servers' data. The feature is
 //! network coordinates for upgrades from release 0.1, and the cluster's ACL policy for upgrades from 0.2.
+//! Release 0.3 supports every feature, so [`same_protocol`] tests that its features never become unavailable.
 
 use serde_json::json;
 
-use crate::acls;
 use crate::cluster::{Cluster, Release, SERVERS};
 use crate::load::Load;
 use crate::requests::OUTSIDE_NODE;
 use crate::rolling::{assert_keys, exchange};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT};
+use crate::{acls, same_protocol};
 
 /// The client that stays on the old release.
 pub(crate) const OLD_CLIENT: usize = 4;
@@ -72,8 +73,9 @@ fn assert_refused(cluster: &Cluster, step: &str, too_old: usize) {
     }
 }
 
-fn transfer_leadership(cluster: &Cluster, to: usize) {
-    let path = format!("/v1/operator/raft/transfer-leader?id={}", cluster.machines[to].name);
+/// Makes a server the leader. `token` is empty in a cluster without ACLs.
+pub(crate) fn transfer_leadership(cluster: &Cluster, to: usize, token: &str) {
+    let path = format!("/v1/operator/raft/transfer-leader?id={}&token={token}", cluster.machines[to].name);
     eventually(TIMEOUT, &format!("{} is the leader", cluster.machines[to].name), || {
         let leads = cluster.leader() == to;
         if !leads {
@@ -110,15 +112,23 @@ pub(crate) fn assert_data_is_refused(cluster: &mut Cluster, load: &Load, number:
 }
 
 #[test]
-fn new_feature_waits_for_all_servers_and_does_not_affect_old_clients() {
-    let mut cluster = Cluster::formed(2, Release::Old);
-    let load = Load::on(&cluster);
-    let own = eventually(TIMEOUT, "m1 responds", || cluster.machines[0].get("/v1/agent/self"));
-    match own["Member"]["Tags"]["protocol"].as_str() {
-        None => coordinates_wait_for_the_last_old_server(&mut cluster, &load),
-        Some("2") => acls::acl_policy_waits_for_the_last_old_server(&mut cluster, &load),
-        Some(later) => panic!("there is no scenario for an upgrade from protocol {later}"),
+fn features_are_available_once_all_servers_support_them_even_with_old_clients() {
+    match (Release::Old.protocol(), Release::New.protocol()) {
+        (1, 2..) => with_an_old_client(coordinates_wait_for_the_last_old_server),
+        (2, 3..) => with_an_old_client(acls::acl_policy_waits_for_the_last_old_server),
+        (8, 8) => same_protocol::features_work_throughout_upgrade_and_rollback(),
+        (old, new) => panic!(
+            "there is no scenario for an upgrade from protocol {old} to {new}; add one here, in which a feature \
+             that the old release lacks waits for the last old server"
+        ),
     }
+}
+
+/// Runs a scenario under load in a cluster of the old release. The scenario must not upgrade [`OLD_CLIENT`].
+fn with_an_old_client(scenario: fn(&mut Cluster, &Load)) {
+    let mut cluster = Cluster::formed(2, Release::Old, &[]);
+    let load = Load::on(&cluster);
+    scenario(&mut cluster, &load);
     assert_eq!(cluster.release(OLD_CLIENT), Release::Old);
     let acknowledged = load.end();
     assert_keys(&cluster, &acknowledged);
@@ -129,7 +139,7 @@ fn coordinates_wait_for_the_last_old_server(cluster: &mut Cluster, load: &Load) 
         exchange(cluster, load, number, Release::New);
     }
     for leader in [2, 0] {
-        transfer_leadership(cluster, leader);
+        transfer_leadership(cluster, leader, "");
         assert_refused(cluster, &format!("m3 is old and {} is the leader", cluster.machines[leader].name), 2);
     }
     exchange(cluster, load, 2, Release::New);

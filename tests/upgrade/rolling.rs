@@ -70,7 +70,7 @@ fn keys(machine: &Machine) -> BTreeMap<String, String> {
 
 #[test]
 fn rolling_upgrade_and_rollback_keep_serving_and_lose_no_writes() {
-    let mut cluster = Cluster::formed(2, Release::Old);
+    let mut cluster = Cluster::formed(2, Release::Old, &[]);
     let load = Load::on(&cluster);
     load.begin("all machines run the old release");
     load.wait_until_served();
