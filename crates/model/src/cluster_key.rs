@@ -170,9 +170,9 @@ impl FromStr for ClusterKey {
         let text: String = text.chars().filter(|c| !matches!(c, '\r' | '\n')).collect();
         match BASE64.decode(&text) {
             Ok(bytes) => Self::new(&bytes),
-            Err(DecodeError::InvalidByte(place, _) | DecodeError::InvalidLastSymbol(place, _)) => {
-                Err(WrongKey::NotBase64(place))
-            }
+            Err(
+                DecodeError::InvalidByte(place, _) | DecodeError::InvalidLastSymbol { offset: place, .. },
+            ) => Err(WrongKey::NotBase64(place)),
             Err(DecodeError::InvalidLength(_) | DecodeError::InvalidPadding) => {
                 Err(WrongKey::NotBase64(text.len() / 4 * 4))
             }

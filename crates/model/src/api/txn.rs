@@ -237,7 +237,7 @@ fn value(fields: &Fields<'_>) -> Result<Bytes, DecodeError> {
     let decoded = STANDARD.decode(&text).map_err(|error| {
         let position = match error {
             base64::DecodeError::InvalidByte(position, _)
-            | base64::DecodeError::InvalidLastSymbol(position, _) => position,
+            | base64::DecodeError::InvalidLastSymbol { offset: position, .. } => position,
             _ => text.len(),
         };
         DecodeError::Syntax(format!("illegal base64 data at input byte {position}"))

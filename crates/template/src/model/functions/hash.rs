@@ -43,7 +43,8 @@ pub(super) fn decoded(text: &[u8], engine: &impl base64::Engine) -> Result<Vec<u
     let text: Vec<u8> = text.iter().copied().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
     engine.decode(&text).map_err(|error| {
         let at = match error {
-            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+            base64::DecodeError::InvalidByte(at, _)
+            | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
             _ => text.len(),
         };
         format!("illegal base64 data at input byte {at}")
