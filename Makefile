@@ -1,4 +1,4 @@
-# `make up` runs a cluster on this machine, and `make test` runs the tests. CONTRIBUTING.md lists the other targets.
+# `make up` runs a cluster on this machine, and `make test` runs the quick tests. CONTRIBUTING.md lists the other targets.
 
 ARCHITECTURES := x86_64 aarch64
 NATIVE := $(shell uname -m)
@@ -19,12 +19,14 @@ DEB_DIR := $(if $(CROSS),target/$(TRIPLE)/debian,target/debian)
 IMAGE   := corediscover:latest$(if $(CROSS),-$(DEBIAN_ARCH))
 # The Cargo profile of $(RELEASE). `release` optimises less, and builds much faster.
 PROFILE ?= dist
+# The profile of `make test-system`, which is `release` unless PROFILE is set.
+SYSTEM_PROFILE := $(if $(filter file,$(origin PROFILE)),release,$(PROFILE))
 # A blank machine in a container, for tests/cluster and Vagrant's docker provider.
 NODE_IMAGE := corediscover-node
 PYTHON   := /usr/lib/python3/dist-packages
 POSTGRES := /usr/lib/postgresql/*/bin/postgres
 
-# Cargo runs as the user. Installing packages, Docker and the tests with real processes need root.
+# Cargo runs as the user. Installing packages, Docker and the system tests need root.
 SUDO := $(if $(filter 0,$(shell id -u)),,sudo)
 export PATH := $(PATH):/usr/sbin:/sbin
 
@@ -37,10 +39,13 @@ CROSS_TOOLS := $(ARCH)-linux-gnu-gcc:gcc-$(subst _,-,$(ARCH))-linux-gnu $(ARCH)-
   /usr/lib/$(ARCH)-linux-gnu/libzstd.a:libzstd-dev:$(DEBIAN_ARCH)
 # Since Debian 13, qemu-user is linked statically. Later releases have no qemu-user-static.
 EMULATOR = /usr/bin/qemu-$(ARCH)*:$(or $(shell apt-cache pkgnames qemu-user-static 2>/dev/null),qemu-user)
-TEST_TOOLS  := etcd:etcd-server etcdctl:etcd-client dig:dnsutils busybox:busybox-static systemd-analyze:systemd bash:bash dash:dash ip:iproute2 faketime:faketime mkfs.ext4:e2fsprogs \
-  mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose unshare:util-linux sshd:openssh-server ssh-keygen:openssh-client script:bsdutils \
-  git:git hostname:hostname curl:curl xz:xz-utils dbus-daemon:dbus-daemon nsenter:util-linux setpriv:util-linux groff:groff-base haproxy:haproxy prometheus:prometheus chromium:chromium \
-  /usr/sbin/collectd:collectd-core iptables:iptables \
+# The packages of `make test`. Both Debian and Ubuntu must have them.
+QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:haproxy curl:curl openssl:openssl faketime:faketime \
+  systemd-analyze:systemd bash:bash dash:dash busybox:busybox-static ssh-keygen:openssh-client script:bsdutils groff:groff-base \
+  git:git hostname:hostname
+SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
+  mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
+  sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon prometheus:prometheus chromium:chromium /usr/sbin/collectd:collectd-core \
   patroni:patroni $(PYTHON)/consul:python3-consul $(POSTGRES):postgresql pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
   $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging
@@ -57,11 +62,15 @@ BENCH_TOOLS := dnsperf:dnsperf knotd:knot unbound:unbound etcd:etcd-server hapro
 
 # Simulation tests are selected by module path. They include random runs, regression seeds and injected faults.
 SIMULATIONS := simulation::
+# The tests of tests/it that need root, Docker, a browser or the static binary are selected in the same way.
+SYSTEM_TESTS := system::
 
-.PHONY: up build test test-unit test-simulations test-it test-cluster test-upgrade test-matrix last-release dependencies \
-  test-matrix-it test-matrix-upgrade test-systems test-haproxy system-images \
-  compile-tests compile-unit compile-it node-image simulate simulate-mutants lint fmt release image deb dist dist-files cross-tools regenerate screenshot bench \
-  fuzz fuzz-build build-tools test-tools test-clients bench-tools fuzz-tools soak soak-simulations soak-storage soak-processes soak-fuzz
+.PHONY: up build test test-system test-unit test-simulations test-it test-it-quick test-it-system test-cluster test-upgrade \
+  test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program dependencies \
+  compile-tests compile-unit compile-it node-image system-images simulate simulate-mutants lint doc fmt \
+  release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
+  build-tools quick-tools test-tools test-clients cross-tools bench-tools fuzz-tools \
+  soak soak-simulations soak-storage soak-processes soak-fuzz
 
 up: build
 	@target/debug/corediscover up $(ARGS)
@@ -69,13 +78,20 @@ up: build
 build: build-tools
 	cargo build --locked
 
-# Runs test-unit, test-simulations, test-it and test-cluster. Each also runs alone.
-# All but test-simulations take a filter: make test-it ARGS=dns
-# FIRST and LATER name other targets, which run beside the release build and beside the simulations.
-FIRST :=
-LATER :=
+# Runs test-unit, test-simulations and test-it-quick, with one debug build. It needs root only to install missing packages.
+# Each part also runs alone, and takes a filter: make test-it-quick ARGS=dns
 test:
-	@tests/run '$(FIRST)' '$(LATER)'
+	@tests/run quick
+
+# Runs test-it-system, test-upgrade and test-cluster as root, against the static binary.
+test-system:
+	@tests/run system PROFILE=$(SYSTEM_PROFILE)
+
+# Tests the binary that is shipped, which units/release/cargo builds only with a compiler that passes its check. The empty
+# filter selects all of tests/it, because `make test` has run a part of it only against a debug binary.
+release-check:
+	@$(MAKE) --no-print-directory release PROFILE=dist
+	@$(MAKE) --no-print-directory --keep-going test-system test-matrix PROFILE=dist SYSTEM_TESTS=
 
 TEST := cargo test --locked --no-fail-fast
 # Runs tests as root, against the static release binary.
@@ -85,7 +101,7 @@ PROGRAM_TEST := COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(TEST) \
 dependencies: build-tools
 	cargo fetch --locked
 
-test-unit: test-tools
+test-unit: quick-tools
 	$(TEST) --lib -- --skip $(SIMULATIONS) $(ARGS)
 
 # Runs each simulation with a few seeds. `make simulate` runs fifty times as many.
@@ -113,9 +129,17 @@ CONSUL_INSTALLED := target/consul/consul-$(CONSUL_VERSION)
 $(CONSUL_INSTALLED):
 	$(call conda,consul=$(CONSUL_VERSION))
 
-# Tests the release binary with real etcd, Docker and DNS clients. The tests mostly wait, so there are more threads than cores.
+# Tests the debug binary with real processes on loopback. The tests mostly wait, so there are more threads than cores.
+test-it-quick: quick-tools
+	RUST_TEST_THREADS=8 $(TEST) --test it -- --skip $(SYSTEM_TESTS) $(ARGS)
+
+# Runs all of tests/it as root against the release binary, or the tests that ARGS selects.
 test-it: test-tools image $(PY_CONSUL)
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(ARGS)
+
+# Runs the tests that test-it-quick leaves out.
+test-it-system:
+	@$(MAKE) --no-print-directory test-it ARGS='$(SYSTEM_TESTS) $(ARGS)'
 
 # Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
 test-cluster: test-tools deb node-image
@@ -141,14 +165,17 @@ test-haproxy: test-tools image
 test-systems: system-images dist
 	RUST_TEST_THREADS=2 $(PROGRAM_TEST) --test cluster -- --ignored $(ARGS)
 
+# Tests the upgrades from releases 0.1 and 0.2. OLD is cleared, because it names the binary of the last release.
 test-matrix-upgrade:
-	@$(MAKE) --no-print-directory test-upgrade LAST_RELEASE=74851b6
+	@failed=; for commit in 74851b6 13085a5; do \
+	  $(MAKE) --no-print-directory test-upgrade LAST_RELEASE=$$commit OLD= || failed="$$failed $$commit"; \
+	done; [ -z "$$failed" ] || { echo "error: the upgrade tests failed for the releases at$$failed" >&2; exit 1; }
 
 # Tests a rolling upgrade from an earlier release, and the downgrade. OLD is that release's binary, optionally compressed with xz.
-# Without OLD, the commit LAST_RELEASE is built from git. The default is release 0.2; for 0.1, set LAST_RELEASE=74851b6.
-LAST_RELEASE := 13085a5
-OLD_PROGRAM  := target/released/$(LAST_RELEASE)/corediscover
-test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM))
+# Without OLD, the commit LAST_RELEASE is built from git. The default is release 0.3; 0.2 is 13085a5, and 0.1 is 74851b6.
+LAST_RELEASE := 7dcce18c
+OLD_PROGRAM  := $(or $(COREDISCOVER_CACHE),target)/released/$(LAST_RELEASE)/corediscover
+test-upgrade: test-tools release old-program
 	@mkdir -p target/released
 	@case '$(OLD)' in *.xz) xz -dc '$(OLD)' >target/released/old;; *) cp '$(or $(OLD),$(OLD_PROGRAM))' target/released/old;; esac
 	@chmod +x target/released/old
@@ -157,13 +184,19 @@ test-upgrade: test-tools release $(if $(OLD),,$(OLD_PROGRAM))
 last-release:
 	@echo $(LAST_RELEASE)
 
+old-program: $(if $(OLD),,$(OLD_PROGRAM))
+	@:
+
 # The source is unpacked outside the repository, because Cargo would otherwise treat it as part of this workspace.
+# It is built in that directory too, so that its crates never mix with today's in a shared cache.
 $(OLD_PROGRAM): | build-tools
+	@git cat-file -e '$(LAST_RELEASE)^{commit}' || { echo 'error: this checkout lacks the commit $(LAST_RELEASE)' >&2; \
+	  echo 'hint: run `git fetch --unshallow`, or set OLD to the binary of that release' >&2; exit 1; }
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
 	  git archive --output="$$source/source.tar" $(LAST_RELEASE) && cd "$$source" && tar -xf source.tar && \
-	  cargo build --locked --bin corediscover --target-dir "$(CURDIR)/$(@D)/build"
-	mv $(@D)/build/debug/corediscover $@
-	rm -rf $(@D)/build
+	  CARGO_BUILD_BUILD_DIR="$$source/target" CARGO_INCREMENTAL=0 cargo build --locked --bin corediscover --target-dir target && \
+	  install -D target/debug/corediscover '$(abspath $@).new'
+	mv '$@.new' '$@'
 
 # Builds the tests without running them.
 compile-tests: build-tools
@@ -175,18 +208,19 @@ compile-unit: build-tools
 compile-it: build-tools
 	$(TEST) --no-run --test it --test cluster --test upgrade
 
+BUILD_NODE := $(SUDO) env COREDISCOVER_CACHE='$(COREDISCOVER_CACHE)' tests/cluster/node/build
 node-image: test-tools
-	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)
+	$(BUILD_NODE) $(NODE_IMAGE)
 	@# Debian 13 checks that the binary runs on a system with a different glibc version.
-	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)-trixie trixie
+	$(BUILD_NODE) $(NODE_IMAGE)-trixie trixie
 
 PODMAN := podman,crun,netavark,aardvark-dns,catatonit,nftables
 system-images: node-image
 	$(call need,$(MATRIX_TOOLS),--no-install-recommends)
-	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)-bullseye bullseye
-	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)-sid sid
-	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)-podman trixie $(PODMAN)
-	$(SUDO) tests/cluster/node/build $(NODE_IMAGE)-podman4 bookworm $(PODMAN)
+	$(BUILD_NODE) $(NODE_IMAGE)-bullseye bullseye
+	$(BUILD_NODE) $(NODE_IMAGE)-sid sid
+	$(BUILD_NODE) $(NODE_IMAGE)-podman trixie $(PODMAN)
+	$(BUILD_NODE) $(NODE_IMAGE)-podman4 bookworm $(PODMAN)
 	$(SUDO) tests/cluster/vm/build
 
 # Runs the simulations at full length in an optimised build. crates/histories/src/lib.rs lists their environment variables.
@@ -221,10 +255,14 @@ soak-fuzz:
 lint: build-tools
 	cargo clippy --locked --all-targets --all-features -- --deny warnings
 
+# Private items are included, so that the links in their comments are checked too.
+doc: build-tools
+	RUSTDOCFLAGS='--deny warnings' cargo doc --locked --no-deps --lib --all-features --document-private-items --keep-going
+
 fmt:
 	cargo fmt --check
 
-STATIC_BUILD := units/release/cargo $(TRIPLE) build --locked --profile $(PROFILE) --package corediscover
+STATIC_BUILD := units/release/cargo $(TRIPLE) $(PROFILE) --locked --package corediscover
 BUILT := $(or $(CARGO_TARGET_DIR),target)/$(TRIPLE)/$(PROFILE)
 
 release: build-tools $(if $(CROSS),cross-tools)
@@ -272,9 +310,9 @@ dist-files: deb image
 	SUDO=$(SUDO) units/release/dist $(ARCH) $(RELEASE) $(DEB_DIR)/*.deb $(IMAGE) $(DIST).new
 
 # Rewrites units/, cloud-config/, vagrant/ and the transcripts in tests/scenarios. Review the diff before you commit it.
-regenerate: build-tools
+regenerate: quick-tools
 	UPDATE_EXPECT=1 cargo test --locked --lib
-	UPDATE_EXPECT=1 cargo test --locked --test it -- provision registrator::scenarios
+	UPDATE_EXPECT=1 cargo test --locked --test it -- --skip $(SYSTEM_TESTS) provision registrator::scenarios
 
 # Rewrites docs/web-ui.png, the picture in the README.
 screenshot: build
@@ -340,13 +378,16 @@ cross-tools:
 	  { echo 'adding the architecture $(DEBIAN_ARCH) to dpkg'; $(SUDO) dpkg --add-architecture $(DEBIAN_ARCH); }
 	$(call need,$(CROSS_TOOLS) $(EMULATOR),--no-install-recommends)
 
+quick-tools: build-tools
+	$(call need,$(QUICK_TOOLS),--no-install-recommends)
+
 # Without this file, installing Debian's PostgreSQL package creates a database cluster and starts it.
 NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
-test-tools: build-tools
+test-tools: quick-tools
 	@ls $(POSTGRES) >/dev/null 2>&1 || echo 'create_main_cluster = off' | $(SUDO) install -D -m 644 /dev/stdin $(NO_DATABASE)
 	$(call need,docker:docker.io)
 	@# These packages recommend daemons that no test needs: libvirt, Avahi and a Prometheus exporter.
-	$(call need,$(TEST_TOOLS),--no-install-recommends)
+	$(call need,$(SYSTEM_TOOLS),--no-install-recommends)
 	@[ ! -e $(NO_DATABASE) ] || $(SUDO) rm $(NO_DATABASE)
 
 fuzz-tools: build-tools

@@ -191,29 +191,33 @@ fn every_kind_of_check_reports_the_state_of_its_target() {
     );
 }
 
-#[test]
-fn docker_check_runs_inside_the_container() {
-    let container = Container::run("check", &[]);
-    let machine = Machine::agent("m1", &["-dev", "-enable-script-checks"]).started();
-    formed(&[&machine], 1);
-    expect(
-        &machine,
-        &[
-            (
-                json!({"DockerContainerID": container.id, "Args": ["sh", "-c", "echo $0; exit 1", "inside"]}),
-                "warning",
-                "inside\n".into(),
-            ),
-            (
-                json!({"DockerContainerID": container.name, "Script": "test -e /bin/httpd"}),
-                "passing",
-                String::new(),
-            ),
-            (
-                json!({"DockerContainerID": "cd-test-none", "Args": ["true"]}),
-                "critical",
-                "create exec failed for unknown container cd-test-none".into(),
-            ),
-        ],
-    );
+mod system {
+    use super::*;
+
+    #[test]
+    fn docker_check_runs_inside_the_container() {
+        let container = Container::run("check", &[]);
+        let machine = Machine::agent("m1", &["-dev", "-enable-script-checks"]).started();
+        formed(&[&machine], 1);
+        expect(
+            &machine,
+            &[
+                (
+                    json!({"DockerContainerID": container.id, "Args": ["sh", "-c", "echo $0; exit 1", "inside"]}),
+                    "warning",
+                    "inside\n".into(),
+                ),
+                (
+                    json!({"DockerContainerID": container.name, "Script": "test -e /bin/httpd"}),
+                    "passing",
+                    String::new(),
+                ),
+                (
+                    json!({"DockerContainerID": "cd-test-none", "Args": ["true"]}),
+                    "critical",
+                    "create exec failed for unknown container cd-test-none".into(),
+                ),
+            ],
+        );
+    }
 }

@@ -1,39 +1,52 @@
 //! Tests the CLI against a real agent: output, exit codes, flags, and the names under which the binary can be
 //! invoked.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::manual::lines;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{binary, corediscover, eventually, loopback};
 
-/// The commands listed by `--help`, including subcommands.
+/// The commands listed by `--help`, including subcommands. They are listed once, because that starts a process for each.
 pub(crate) fn commands() -> Vec<Vec<String>> {
-    let mut found = Vec::new();
-    let mut open = vec![Vec::new()];
-    while let Some(command) = open.pop() {
-        let words: Vec<&str> = command.iter().map(String::as_str).collect();
-        for part in listed(&words) {
-            let whole: Vec<String> = command.iter().cloned().chain([part]).collect();
-            open.push(whole.clone());
-            found.push(whole);
+    static COMMANDS: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| {
+        let mut found = Vec::new();
+        let mut open = vec![Vec::new()];
+        while let Some(command) = open.pop() {
+            let words: Vec<&str> = command.iter().map(String::as_str).collect();
+            for part in listed(&words) {
+                let whole: Vec<String> = command.iter().cloned().chain([part]).collect();
+                open.push(whole.clone());
+                found.push(whole);
+            }
         }
-    }
-    found
+        found
+    });
+    COMMANDS.clone()
 }
 
-/// The output of `COMMAND --help`.
+/// The output of `COMMAND --help`. It is cached, because several tests read the help of every command.
 #[track_caller]
 pub(crate) fn help(command: &[&str]) -> String {
+    static CACHE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+    let key = command.join(" ");
+    if let Some(text) = CACHE.lock().get(&key) {
+        return text.clone();
+    }
     let output = corediscover().args(command).arg("--help").output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{command:?} --help");
     assert!(output.stderr.is_empty(), "{command:?} --help writes to stderr");
-    String::from_utf8(output.stdout).unwrap()
+    let text = String::from_utf8(output.stdout).unwrap();
+    CACHE.lock().insert(key, text.clone());
+    text
 }
 
 /// Returns the subcommands in a command's help. They are listed between the usage and the options, under one

@@ -233,21 +233,26 @@ fn watch_waits_for_all_handler_processes_to_shut_down() {
     assert_eq!(fixture.shuts_down(&mut watch, "started\nterm\n"), Some(0));
 }
 
-#[test]
-fn commands_without_shell_syntax_run_on_a_system_without_a_shell() {
-    let fixture = Fixture::new();
-    // Hide /usr/bin, and /bin unless it is a symlink, so that only the copy of busybox is available.
-    fs::copy("/usr/bin/busybox", fixture.directory.path().join("busybox")).unwrap();
-    let hide = r#"mount -t tmpfs none /usr/bin && { [ -L /bin ] || ./busybox mount -t tmpfs none /bin; } && exec "$@""#;
-    let program = binary().display().to_string();
-    for arguments in [
-        &["lock", "job", "./busybox echo ran"][..],
-        &["template", "-once", "-template", "in.ctmpl:one", "-exec", "./busybox echo ran"],
-        &["template", "-once", "-template", "in.ctmpl:two:./busybox echo ran"],
-    ] {
-        let mut command = fixture.command("unshare", &["--mount", "sh", "-c", hide, "sh", &program]);
-        let output = command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
-        let (code, stdout, stderr) = said(&output);
-        assert_eq!((code, stdout.as_str()), (0, "ran\n"), "{arguments:?}: {stderr}");
+mod system {
+    use super::*;
+
+    #[test]
+    fn commands_without_shell_syntax_run_on_a_system_without_a_shell() {
+        let fixture = Fixture::new();
+        // Hide /usr/bin, and /bin unless it is a symlink, so that only the copy of busybox is available.
+        fs::copy("/usr/bin/busybox", fixture.directory.path().join("busybox")).unwrap();
+        let hide = r#"mount -t tmpfs none /usr/bin && { [ -L /bin ] || ./busybox mount -t tmpfs none /bin; } && exec "$@""#;
+        let program = binary().display().to_string();
+        for arguments in [
+            &["lock", "job", "./busybox echo ran"][..],
+            &["template", "-once", "-template", "in.ctmpl:one", "-exec", "./busybox echo ran"],
+            &["template", "-once", "-template", "in.ctmpl:two:./busybox echo ran"],
+        ] {
+            let mut command = fixture.command("unshare", &["--mount", "sh", "-c", hide, "sh", &program]);
+            let output =
+                command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
+            let (code, stdout, stderr) = said(&output);
+            assert_eq!((code, stdout.as_str()), (0, "ran\n"), "{arguments:?}: {stderr}");
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use spdx::{Expression, ParseMode};
 
 const POLICY: &str = include_str!("../../deny.toml");
@@ -19,6 +20,9 @@ struct Policy {
     licenses: Licences,
     bans: Bans,
     sources: Sources,
+    /// Only cargo-deny checks advisories, because it must download the current list.
+    #[serde(rename = "advisories")]
+    _advisories: IgnoredAny,
 }
 
 #[derive(Deserialize)]
@@ -162,7 +166,7 @@ fn every_dependency_has_an_allowed_licence_and_source_and_is_not_banned() {
 /// The test above implements only these values. With other values, it would disagree with cargo-deny.
 #[test]
 fn deny_toml_has_only_settings_that_the_tests_enforce() {
-    let Policy { graph, licenses, bans, sources } = policy();
+    let Policy { graph, licenses, bans, sources, .. } = policy();
     assert!(graph.targets.iter().any(|target| target == "x86_64-unknown-linux-gnu"));
     assert!(graph.all_features);
     assert!(licenses.include_dev);

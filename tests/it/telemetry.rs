@@ -120,44 +120,48 @@ LoadPlugin csv
     }
 }
 
-#[test]
-fn collectd_computes_the_right_count_mean_and_median_of_a_timer() {
-    const QUERIES: u32 = 20;
-    let collectd = Collectd::start();
-    let settings = format!(
-        r#"telemetry {{ prometheus_retention_time = "60s" statsd_address = "{}" }}"#,
-        collectd.address
-    );
-    let machine = Machine::agent("timed", &["-server", "-bootstrap", "-hcl", &settings]).started();
-    formed(&[&machine], 1);
-    assert!(machine.put("/v1/kv/key", "x"));
-    // The index is never reached, so each blocking query lasts at least its wait time.
-    let path = "/v1/kv/key?stale&index=1000000&wait=100ms";
-    let mut longest = 0.0_f64;
-    for _ in 0..QUERIES {
-        let start = Instant::now();
-        let (status, ..) = machine.request("GET", path, b"").unwrap();
-        assert_eq!(status, 200);
-        longest = longest.max(start.elapsed().as_secs_f64());
-    }
+mod system {
+    use super::*;
 
-    let series = |kind: &str, statistic: &str| {
-        collectd.values(&format!("{kind}-consul.api.http.GET.v1_kv_-{statistic}"))
-    };
-    let medians = eventually(TIMEOUT, "collectd has the same count and sum as the agent", || {
-        let page = String::from_utf8(machine.read("/v1/agent/metrics?format=prometheus").1).unwrap();
-        let seconds = value(&page, r#"consul_api_http_sum{method="GET",path="v1_kv_"}"#)? / 1000.0;
-        let counts = series("gauge", "count");
-        let (count, sum): (f64, f64) = (counts.iter().sum(), series("latency", "sum").iter().sum());
-        let medians = series("latency", "percentile-50");
-        let is_right = (count - f64::from(QUERIES)).abs() < 0.5 && (sum / seconds - 1.0).abs() < 0.07;
-        (is_right && medians.len() == counts.len()).then_some(medians)
-    });
-    // The agent and collectd each round a value.
-    for duration in medians.into_iter().chain(series("latency", "average")) {
-        assert!(
-            (0.09..longest * 1.1).contains(&duration),
-            "{duration} s; the longest query took {longest} s"
+    #[test]
+    fn collectd_computes_the_right_count_mean_and_median_of_a_timer() {
+        const QUERIES: u32 = 20;
+        let collectd = Collectd::start();
+        let settings = format!(
+            r#"telemetry {{ prometheus_retention_time = "60s" statsd_address = "{}" }}"#,
+            collectd.address
         );
+        let machine = Machine::agent("timed", &["-server", "-bootstrap", "-hcl", &settings]).started();
+        formed(&[&machine], 1);
+        assert!(machine.put("/v1/kv/key", "x"));
+        // The index is never reached, so each blocking query lasts at least its wait time.
+        let path = "/v1/kv/key?stale&index=1000000&wait=100ms";
+        let mut longest = 0.0_f64;
+        for _ in 0..QUERIES {
+            let start = Instant::now();
+            let (status, ..) = machine.request("GET", path, b"").unwrap();
+            assert_eq!(status, 200);
+            longest = longest.max(start.elapsed().as_secs_f64());
+        }
+
+        let series = |kind: &str, statistic: &str| {
+            collectd.values(&format!("{kind}-consul.api.http.GET.v1_kv_-{statistic}"))
+        };
+        let medians = eventually(TIMEOUT, "collectd has the same count and sum as the agent", || {
+            let page = String::from_utf8(machine.read("/v1/agent/metrics?format=prometheus").1).unwrap();
+            let seconds = value(&page, r#"consul_api_http_sum{method="GET",path="v1_kv_"}"#)? / 1000.0;
+            let counts = series("gauge", "count");
+            let (count, sum): (f64, f64) = (counts.iter().sum(), series("latency", "sum").iter().sum());
+            let medians = series("latency", "percentile-50");
+            let is_right = (count - f64::from(QUERIES)).abs() < 0.5 && (sum / seconds - 1.0).abs() < 0.07;
+            (is_right && medians.len() == counts.len()).then_some(medians)
+        });
+        // The agent and collectd each round a value.
+        for duration in medians.into_iter().chain(series("latency", "average")) {
+            assert!(
+                (0.09..longest * 1.1).contains(&duration),
+                "{duration} s; the longest query took {longest} s"
+            );
+        }
     }
 }

@@ -65,39 +65,6 @@ fn ui_token_prints_only_a_secret_that_expires() {
 }
 
 #[test]
-fn token_is_not_sent_to_another_users_listener() {
-    let dir = tempfile::tempdir().unwrap();
-    let tokens = dir.path().join("tokens");
-    std::fs::create_dir(&tokens).unwrap();
-    write_atomic(&tokens.join("root"), b"11111111-1111-4111-8111-111111111111", MODE_PRIVATE).unwrap();
-    for path in [tokens.join("root"), tokens] {
-        chown(path, Some(4321), None).unwrap();
-    }
-    let listener = TcpListener::bind((loopback(), 0)).unwrap();
-    let line = format!(
-        "COREDISCOVER_DATA_DIR=. corediscover kv get -http-addr {} a",
-        listener.local_addr().unwrap()
-    );
-    let (code, _, errors) = said(&shell(dir.path(), &line).output().unwrap());
-    assert!(code == 1 && errors.contains("does not belong to the agent's user (UID 4321)"), "{errors}");
-    let mut received = String::new();
-    listener.accept().unwrap().0.read_to_string(&mut received).unwrap();
-    assert_eq!(received, "");
-}
-
-#[test]
-fn template_renders_nothing_until_it_has_its_own_token() {
-    let server = secured();
-    sudo(&server, "mkdir -p own/tokens; cp data/tokens/root own/tokens");
-    let _template = start_template(&server);
-    sudo(&server, "grep 'token is not available' template.log");
-    assert!(!server.home().join("out").exists());
-    let secret = sudo(&server, "tee own/tokens/template <data/tokens/template");
-    assert_eq!(sudo(&server, "cat out"), "values:one\n");
-    assert!(!sudo(&server, "grep -q PATH environment; cat environment").contains(secret.trim()));
-}
-
-#[test]
 fn waiting_query_switches_to_a_token_that_appears() {
     // With configured ACLs, the anonymous query is filtered but not rejected, and its index never changes.
     let secret = crate::acl::MANAGEMENT;
@@ -121,4 +88,41 @@ fn proxy_warns_about_limits_that_it_may_not_read() {
     );
     let _proxy = Running::start("proxy", &mut server.shell(&line));
     sudo(&server, "grep 'service/haproxy/ may not be applied' proxy.log");
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn template_renders_nothing_until_it_has_its_own_token() {
+        let server = secured();
+        sudo(&server, "mkdir -p own/tokens; cp data/tokens/root own/tokens");
+        let _template = start_template(&server);
+        sudo(&server, "grep 'token is not available' template.log");
+        assert!(!server.home().join("out").exists());
+        let secret = sudo(&server, "tee own/tokens/template <data/tokens/template");
+        assert_eq!(sudo(&server, "cat out"), "values:one\n");
+        assert!(!sudo(&server, "grep -q PATH environment; cat environment").contains(secret.trim()));
+    }
+
+    #[test]
+    fn token_is_not_sent_to_another_users_listener() {
+        let dir = tempfile::tempdir().unwrap();
+        let tokens = dir.path().join("tokens");
+        std::fs::create_dir(&tokens).unwrap();
+        write_atomic(&tokens.join("root"), b"11111111-1111-4111-8111-111111111111", MODE_PRIVATE).unwrap();
+        for path in [tokens.join("root"), tokens] {
+            chown(path, Some(4321), None).unwrap();
+        }
+        let listener = TcpListener::bind((loopback(), 0)).unwrap();
+        let line = format!(
+            "COREDISCOVER_DATA_DIR=. corediscover kv get -http-addr {} a",
+            listener.local_addr().unwrap()
+        );
+        let (code, _, errors) = said(&shell(dir.path(), &line).output().unwrap());
+        assert!(code == 1 && errors.contains("does not belong to the agent's user (UID 4321)"), "{errors}");
+        let mut received = String::new();
+        listener.accept().unwrap().0.read_to_string(&mut received).unwrap();
+        assert_eq!(received, "");
+    }
 }

@@ -115,161 +115,6 @@ impl Drop for Disk {
     }
 }
 
-#[test]
-fn full_disk_rejects_writes_and_loses_no_acknowledged_write() {
-    let mut machine = Machine::agent("m1", &["-server", "-bootstrap"]);
-    let disk = Disk::mount(&machine.data(), SMALL_DISK_BYTES, "mode=700");
-    machine.start();
-    formed(&[&machine], 1);
-    assert!(machine.put("/v1/agent/service/register", r#"{"Name": "before", "Port": 80}"#));
-    assert!(machine.put("/v1/kv/before", "value"));
-    assert_data_intact(&machine);
-    disk.fill();
-
-    // A registration must be saved on this machine, so it is rejected. The agent keeps running.
-    let body = br#"{"Name": "during", "Port": 81}"#;
-    let ask = |body: &[u8]| {
-        let answer = machine.request("PUT", "/v1/agent/service/register", body);
-        let (status, _, text) = answer.unwrap_or_else(|| panic!("no response: {}", machine.log()));
-        (status, String::from_utf8(text).unwrap())
-    };
-    let (status, text) = ask(body);
-    assert_eq!(status, 500, "{text}");
-    assert!(text.contains("during") && text.contains("No space left on device"), "{text}");
-    assert_eq!(ask(br#"{"Name": "before", "Port": 99}"#).0, 500);
-    assert!(machine.is_alive());
-    assert_data_intact(&machine);
-    let services = machine.get("/v1/agent/services").unwrap();
-    assert!(services["during"].is_null() && services["before"]["Port"] == 80, "{services}");
-
-    // Once space is freed, registration works again without a restart.
-    disk.make_room();
-    assert!(machine.put("/v1/agent/service/register", r#"{"Name": "during", "Port": 81}"#));
-    disk.fill();
-
-    // The Raft log has preallocated space. When it is nearly used up, KV writes are rejected with an
-    // explanation, and the server keeps running.
-    let value = vec![b'x'; 400_000];
-    let mut kept = Vec::new();
-    let mut refused = String::new();
-    for number in 0..200 {
-        let path = format!("/v1/kv/load/{number}");
-        match request(machine.socket(8500), "PUT", &path, &value) {
-            Some((200, _, answer)) if answer == b"true" => kept.push(path),
-            Some((500, _, answer)) => {
-                refused = String::from_utf8(answer).unwrap();
-                break;
-            }
-            other => panic!("{path}: {other:?}"),
-        }
-    }
-    assert!(!kept.is_empty(), "the preallocated space must be used");
-    for word in ["the disk of server m1 is full", "no acknowledged write is lost", "free up space in "] {
-        assert!(refused.contains(word), "`{word}` is not in: {refused}");
-    }
-
-    // The server still leads and serves reads. It reports the problem in the catalog and in `status`.
-    assert_data_intact(&machine);
-    for mode in ["", "&stale", "&consistent"] {
-        let (status, body) = machine.read(&format!("{}?raw{mode}", kept[0]));
-        assert!(status == 200 && body == value, "mode `{mode}`");
-    }
-    until("the catalog has a warning about the full disk", || {
-        let checks = machine.get("/v1/health/state/warning")?;
-        let check = checks.as_array()?.iter().find(|check| check["CheckID"] == "serverStorage")?;
-        let said = check["Output"].as_str()?.contains("the disk of server m1 is full");
-        (said && check["ServiceID"] == "consul" && check["Node"] == "m1").then_some(())
-    });
-    let screen = status_of(&machine);
-    assert!(screen.contains("warning: the disk of server m1 is full"), "{screen}");
-    assert!(machine.is_alive());
-
-    // A restart on the full disk changes neither the server's data nor its role.
-    machine.kill();
-    machine.start();
-    formed(&[&machine], 1);
-    assert_data_intact(&machine);
-    until("`status` reports the full disk", || {
-        status_of(&machine).contains("the disk of server m1 is full").then_some(())
-    });
-
-    // Once space is freed, writes work again without a restart and the warnings disappear.
-    disk.make_room();
-    until("KV writes succeed again", || machine.put_once("/v1/kv/after", "works").then_some(()));
-    until("the warnings are gone", || {
-        let checks = machine.get("/v1/health/state/warning")?;
-        (checks.as_array()?.is_empty() && !status_of(&machine).contains("warning: the disk")).then_some(())
-    });
-    for path in &kept {
-        let (status, body) = machine.read(&format!("{path}?raw"));
-        assert!(status == 200 && body == value, "the acknowledged write to {path} was lost");
-    }
-    assert_data_intact(&machine);
-    assert_eq!(machine.get("/v1/agent/services").unwrap()["during"]["Port"], 81);
-}
-
-#[test]
-fn leader_with_full_disk_transfers_leadership_and_recovers_when_space_is_freed() {
-    let etcd = Etcd::start();
-    let mut machines: Vec<Machine> =
-        (1..=3).map(|number| Machine::bootstrap(&format!("m{number}"), &etcd.url(), 3)).collect();
-    let disks: Vec<Disk> =
-        machines.iter().map(|machine| Disk::mount(&machine.data(), SMALL_DISK_BYTES, "mode=700")).collect();
-    machines.iter_mut().for_each(Machine::start);
-    let all: Vec<&Machine> = machines.iter().collect();
-    let leader = formed(&all, 3);
-    let full = all.iter().position(|machine| leader.starts_with(&format!("{}:", machine.address))).unwrap();
-    let (full, disk, other) = (all[full], &disks[full], all[(full + 1) % 3]);
-    disk.fill();
-
-    // Writes through another machine are delayed by the leader change, but do not fail.
-    let value = vec![b'x'; 400_000];
-    let mut kept = Vec::new();
-    let mut write = || {
-        let path = format!("/v1/kv/load/{}", kept.len());
-        let answer = request(other.socket(8500), "PUT", &path, &value);
-        assert!(answer.as_ref().is_some_and(|answer| answer.0 == 200), "{path}: {answer:?}");
-        kept.push(path);
-        kept.len()
-    };
-    while other.leader().is_none_or(|now| now == leader) {
-        assert!(write() < 60, "the leader did not step down");
-    }
-    until("the others agree on another leader", || {
-        let now = other.leader().filter(|now| *now != leader)?;
-        all.iter().all(|machine| machine.leader().as_ref() == Some(&now)).then_some(())
-    });
-    // Write more data than fits on the full disk.
-    for _ in 0..15 {
-        write();
-    }
-    let stale = full.request("GET", &format!("{}?raw&stale", kept[0]), b"").unwrap();
-    assert!(stale.0 == 200 && stale.2 == value, "the full server must still serve stale reads");
-    let fresh = full.read(&format!("{}?raw", kept[kept.len() - 1]));
-    assert!(fresh.0 == 200 && fresh.1 == value, "the full server must forward reads to the leader");
-    until("every machine reports the full disk", || {
-        let text = format!("warning: the disk of server {} is full", full.name);
-        all.iter().all(|machine| status_of(machine).contains(&text)).then_some(())
-    });
-    assert!(!full.dig(&["consul.service.consul"]).is_empty());
-
-    disk.make_room();
-    until("the server catches up without a restart", || {
-        let (status, _, body) = full.request("GET", &format!("{}?raw&stale", kept[kept.len() - 1]), b"")?;
-        (status == 200 && body == value).then_some(())
-    });
-    until("the warnings are gone", || {
-        all.iter().all(|machine| !status_of(machine).contains("warning: the disk")).then_some(())
-    });
-    for machine in &all {
-        for path in &kept {
-            let (status, body) = machine.read(&format!("{path}?raw"));
-            assert!(status == 200 && body == value, "the acknowledged write to {path} was lost");
-        }
-    }
-    assert!(machines.iter_mut().all(Machine::is_alive));
-}
-
 /// The output of `status`.
 fn status_of(machine: &Machine) -> String {
     machine.command(&["status"]).1
@@ -278,4 +123,168 @@ fn status_of(machine: &Machine) -> String {
 #[track_caller]
 fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
     eventually(TIMEOUT, what, probe)
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn full_disk_rejects_writes_and_loses_no_acknowledged_write() {
+        let mut machine = Machine::agent("m1", &["-server", "-bootstrap"]);
+        let disk = Disk::mount(&machine.data(), SMALL_DISK_BYTES, "mode=700");
+        machine.start();
+        formed(&[&machine], 1);
+        assert!(machine.put("/v1/agent/service/register", r#"{"Name": "before", "Port": 80}"#));
+        assert!(machine.put("/v1/kv/before", "value"));
+        assert_data_intact(&machine);
+        disk.fill();
+
+        // A registration must be saved on this machine, so it is rejected. The agent keeps running.
+        let body = br#"{"Name": "during", "Port": 81}"#;
+        let ask = |body: &[u8]| {
+            let answer = machine.request("PUT", "/v1/agent/service/register", body);
+            let (status, _, text) = answer.unwrap_or_else(|| panic!("no response: {}", machine.log()));
+            (status, String::from_utf8(text).unwrap())
+        };
+        let (status, text) = ask(body);
+        assert_eq!(status, 500, "{text}");
+        assert!(text.contains("during") && text.contains("No space left on device"), "{text}");
+        assert_eq!(ask(br#"{"Name": "before", "Port": 99}"#).0, 500);
+        assert!(machine.is_alive());
+        assert_data_intact(&machine);
+        let services = machine.get("/v1/agent/services").unwrap();
+        assert!(services["during"].is_null() && services["before"]["Port"] == 80, "{services}");
+
+        // Once space is freed, registration works again without a restart.
+        disk.make_room();
+        assert!(machine.put("/v1/agent/service/register", r#"{"Name": "during", "Port": 81}"#));
+        disk.fill();
+
+        // The Raft log has preallocated space. When it is nearly used up, KV writes are rejected with an
+        // explanation, and the server keeps running.
+        let value = vec![b'x'; 400_000];
+        let mut kept = Vec::new();
+        let mut refused = String::new();
+        for number in 0..200 {
+            let path = format!("/v1/kv/load/{number}");
+            match request(machine.socket(8500), "PUT", &path, &value) {
+                Some((200, _, answer)) if answer == b"true" => kept.push(path),
+                Some((500, _, answer)) => {
+                    refused = String::from_utf8(answer).unwrap();
+                    break;
+                }
+                other => panic!("{path}: {other:?}"),
+            }
+        }
+        assert!(!kept.is_empty(), "the preallocated space must be used");
+        for word in ["the disk of server m1 is full", "no acknowledged write is lost", "free up space in "] {
+            assert!(refused.contains(word), "`{word}` is not in: {refused}");
+        }
+
+        // The server still leads and serves reads. It reports the problem in the catalog and in `status`.
+        assert_data_intact(&machine);
+        for mode in ["", "&stale", "&consistent"] {
+            let (status, body) = machine.read(&format!("{}?raw{mode}", kept[0]));
+            assert!(status == 200 && body == value, "mode `{mode}`");
+        }
+        until("the catalog has a warning about the full disk", || {
+            let checks = machine.get("/v1/health/state/warning")?;
+            let check = checks.as_array()?.iter().find(|check| check["CheckID"] == "serverStorage")?;
+            let said = check["Output"].as_str()?.contains("the disk of server m1 is full");
+            (said && check["ServiceID"] == "consul" && check["Node"] == "m1").then_some(())
+        });
+        let screen = status_of(&machine);
+        assert!(screen.contains("warning: the disk of server m1 is full"), "{screen}");
+        assert!(machine.is_alive());
+
+        // A restart on the full disk changes neither the server's data nor its role.
+        machine.kill();
+        machine.start();
+        formed(&[&machine], 1);
+        assert_data_intact(&machine);
+        until("`status` reports the full disk", || {
+            status_of(&machine).contains("the disk of server m1 is full").then_some(())
+        });
+
+        // Once space is freed, writes work again without a restart and the warnings disappear.
+        disk.make_room();
+        until("KV writes succeed again", || machine.put_once("/v1/kv/after", "works").then_some(()));
+        until("the warnings are gone", || {
+            let checks = machine.get("/v1/health/state/warning")?;
+            (checks.as_array()?.is_empty() && !status_of(&machine).contains("warning: the disk"))
+                .then_some(())
+        });
+        for path in &kept {
+            let (status, body) = machine.read(&format!("{path}?raw"));
+            assert!(status == 200 && body == value, "the acknowledged write to {path} was lost");
+        }
+        assert_data_intact(&machine);
+        assert_eq!(machine.get("/v1/agent/services").unwrap()["during"]["Port"], 81);
+    }
+
+    #[test]
+    fn leader_with_full_disk_transfers_leadership_and_recovers_when_space_is_freed() {
+        let etcd = Etcd::start();
+        let mut machines: Vec<Machine> =
+            (1..=3).map(|number| Machine::bootstrap(&format!("m{number}"), &etcd.url(), 3)).collect();
+        let disks: Vec<Disk> = machines
+            .iter()
+            .map(|machine| Disk::mount(&machine.data(), SMALL_DISK_BYTES, "mode=700"))
+            .collect();
+        machines.iter_mut().for_each(Machine::start);
+        let all: Vec<&Machine> = machines.iter().collect();
+        let leader = formed(&all, 3);
+        let full =
+            all.iter().position(|machine| leader.starts_with(&format!("{}:", machine.address))).unwrap();
+        let (full, disk, other) = (all[full], &disks[full], all[(full + 1) % 3]);
+        disk.fill();
+
+        // Writes through another machine are delayed by the leader change, but do not fail.
+        let value = vec![b'x'; 400_000];
+        let mut kept = Vec::new();
+        let mut write = || {
+            let path = format!("/v1/kv/load/{}", kept.len());
+            let answer = request(other.socket(8500), "PUT", &path, &value);
+            assert!(answer.as_ref().is_some_and(|answer| answer.0 == 200), "{path}: {answer:?}");
+            kept.push(path);
+            kept.len()
+        };
+        while other.leader().is_none_or(|now| now == leader) {
+            assert!(write() < 60, "the leader did not step down");
+        }
+        until("the others agree on another leader", || {
+            let now = other.leader().filter(|now| *now != leader)?;
+            all.iter().all(|machine| machine.leader().as_ref() == Some(&now)).then_some(())
+        });
+        // Write more data than fits on the full disk.
+        for _ in 0..15 {
+            write();
+        }
+        let stale = full.request("GET", &format!("{}?raw&stale", kept[0]), b"").unwrap();
+        assert!(stale.0 == 200 && stale.2 == value, "the full server must still serve stale reads");
+        let fresh = full.read(&format!("{}?raw", kept[kept.len() - 1]));
+        assert!(fresh.0 == 200 && fresh.1 == value, "the full server must forward reads to the leader");
+        until("every machine reports the full disk", || {
+            let text = format!("warning: the disk of server {} is full", full.name);
+            all.iter().all(|machine| status_of(machine).contains(&text)).then_some(())
+        });
+        assert!(!full.dig(&["consul.service.consul"]).is_empty());
+
+        disk.make_room();
+        until("the server catches up without a restart", || {
+            let (status, _, body) =
+                full.request("GET", &format!("{}?raw&stale", kept[kept.len() - 1]), b"")?;
+            (status == 200 && body == value).then_some(())
+        });
+        until("the warnings are gone", || {
+            all.iter().all(|machine| !status_of(machine).contains("warning: the disk")).then_some(())
+        });
+        for machine in &all {
+            for path in &kept {
+                let (status, body) = machine.read(&format!("{path}?raw"));
+                assert!(status == 200 && body == value, "the acknowledged write to {path} was lost");
+            }
+        }
+        assert!(machines.iter_mut().all(Machine::is_alive));
+    }
 }

@@ -87,42 +87,6 @@ fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
 }
 
 #[test]
-fn rejects_unusable_data_directory_and_names_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let own = loopback().to_string();
-    let with = |data: &Path, words: &[&str]| {
-        let data = data.display().to_string();
-        let arguments =
-            ["agent", "-server", "-bootstrap", "-bind", &own, "-client", &own, "-data-dir", &data];
-        refused(&arguments, 1, &[&[data.as_str()], words].concat());
-    };
-    with(Path::new("/proc/no/such"), &["cannot create the directory"]);
-    let file = dir.path().join("file");
-    fs::write(&file, "").unwrap();
-    with(&file, &["cannot create the directory"]);
-    let damaged = dir.path().join("damaged");
-    fs::create_dir(&damaged).unwrap();
-    fs::write(damaged.join("incarnation"), "not a uuid").unwrap();
-    with(&damaged, &["incarnation is damaged"]);
-    // A read-only file system.
-    let disk = Disk::mount(&dir.path().join("readonly"), 1 << 20, "ro");
-    with(&disk.0.join("data"), &["Read-only file system"]);
-
-    // Invalid machine-ids.
-    let id = dir.path().join("machine-id");
-    for (text, word) in [
-        ("", "holds no machine-id"),
-        ("uninitialized\n", "holds no machine-id"),
-        ("a b/c", "holds no machine-id"),
-    ] {
-        fs::write(&id, text).unwrap();
-        let (data, id) = (dir.path().join("new").display().to_string(), id.display().to_string());
-        let rest = ["--etcd=http://127.0.0.1:1", "--advertise=127.0.0.1", "--expect=1", "--data-dir", &data];
-        refused(&[&["bootstrap", "--machine-id-file", &id], &rest[..]].concat(), 1, &[&id, word]);
-    }
-}
-
-#[test]
 fn rejects_port_or_data_directory_in_use_without_disturbing_its_owner() {
     let first = server();
     let data = first.data().display().to_string();
@@ -181,32 +145,82 @@ fn bootstrap_may_be_combined_with_one_expected_server() {
     eventually(TIMEOUT, "the server leads", || machine.leader());
 }
 
-#[test]
-fn validate_warns_about_unusable_join_addresses_and_addresses_that_this_machine_lacks() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("agent.hcl");
-    for (setting, code, message) in [
-        ("", 0, "advertise_addr: an agent would not start on this machine: "),
-        (r#"advertise_addr = "{{ GetPrivateIP }}""#, 0, "advertise_addr: an agent would not start"),
-        (r#"bind_addr = "{{ GetInterfaceIP `eth7` }}""#, 0, "bind_addr: an agent would not start"),
-        (r#"client_addr = "{{ GetPrivateIP }}""#, 0, "client_addr: an agent would not start"),
-        (r#"bind_addr = "{{ GetPrivatIP }}""#, 1, "there is no function `GetPrivatIP`"),
-        (r#"advertise_addr = "{{ GetPrivatIP }}""#, 1, "there is no function `GetPrivatIP`"),
-        (r#"advertise_addr = "0.0.0.0""#, 1, "cannot be 0.0.0.0"),
-        ("server = true\nbootstrap = true\nbootstrap_expect = 3", 1, "mutually exclusive"),
-        (r#"retry_join = ["provider=aws secret_access_key=SECRET"]"#, 0, "(`provider=aws`) is not supported"),
-        (r#"start_join = ["api_token=SECRET provider=linode"]"#, 0, "(`provider=linode`) is not supported"),
-        (r#"retry_join = ["{{ GetPrivateIP }}"]"#, 0, "not supported in join addresses"),
-        (r#"retry_join = ["10.0.0.1,10.0.0.2"]"#, 0, "is not a single address"),
-        (r#"retry_join = ["m1:83o1"]"#, 0, "`83o1` is not a port"),
-    ] {
-        fs::write(&file, format!("data_dir = \"data\"\n{setting}\n")).unwrap();
-        // A new network namespace has no address.
-        let output = bare_command("unshare").arg("--net").arg(binary()).arg("validate").arg(&file).output();
-        let (status, _, errors) = said(&output.unwrap());
-        assert!(
-            status == code && errors.contains(message) && !errors.contains("SECRET"),
-            "{setting}: {errors}"
-        );
+mod system {
+    use super::*;
+
+    #[test]
+    fn rejects_unusable_data_directory_and_names_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let own = loopback().to_string();
+        let with = |data: &Path, words: &[&str]| {
+            let data = data.display().to_string();
+            let arguments =
+                ["agent", "-server", "-bootstrap", "-bind", &own, "-client", &own, "-data-dir", &data];
+            refused(&arguments, 1, &[&[data.as_str()], words].concat());
+        };
+        with(Path::new("/proc/no/such"), &["cannot create the directory"]);
+        let file = dir.path().join("file");
+        fs::write(&file, "").unwrap();
+        with(&file, &["cannot create the directory"]);
+        let damaged = dir.path().join("damaged");
+        fs::create_dir(&damaged).unwrap();
+        fs::write(damaged.join("incarnation"), "not a uuid").unwrap();
+        with(&damaged, &["incarnation is damaged"]);
+        // A read-only file system.
+        let disk = Disk::mount(&dir.path().join("readonly"), 1 << 20, "ro");
+        with(&disk.0.join("data"), &["Read-only file system"]);
+
+        // Invalid machine-ids.
+        let id = dir.path().join("machine-id");
+        for (text, word) in [
+            ("", "holds no machine-id"),
+            ("uninitialized\n", "holds no machine-id"),
+            ("a b/c", "holds no machine-id"),
+        ] {
+            fs::write(&id, text).unwrap();
+            let (data, id) = (dir.path().join("new").display().to_string(), id.display().to_string());
+            let rest =
+                ["--etcd=http://127.0.0.1:1", "--advertise=127.0.0.1", "--expect=1", "--data-dir", &data];
+            refused(&[&["bootstrap", "--machine-id-file", &id], &rest[..]].concat(), 1, &[&id, word]);
+        }
+    }
+
+    #[test]
+    fn validate_warns_about_unusable_join_addresses_and_addresses_that_this_machine_lacks() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("agent.hcl");
+        for (setting, code, message) in [
+            ("", 0, "advertise_addr: an agent would not start on this machine: "),
+            (r#"advertise_addr = "{{ GetPrivateIP }}""#, 0, "advertise_addr: an agent would not start"),
+            (r#"bind_addr = "{{ GetInterfaceIP `eth7` }}""#, 0, "bind_addr: an agent would not start"),
+            (r#"client_addr = "{{ GetPrivateIP }}""#, 0, "client_addr: an agent would not start"),
+            (r#"bind_addr = "{{ GetPrivatIP }}""#, 1, "there is no function `GetPrivatIP`"),
+            (r#"advertise_addr = "{{ GetPrivatIP }}""#, 1, "there is no function `GetPrivatIP`"),
+            (r#"advertise_addr = "0.0.0.0""#, 1, "cannot be 0.0.0.0"),
+            ("server = true\nbootstrap = true\nbootstrap_expect = 3", 1, "mutually exclusive"),
+            (
+                r#"retry_join = ["provider=aws secret_access_key=SECRET"]"#,
+                0,
+                "(`provider=aws`) is not supported",
+            ),
+            (
+                r#"start_join = ["api_token=SECRET provider=linode"]"#,
+                0,
+                "(`provider=linode`) is not supported",
+            ),
+            (r#"retry_join = ["{{ GetPrivateIP }}"]"#, 0, "not supported in join addresses"),
+            (r#"retry_join = ["10.0.0.1,10.0.0.2"]"#, 0, "is not a single address"),
+            (r#"retry_join = ["m1:83o1"]"#, 0, "`83o1` is not a port"),
+        ] {
+            fs::write(&file, format!("data_dir = \"data\"\n{setting}\n")).unwrap();
+            // A new network namespace has no address.
+            let output =
+                bare_command("unshare").arg("--net").arg(binary()).arg("validate").arg(&file).output();
+            let (status, _, errors) = said(&output.unwrap());
+            assert!(
+                status == code && errors.contains(message) && !errors.contains("SECRET"),
+                "{setting}: {errors}"
+            );
+        }
     }
 }

@@ -3,8 +3,8 @@
 
 mod acls;
 mod joining;
-mod partitions;
 mod requests;
+mod system;
 
 use serde_json::{Value, json};
 

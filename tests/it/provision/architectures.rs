@@ -4,7 +4,7 @@ use std::fs;
 
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
-use super::parsers::put;
+use super::tools::put;
 use super::{EM_AARCH64, EM_X86_64, elf, succeeded};
 use crate::support::corediscover;
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 use serde_json::Value;
 
-use super::parsers::{PYTHON, put, run};
+use super::tools::{PYTHON, put, run};
 use super::{repository, scenarios};
 use crate::support::corediscover;
 
@@ -131,23 +131,6 @@ const IGNITION_PARTS: [&str; 26] = [
     r#""passwd": {"users": ["#,
 ];
 
-#[test]
-fn lint_and_ignition_validate_agree_on_errors() {
-    let dir = tempfile::tempdir().unwrap();
-    let versions = ["3.0.0", "3.3.0", "4.0.0", "9.9.0"]
-        .map(|version| format!("{{\"ignition\": {{\"version\": \"{version}\"}}}}"));
-    let parts = IGNITION_PARTS.map(|part| format!("{{\"ignition\": {{\"version\": \"3.3.0\"}},\n{part}}}\n"));
-    let mut refused = 0;
-    for text in versions.iter().chain(&parts) {
-        let path = put(dir.path(), "a.ign", text);
-        let fine = run(Command::new("ignition-validate").arg(path), "ignition").status.success();
-        let (code, report, _) = lint("a.ign", text, &[]);
-        assert_eq!(code, Some(i32::from(!fine)), "{text}{report}");
-        refused += i32::from(!fine);
-    }
-    assert!(refused > 12, "{refused}");
-}
-
 /// Valid and invalid files for cloud-init.
 const CLOUD_INIT_BODIES: [&str; 28] = [
     "hostname: a",
@@ -192,27 +175,6 @@ for path in sys.argv[1:]:
         print('refused')
 ";
 
-#[test]
-fn lint_agrees_with_cloud_init_schema() {
-    let dir = tempfile::tempdir().unwrap();
-    let texts = CLOUD_INIT_BODIES.map(|body| format!("#cloud-config\n{body}\n"));
-    let paths: Vec<_> =
-        (0..).zip(&texts).map(|(number, text)| put(dir.path(), &format!("{number}.yaml"), text)).collect();
-    let output = run(Command::new(PYTHON).args(["-c", CLOUD_INIT_VERDICTS]).args(&paths), "cloud-init");
-    let verdicts = String::from_utf8(output.stdout).unwrap();
-    let verdicts: Vec<&str> = verdicts.lines().filter(|line| ["fine", "refused"].contains(line)).collect();
-    assert_eq!(verdicts.len(), texts.len(), "{}", String::from_utf8_lossy(&output.stderr));
-    for (text, verdict) in texts.iter().zip(verdicts) {
-        let (code, report, errors) = lint("user-data", text, &[]);
-        assert!(errors.contains("read as cloud-init"), "{text}{errors}");
-        if verdict == "fine" {
-            assert_eq!(code, Some(0), "{text}{report}");
-        } else {
-            assert_ne!(report, "", "{text}");
-        }
-    }
-}
-
 /// Unit files, each with whether systemd accepts all of its lines.
 const UNITS: [(&str, bool); 11] = [
     ("[Service]\nExecStart=/bin/true\n", true),
@@ -239,5 +201,51 @@ fn lint_and_systemd_agree_on_errors_in_units() {
         let (code, report, _) = lint("a.service", text, &[]);
         assert_eq!(code, Some(i32::from(!is_read)), "{text}{report}");
         assert!(!is_read || !report.contains(": warning: "), "{text}{report}");
+    }
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn lint_and_ignition_validate_agree_on_errors() {
+        let dir = tempfile::tempdir().unwrap();
+        let versions = ["3.0.0", "3.3.0", "4.0.0", "9.9.0"]
+            .map(|version| format!("{{\"ignition\": {{\"version\": \"{version}\"}}}}"));
+        let parts =
+            IGNITION_PARTS.map(|part| format!("{{\"ignition\": {{\"version\": \"3.3.0\"}},\n{part}}}\n"));
+        let mut refused = 0;
+        for text in versions.iter().chain(&parts) {
+            let path = put(dir.path(), "a.ign", text);
+            let fine = run(Command::new("ignition-validate").arg(path), "ignition").status.success();
+            let (code, report, _) = lint("a.ign", text, &[]);
+            assert_eq!(code, Some(i32::from(!fine)), "{text}{report}");
+            refused += i32::from(!fine);
+        }
+        assert!(refused > 12, "{refused}");
+    }
+
+    #[test]
+    fn lint_agrees_with_cloud_init_schema() {
+        let dir = tempfile::tempdir().unwrap();
+        let texts = CLOUD_INIT_BODIES.map(|body| format!("#cloud-config\n{body}\n"));
+        let paths: Vec<_> = (0..)
+            .zip(&texts)
+            .map(|(number, text)| put(dir.path(), &format!("{number}.yaml"), text))
+            .collect();
+        let output = run(Command::new(PYTHON).args(["-c", CLOUD_INIT_VERDICTS]).args(&paths), "cloud-init");
+        let verdicts = String::from_utf8(output.stdout).unwrap();
+        let verdicts: Vec<&str> =
+            verdicts.lines().filter(|line| ["fine", "refused"].contains(line)).collect();
+        assert_eq!(verdicts.len(), texts.len(), "{}", String::from_utf8_lossy(&output.stderr));
+        for (text, verdict) in texts.iter().zip(verdicts) {
+            let (code, report, errors) = lint("user-data", text, &[]);
+            assert!(errors.contains("read as cloud-init"), "{text}{errors}");
+            if verdict == "fine" {
+                assert_eq!(code, Some(0), "{text}{report}");
+            } else {
+                assert_ne!(report, "", "{text}");
+            }
+        }
     }
 }

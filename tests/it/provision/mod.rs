@@ -4,8 +4,9 @@
 mod architectures;
 mod commands;
 mod linting;
-mod parsers;
 mod secure;
+mod system;
+mod tools;
 mod wan;
 
 use std::fs;

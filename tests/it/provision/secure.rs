@@ -13,31 +13,6 @@ fn run(dir: &Path, line: &str) -> String {
 }
 
 #[test]
-fn all_documents_from_one_directory_carry_the_same_key() {
-    let dir = tempfile::tempdir().unwrap();
-    let run = |line: &str| run(dir.path(), line);
-    let notes = run("for n in 1 2 3 4; do corediscover cloud-init --secure 2>&1 >$n & done; wait; cmp 1 4");
-    assert_eq!(notes.matches("NEW cluster").count(), 1, "{notes}");
-    let key = run("printf %s $(cat corediscover.key)");
-    run("echo 'secure: true' >spec.yaml; mkdir elsewhere");
-    for command in ["cloud-init", "cloud-config", "butane", "butane --explain"] {
-        let document = run(&format!(
-            "cd elsewhere; corediscover {command} --spec-file ../spec.yaml --etcd http://127.0.0.1 | tee out"
-        ));
-        let written = if command.starts_with("butane") { escape(&key) } else { key.clone() };
-        for part in [written.as_str(), " -secure -encrypt-file ", "pass-tokens"] {
-            assert!(document.contains(part), "{command}: {part}");
-        }
-        run("corediscover lint elsewhere/out");
-    }
-    ignition::apply(dir.path(), &run("corediscover ignition --secure"));
-    run("corediscover vagrant --secure --out vagrant");
-    for file in ["root/etc/corediscover/cluster-key", "vagrant/cluster-key", "corediscover.key"] {
-        assert_eq!(run(&format!("stat -c %a {file}; cat {file}")).trim(), format!("600\n{key}"));
-    }
-}
-
-#[test]
 fn vagrant_does_not_overwrite_another_key() {
     let dir = tempfile::tempdir().unwrap();
     let run = |line: &str| run(dir.path(), line);
@@ -90,5 +65,35 @@ fn settings_that_cannot_be_secured_are_rejected_with_the_fix() {
         let (code, stdout, errors) =
             said(&shell(dir.path(), &format!("corediscover {line}")).output().unwrap());
         assert!(code != 0 && stdout.is_empty() && errors.contains(fix), "{line}: {errors}");
+    }
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn all_documents_from_one_directory_carry_the_same_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = |line: &str| run(dir.path(), line);
+        let notes =
+            run("for n in 1 2 3 4; do corediscover cloud-init --secure 2>&1 >$n & done; wait; cmp 1 4");
+        assert_eq!(notes.matches("NEW cluster").count(), 1, "{notes}");
+        let key = run("printf %s $(cat corediscover.key)");
+        run("echo 'secure: true' >spec.yaml; mkdir elsewhere");
+        for command in ["cloud-init", "cloud-config", "butane", "butane --explain"] {
+            let document = run(&format!(
+                "cd elsewhere; corediscover {command} --spec-file ../spec.yaml --etcd http://127.0.0.1 | tee out"
+            ));
+            let written = if command.starts_with("butane") { escape(&key) } else { key.clone() };
+            for part in [written.as_str(), " -secure -encrypt-file ", "pass-tokens"] {
+                assert!(document.contains(part), "{command}: {part}");
+            }
+            run("corediscover lint elsewhere/out");
+        }
+        ignition::apply(dir.path(), &run("corediscover ignition --secure"));
+        run("corediscover vagrant --secure --out vagrant");
+        for file in ["root/etc/corediscover/cluster-key", "vagrant/cluster-key", "corediscover.key"] {
+            assert_eq!(run(&format!("stat -c %a {file}; cat {file}")).trim(), format!("600\n{key}"));
+        }
     }
 }

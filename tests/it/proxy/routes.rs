@@ -105,37 +105,42 @@ fn runtime_commands_add_and_remove_instances_of_every_protocol() {
     assert!(!proxy.log().contains("reloading HAProxy"), "{}", proxy.log());
 }
 
-#[test]
-fn only_https_redirects_to_the_port_for_https() {
-    let directory = tempfile::tempdir().unwrap();
-    let certificate = directory.path().join("web.pem");
-    write_certificate(&certificate);
-    let flags = ["--only-https", "--certificate", certificate.to_str().unwrap()];
-    // Use a separate network namespace, in which the ports 80 and 443 are free.
-    let network = Network::new(1, 1);
-    let _inside = network.enter_machine(0);
-    for ([http, https], hosts) in [
-        // The request without a port has come through a load balancer on the standard ports.
-        ([8080, 8443], [("web:8080", "web:8443"), ("[::1]:8080", "[::1]:8443"), ("web", "web")]),
-        ([8080, 443], [("web:8080", "web"), ("[::1]:8080", "[::1]"), ("web", "web")]),
-        ([80, 8443], [("web:80", "web:8443"), ("[::1]", "[::1]:8443"), ("web", "web:8443")]),
-        ([80, 443], [("web:80", "web"), ("[::1]", "[::1]"), ("web", "web")]),
-    ] {
-        let proxy = Proxy::start_with(corediscover(), [http, https], &flags);
-        let address = proxy.machine.address;
-        proxy.register("web", "web", instance(address, "web"), json!({}));
-        let resolve = [http, https].map(|port| format!("web:{port}:{address}"));
-        let url = format!("http://web:{http}/a?b=c");
-        let follow = ["-skL", "--resolve", &resolve[0], "--resolve", &resolve[1], &url];
-        let body = eventually(TIMEOUT, &format!("{url} leads to the instance"), || {
-            let (_, body, _) = said(&bare_command("curl").args(follow).output().unwrap());
-            body.starts_with("web\nGET /a?b=c ").then_some(body)
-        });
-        assert!(body.contains(&format!("x-forwarded-port: {https}\r\n")), "{body}");
-        for (sent, wanted) in hosts {
-            let header = format!("Host: {sent}");
-            let location = curl(&["--resolve", &resolve[0], "-H", &header, "-w", "%{redirect_url}", &url]);
-            assert_eq!(location, format!("https://{wanted}/a?b=c"), "ports {http} and {https}, {header}");
+mod system {
+    use super::*;
+
+    #[test]
+    fn only_https_redirects_to_the_port_for_https() {
+        let directory = tempfile::tempdir().unwrap();
+        let certificate = directory.path().join("web.pem");
+        write_certificate(&certificate);
+        let flags = ["--only-https", "--certificate", certificate.to_str().unwrap()];
+        // Use a separate network namespace, in which the ports 80 and 443 are free.
+        let network = Network::new(1, 1);
+        let _inside = network.enter_machine(0);
+        for ([http, https], hosts) in [
+            // The request without a port has come through a load balancer on the standard ports.
+            ([8080, 8443], [("web:8080", "web:8443"), ("[::1]:8080", "[::1]:8443"), ("web", "web")]),
+            ([8080, 443], [("web:8080", "web"), ("[::1]:8080", "[::1]"), ("web", "web")]),
+            ([80, 8443], [("web:80", "web:8443"), ("[::1]", "[::1]:8443"), ("web", "web:8443")]),
+            ([80, 443], [("web:80", "web"), ("[::1]", "[::1]"), ("web", "web")]),
+        ] {
+            let proxy = Proxy::start_with(corediscover(), [http, https], &flags);
+            let address = proxy.machine.address;
+            proxy.register("web", "web", instance(address, "web"), json!({}));
+            let resolve = [http, https].map(|port| format!("web:{port}:{address}"));
+            let url = format!("http://web:{http}/a?b=c");
+            let follow = ["-skL", "--resolve", &resolve[0], "--resolve", &resolve[1], &url];
+            let body = eventually(TIMEOUT, &format!("{url} leads to the instance"), || {
+                let (_, body, _) = said(&bare_command("curl").args(follow).output().unwrap());
+                body.starts_with("web\nGET /a?b=c ").then_some(body)
+            });
+            assert!(body.contains(&format!("x-forwarded-port: {https}\r\n")), "{body}");
+            for (sent, wanted) in hosts {
+                let header = format!("Host: {sent}");
+                let location =
+                    curl(&["--resolve", &resolve[0], "-H", &header, "-w", "%{redirect_url}", &url]);
+                assert_eq!(location, format!("https://{wanted}/a?b=c"), "ports {http} and {https}, {header}");
+            }
         }
     }
 }

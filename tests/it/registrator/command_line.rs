@@ -55,15 +55,6 @@ fn other_errors_have_exit_code_one() {
 }
 
 #[test]
-fn exits_with_code_one_if_the_agent_stays_unreachable() {
-    let output = run(&["-retry-attempts", "2", "-retry-interval", "1", "consul://127.0.0.1:1"]);
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    assert_eq!(errors.matches("Connecting to backend (").count(), 3, "{errors}");
-    assert!(errors.contains("cannot reach the agent at http://127.0.0.1:1"), "{errors}");
-}
-
-#[test]
 fn closed_stderr_does_not_kill_the_registrator() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -94,4 +85,17 @@ fn the_version_is_printed_to_stdout() {
     let output = run(&["--version"]);
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("v{}\n", env!("CARGO_PKG_VERSION")));
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn exits_with_code_one_if_the_agent_stays_unreachable() {
+        let output = run(&["-retry-attempts", "2", "-retry-interval", "1", "consul://127.0.0.1:1"]);
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1));
+        assert_eq!(errors.matches("Connecting to backend (").count(), 3, "{errors}");
+        assert!(errors.contains("cannot reach the agent at http://127.0.0.1:1"), "{errors}");
+    }
 }

@@ -25,17 +25,21 @@ fn stopping_container_is_hidden_or_deregistered_until_restarted() {
     }
 }
 
-#[test]
-fn docker_stop_deregisters_before_the_container_exits() {
-    let agent = Agent::start();
-    let _registrator = registrator(&agent, &[]);
-    // The container's process ignores SIGTERM, like any PID 1 without a handler for it.
-    let web = Container::run("drain", &["-P", "-l", "SERVICE_DRAIN=deregister"]);
-    let id = format!("{}:{}:80", hostname(), web.name);
-    agent.wait_for(&id);
-    let mut stop = Command::new("docker");
-    let _stop = Running::start("docker stop", stop.args(["stop", "--time", "600", &web.name]));
-    agent.wait_for_removal(&id);
-    assert_eq!(web.tell(&["inspect", "-f", "{{.State.Running}}"]), "true");
-    web.tell(&["kill"]);
+mod system {
+    use super::*;
+
+    #[test]
+    fn docker_stop_deregisters_before_the_container_exits() {
+        let agent = Agent::start();
+        let _registrator = registrator(&agent, &[]);
+        // The container's process ignores SIGTERM, like any PID 1 without a handler for it.
+        let web = Container::run("drain", &["-P", "-l", "SERVICE_DRAIN=deregister"]);
+        let id = format!("{}:{}:80", hostname(), web.name);
+        agent.wait_for(&id);
+        let mut stop = Command::new("docker");
+        let _stop = Running::start("docker stop", stop.args(["stop", "--time", "600", &web.name]));
+        agent.wait_for_removal(&id);
+        assert_eq!(web.tell(&["inspect", "-f", "{{.State.Running}}"]), "true");
+        web.tell(&["kill"]);
+    }
 }

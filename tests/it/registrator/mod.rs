@@ -4,15 +4,14 @@
 mod agent;
 mod churn;
 mod command_line;
-mod containers;
 mod draining;
 pub(crate) mod engine;
 mod key_stores;
 mod podman;
 mod proxy;
 mod scenarios;
-mod skydns;
 mod stories;
+mod system;
 
 use std::process::Stdio;
 

@@ -144,13 +144,17 @@ fn run_lifecycle(machine: &mut dyn Machine) {
 }
 
 #[test]
-fn container_lifecycle_with_the_real_engine() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let engine = Arc::new(runtime.block_on(DockerEngine::connect(None)).unwrap());
-    run_lifecycle(&mut RealMachine { engine, container: None });
-}
-
-#[test]
 fn container_lifecycle_with_the_in_memory_engine() {
     run_lifecycle(&mut TwinMachine::default());
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn container_lifecycle_with_the_real_engine() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let engine = Arc::new(runtime.block_on(DockerEngine::connect(None)).unwrap());
+        run_lifecycle(&mut RealMachine { engine, container: None });
+    }
 }

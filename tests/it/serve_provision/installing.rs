@@ -339,23 +339,6 @@ fn install_image_with(machine: &Machine, image: &str, programs: Option<&Path>) -
     result.map(|()| stderr.clone()).map_err(|()| stderr)
 }
 
-#[test]
-fn binary_from_image_is_updated_and_kept_if_image_is_unavailable() {
-    let machine = Machine::new();
-    let image = Image::new();
-    let (first, second) = (bytes(11, 30_000), bytes(12, 30_000));
-    for content in [&first, &second] {
-        image.put(content);
-        install_image(&machine, &image.0).unwrap();
-        machine.assert_installed(content);
-    }
-    // Neither the registry nor the image exists.
-    let stderr = install_image(&machine, "127.0.0.1:1/none:1").unwrap();
-    assert!(stderr.contains("cannot fetch the binary (try 1): retrying in 1 s"), "{stderr}");
-    assert!(stderr.contains("cannot fetch the binary after 5 tries: keeping the existing one"), "{stderr}");
-    machine.assert_installed(&second);
-}
-
 /// Creates a mock `docker` whose first `fails` copies write half of the binary and then fail.
 fn docker_that_fails(fails: u32) -> tempfile::TempDir {
     use std::os::unix::fs::PermissionsExt as _;
@@ -399,4 +382,28 @@ fn install_by_hand(machine: &Machine, content: &[u8]) {
     use std::os::unix::fs::PermissionsExt as _;
     write_atomic(&machine.program(), content, MODE_PUBLIC).unwrap();
     fs::set_permissions(machine.program(), fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn binary_from_image_is_updated_and_kept_if_image_is_unavailable() {
+        let machine = Machine::new();
+        let image = Image::new();
+        let (first, second) = (bytes(11, 30_000), bytes(12, 30_000));
+        for content in [&first, &second] {
+            image.put(content);
+            install_image(&machine, &image.0).unwrap();
+            machine.assert_installed(content);
+        }
+        // Neither the registry nor the image exists.
+        let stderr = install_image(&machine, "127.0.0.1:1/none:1").unwrap();
+        assert!(stderr.contains("cannot fetch the binary (try 1): retrying in 1 s"), "{stderr}");
+        assert!(
+            stderr.contains("cannot fetch the binary after 5 tries: keeping the existing one"),
+            "{stderr}"
+        );
+        machine.assert_installed(&second);
+    }
 }

@@ -113,46 +113,6 @@ fn bytes(seed: u64, count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn every_listed_path_serves_valid_content() {
-    let program = bytes(1, 300_000);
-    let server = Server::start(&program, &[]);
-    let index = server.get("/");
-    let listed: Vec<&str> =
-        index.lines().skip_while(|line| *line != "All paths:").skip(1).map(str::trim).collect();
-    assert!(listed.len() >= 12, "{index}");
-    for path in &listed {
-        assert!(server.curl(path, &["-f", "-o", "/dev/null"]).status.success(), "{path}");
-    }
-    let digest = sha512(&program);
-    assert_eq!(server.get("/corediscover.sha512"), format!("{digest}  corediscover\n"));
-
-    // The download command on the index page works as printed.
-    let machine = tempfile::tempdir().unwrap();
-    let line = index.lines().find(|line| line.contains("sha512sum -c")).unwrap();
-    let output = bare_command("sh").args(["-c", line]).current_dir(machine.path()).output().unwrap();
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(fs::read(machine.path().join("corediscover")).unwrap(), program);
-
-    // cloud-init's own code fetches the data, and its schema accepts it.
-    let seed = format!("{}cloud-init/", server.url);
-    assert!(index.contains(&format!("ds=nocloud;s={seed}\n")), "{index}");
-    let user_data = machine.path().join("user-data");
-    let output =
-        bare_command("/usr/bin/python3").args(["-c", NOCLOUD, &seed]).arg(&user_data).output().unwrap();
-    assert!(output.status.success(), "cloud-init: {}", String::from_utf8_lossy(&output.stderr));
-    let text = fs::read_to_string(&user_data).unwrap();
-    assert!(text.contains(&format!("\"{}corediscover/{digest}\"", server.url)), "{text}");
-
-    let config = machine.path().join("config.ign");
-    write_atomic(&config, server.get("/ignition").as_bytes(), MODE_PUBLIC).unwrap();
-    let output = bare_command("ignition-validate").arg(&config).output();
-    let output = output.expect("cannot run ignition-validate (Debian package ignition)");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    assert!(server.get("/cloud-config").starts_with("#cloud-config\n"));
-    assert!(server.get("/butane").contains(&format!("sha512-{digest}")));
-}
-
-#[test]
 fn the_binary_supports_range_requests() {
     let program = bytes(2, 100_000);
     let server = Server::start(&program, &[]);
@@ -277,5 +237,49 @@ fn rejects_invalid_settings_at_startup() {
         let stderr = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(code), "{words:?}: {stderr}");
         assert!(output.stdout.is_empty() && stderr.contains(part), "{words:?}: {stderr}");
+    }
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn every_listed_path_serves_valid_content() {
+        let program = bytes(1, 300_000);
+        let server = Server::start(&program, &[]);
+        let index = server.get("/");
+        let listed: Vec<&str> =
+            index.lines().skip_while(|line| *line != "All paths:").skip(1).map(str::trim).collect();
+        assert!(listed.len() >= 12, "{index}");
+        for path in &listed {
+            assert!(server.curl(path, &["-f", "-o", "/dev/null"]).status.success(), "{path}");
+        }
+        let digest = sha512(&program);
+        assert_eq!(server.get("/corediscover.sha512"), format!("{digest}  corediscover\n"));
+
+        // The download command on the index page works as printed.
+        let machine = tempfile::tempdir().unwrap();
+        let line = index.lines().find(|line| line.contains("sha512sum -c")).unwrap();
+        let output = bare_command("sh").args(["-c", line]).current_dir(machine.path()).output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        assert_eq!(fs::read(machine.path().join("corediscover")).unwrap(), program);
+
+        // cloud-init's own code fetches the data, and its schema accepts it.
+        let seed = format!("{}cloud-init/", server.url);
+        assert!(index.contains(&format!("ds=nocloud;s={seed}\n")), "{index}");
+        let user_data = machine.path().join("user-data");
+        let output =
+            bare_command("/usr/bin/python3").args(["-c", NOCLOUD, &seed]).arg(&user_data).output().unwrap();
+        assert!(output.status.success(), "cloud-init: {}", String::from_utf8_lossy(&output.stderr));
+        let text = fs::read_to_string(&user_data).unwrap();
+        assert!(text.contains(&format!("\"{}corediscover/{digest}\"", server.url)), "{text}");
+
+        let config = machine.path().join("config.ign");
+        write_atomic(&config, server.get("/ignition").as_bytes(), MODE_PUBLIC).unwrap();
+        let output = bare_command("ignition-validate").arg(&config).output();
+        let output = output.expect("cannot run ignition-validate (Debian package ignition)");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+        assert!(server.get("/cloud-config").starts_with("#cloud-config\n"));
+        assert!(server.get("/butane").contains(&format!("sha512-{digest}")));
     }
 }

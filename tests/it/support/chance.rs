@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The seed of `make test`. It is not 1, because some tests also run with that seed.
+/// The seed outside `make soak`. It is not 1, because some tests also run with that seed.
 const FIXED_SEED: u64 = 2;
 
 /// A new seed under `make soak`, and otherwise a fixed one. The environment variable `COREDISCOVER_SEED` overrides both.

@@ -17,6 +17,7 @@ pub(crate) struct Etc(tempfile::TempDir);
 
 impl Etc {
     pub(crate) fn new() -> Self {
+        super::assert_system_test("a mount namespace");
         let etc = Self(tempfile::tempdir().unwrap());
         fs::create_dir(etc.0.path().join("resolve")).unwrap();
         etc.write("nsswitch.conf", NSSWITCH);

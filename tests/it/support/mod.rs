@@ -31,11 +31,21 @@ pub(crate) fn built() -> PathBuf {
     PathBuf::from(env!("CARGO_BIN_EXE_corediscover"))
 }
 
-/// The binary under test. Under `make test-it` this is the release binary.
+/// The binary under test. Under `make test-it` and `make test-system` this is the release binary.
 pub(crate) fn binary() -> PathBuf {
     tell_failures_at_once();
     let given = std::env::var_os("COREDISCOVER_PROGRAM");
     given.map_or_else(built, PathBuf::from)
+}
+
+/// Fails unless the current test is in a module named `system`. Without this check, a misplaced test would pass for
+/// root, and fail `make test` for everyone else. The test harness names each thread after its test.
+#[track_caller]
+pub(crate) fn assert_system_test(need: &str) {
+    let thread = std::thread::current();
+    if let Some(test) = thread.name().filter(|name| name.contains("::")) {
+        assert!(test.contains("system::"), "{test} needs {need}, so move it into a module named `system`");
+    }
 }
 
 /// A command of the binary under test, with an environment that only has PATH.

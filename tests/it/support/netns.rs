@@ -39,6 +39,7 @@ impl Network {
 
     /// `address` gives each machine its address and the length of the network's prefix.
     fn with(machines: usize, seed: u64, address: fn(usize) -> (IpAddr, u8)) -> Self {
+        super::assert_system_test("network namespaces");
         assert!(
             nix::unistd::geteuid().is_root(),
             "this test creates network namespaces: run the tests as root"
@@ -164,7 +165,7 @@ impl Drop for Inside {
 
 static TURN: RwLock<()> = RwLock::new(());
 
-/// Takes the exclusive lock for tests that measure time or generate load. Keep the guard until the test ends.
+/// Takes the exclusive lock for tests that generate load, or that load would disturb. Keep the guard until the test ends.
 pub(crate) fn turn() -> RwLockWriteGuard<'static, ()> {
     TURN.write().unwrap_or_else(PoisonError::into_inner)
 }

@@ -90,16 +90,20 @@ fn other_signals_reach_the_child() {
     }
 }
 
-#[test]
-fn process_1_reaps_orphans_and_keeps_the_exit_codes_of_its_commands() {
-    let fixture = Fixture::without_agent();
-    fixture.write("in.ctmpl", r#"{{ plugin "echo" "a" }}"#);
-    // A zombie stays in `/proc` until it is reaped.
-    let script = "for pid in $(for n in 1 2 3; do sleep 0.05 & echo $!; done); do \
+mod system {
+    use super::*;
+
+    #[test]
+    fn process_1_reaps_orphans_and_keeps_the_exit_codes_of_its_commands() {
+        let fixture = Fixture::without_agent();
+        fixture.write("in.ctmpl", r#"{{ plugin "echo" "a" }}"#);
+        // A zombie stays in `/proc` until it is reaped.
+        let script = "for pid in $(for n in 1 2 3; do sleep 0.05 & echo $!; done); do \
                   while [ -e /proc/$pid ]; do sleep 0.02; done; done; exit 7";
-    let mut command = bare_command("unshare");
-    command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]).arg(binary());
-    command.args(["template", "-once", "-template", "in.ctmpl:out:true", "-exec", script]);
-    let mut running = Running::start("unshare", command.current_dir(fixture.path("")));
-    assert_eq!(running.exit_code(TIMEOUT), Some(7));
+        let mut command = bare_command("unshare");
+        command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]).arg(binary());
+        command.args(["template", "-once", "-template", "in.ctmpl:out:true", "-exec", script]);
+        let mut running = Running::start("unshare", command.current_dir(fixture.path("")));
+        assert_eq!(running.exit_code(TIMEOUT), Some(7));
+    }
 }

@@ -5,9 +5,9 @@ mod child;
 mod command_line;
 mod files;
 mod following;
-mod links;
 mod manual;
 mod queries;
+mod system;
 mod vault;
 
 use std::fs::{self, File};

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::Write as _;
 use std::process::Stdio;
 
-use super::hostname;
-use crate::judges::conda_program;
+use crate::registrator::hostname;
 use crate::support::docker::Container;
 use crate::support::etcd::Etcd;
 use crate::support::{Running, TIMEOUT, bare_command, corediscover, eventually};
+use crate::system::judges::conda_program;
 
 /// The port of `CoreDNS`, on etcd's loopback address.
 const DNS_PORT: &str = "8653";

@@ -1,6 +1,6 @@
 //! The image takes the place of the images of Consul, Registrator and consul-template in a Compose file.
 
-use crate::image::{dig, image};
+use super::image::{dig, image};
 use crate::migrate::write;
 use crate::support::docker::{docker, unique_name};
 use crate::support::machine::request;

@@ -1,4 +1,4 @@
-//! Tests that a machine that is starved of CPU time is not declared dead.
+//! Tests that a cluster recovers after machines were starved of CPU time. A soak run also forbids declaring them dead.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use super::tell;
 use crate::support::chance::{Chance, fresh_seed};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, deaths, formed};
-use crate::support::netns::turn;
+use crate::support::netns::beside;
 use crate::support::soak::is_on;
 
 /// Duration of a short run and of a soak run. Each kind of starvation gets half of it.
@@ -23,8 +23,8 @@ const RUN: (Duration, Duration) = (Duration::from_millis(20), Duration::from_mil
 const QUOTA: (u32, u32) = (4_000, 100_000);
 
 #[test]
-fn cpu_starved_machine_is_not_declared_dead() {
-    let _turn = turn();
+fn cluster_recovers_from_cpu_starvation_and_still_detects_a_dead_machine() {
+    let _beside = beside();
     let watched = if is_on() { WATCHED_LONG } else { WATCHED_SHORT };
     let mut chance = Chance::new(fresh_seed());
     let first = Machine::agent("m0", &["-server", "-bootstrap-expect", "3"]).started();

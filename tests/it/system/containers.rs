@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::image::{dig, image, members, start};
+use super::image::{dig, image, members, start};
 use crate::support::docker::{Container, IMAGE, docker, unique_name};
 use crate::support::etcd::Etcd;
 use crate::support::machine::{Machine, TIMEOUT, formed, request};

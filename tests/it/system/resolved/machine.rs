@@ -49,7 +49,7 @@ impl Machine {
         std::fs::create_dir(&root).unwrap();
         let log = File::create(dir.path().join("log")).unwrap();
         let group = unique_name("machine");
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/resolved/machine.sh");
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/system/resolved/machine.sh");
         let mut command = bare_command("unshare");
         command
             .args(["-m", "-n", "-p", "-u", "-i", "-f", "--kill-child", "sh"])

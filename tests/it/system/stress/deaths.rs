@@ -10,12 +10,12 @@ use crate::support::chance::{Chance, fresh_seed};
 use crate::support::client::Client;
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, formed};
-use crate::support::netns::{Network, turn};
+use crate::support::netns::{Network, beside};
 use crate::support::resolver::Resolver;
 use crate::support::soak::is_on;
 
-/// Number of kills in a short run and in a soak run.
-const KILLS_SHORT: usize = 8;
+/// Number of kills in a short run and in a soak run. A short run needs no statistics, and has two kills of each kind.
+const KILLS_SHORT: usize = 4;
 const KILLS_LONG: usize = 100;
 /// Time within which a killed machine must disappear from DNS on all others.
 const OUT_OF_DNS: Duration = Duration::from_secs(3);
@@ -119,8 +119,8 @@ fn out_of_dns(cluster: &Cluster, dead: &[usize], began: Instant) -> Duration {
 }
 
 #[test]
-fn a_killed_machine_disappears_from_dns_within_three_seconds() {
-    let _turn = turn();
+fn a_killed_machine_disappears_from_dns_on_every_agent() {
+    let _beside = beside();
     let seed = fresh_seed();
     let mut chance = Chance::new(seed);
     let mut cluster = Cluster::formed(3, 2, chance.next());
@@ -143,10 +143,10 @@ fn a_killed_machine_disappears_from_dns_within_three_seconds() {
 
 #[test]
 fn a_killed_machine_disappears_from_dns_without_a_quorum() {
-    let _turn = turn();
+    let _beside = beside();
     let mut cluster = Cluster::formed(3, 2, fresh_seed());
     let (clock, mut times) = (FairClock::start(), Vec::new());
-    for round in 0..kills() / 4 {
+    for round in 0..(kills() / 4).max(2) {
         // Autopilot cannot replace a server without a quorum, so machines 0 to 2 remain the servers.
         cluster.power_off(0);
         cluster.power_off(1);
@@ -187,8 +187,8 @@ fn next_write(cluster: &Cluster, dead: usize, began: Instant) -> Duration {
 }
 
 #[test]
-fn writes_resume_within_1200_milliseconds_of_killing_the_leader() {
-    let _turn = turn();
+fn writes_resume_after_the_leader_is_killed() {
+    let _beside = beside();
     let seed = fresh_seed();
     let mut cluster = Cluster::formed(3, 0, seed);
     let (clock, mut times) = (FairClock::start(), Vec::new());

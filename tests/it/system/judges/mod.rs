@@ -15,7 +15,7 @@ mod vault_templates;
 
 use std::path::Path;
 
-/// The path of a program from conda-forge. Tests that call this are marked `#[ignore]`, so that `make test` needs no micromamba.
+/// The path of a program from conda-forge. Tests that call this are marked `#[ignore]`, so that CI needs no micromamba.
 pub(crate) fn conda_program(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/clients/bin").join(name);
     assert!(

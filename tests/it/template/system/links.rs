@@ -3,7 +3,7 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 
-use super::Fixture;
+use crate::template::Fixture;
 
 const USER: u32 = 4321;
 

@@ -14,7 +14,7 @@ const AGENTS: usize = 50;
 const JOINED: Duration = Duration::from_secs(10);
 
 #[test]
-fn fifty_agents_join_within_ten_seconds() {
+fn fifty_agents_that_start_together_all_join() {
     let _turn = turn();
     let (began, clock) = (Instant::now(), FairClock::start());
     let first = Machine::agent("m00", &["-server", "-bootstrap"]).started();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{
+use crate::datacenters::{
     ENCRYPT, assert_contains, await_dns, await_route, register_web, response_code, run, send, until,
 };
 use crate::manual::lines;

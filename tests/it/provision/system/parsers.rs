@@ -6,7 +6,6 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 use corediscover::model::architecture::Architecture;
 use corediscover::model::provision::Spec;
 use corediscover::model::provision::binary::Binary;
@@ -22,12 +21,11 @@ use corediscover::model::provision::vagrant::{Machines, vagrant};
 use corediscover::model::resolved::KEEP_SERVERS;
 use serde_json::{Value, json};
 
-use super::{SHELLS, shell_commands, specs, succeeded};
+use crate::provision::tools::{PYTHON, put, run};
+use crate::provision::{SHELLS, shell_commands, specs, succeeded};
 use crate::support::binary;
 use crate::support::ignition::apply;
 
-/// Only Debian's own Python can import the modules of Debian's cloud-init.
-pub(super) const PYTHON: &str = "/usr/bin/python3";
 /// Equivalent of `cloud-init schema` that validates many files in one process. Warnings count as failures.
 const CLOUD_INIT_SCHEMA: &str = "import sys
 from cloudinit.config.schema import get_schema, validate_cloudconfig_file
@@ -36,25 +34,11 @@ for path in sys.argv[1:]:
     validate_cloudconfig_file(path, schema)
 ";
 
-/// Runs a program from a Debian package; `package` is named in the error if it is missing.
-#[track_caller]
-pub(super) fn run(command: &mut Command, package: &str) -> Output {
-    let name = command.get_program().to_string_lossy().into_owned();
-    command.output().unwrap_or_else(|error| panic!("cannot run {name} (Debian package {package}): {error}"))
-}
-
 /// Checks that the program succeeded without output on stderr.
 #[track_caller]
 fn assert_quiet_success(output: Output, about: &str) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && stderr.is_empty(), "{about}: {:?}\n{stderr}", output.status);
-}
-
-pub(super) fn put(dir: &Path, name: &str, text: &str) -> std::path::PathBuf {
-    let path = dir.join(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    write_atomic(&path, text.as_bytes(), MODE_PUBLIC).unwrap();
-    path
 }
 
 #[test]

@@ -6,9 +6,9 @@ use corediscover::model::acl::Secret;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::agent::Agent;
-use super::proxy::SocketProxy;
-use super::{hostname, registrator, registrator_with};
+use crate::registrator::agent::Agent;
+use crate::registrator::proxy::SocketProxy;
+use crate::registrator::{hostname, registrator, registrator_with};
 use crate::support::docker::{Container, IMAGE_NAME, docker, unique_name};
 use crate::support::{Running, TIMEOUT, corediscover, eventually};
 

@@ -1,8 +1,8 @@
 //! Tests failure detection under load: dead machines are detected in time, and slow machines are not declared
 //! dead.
 //!
-//! By default each test is short and checks only the outcome. `make soak` runs longer versions that also
-//! enforce the time limits. Their results are in docs/guarantees.md.
+//! By default each test is short, and checks only the outcome in its name. `make soak` runs longer versions, one
+//! at a time, that also enforce the time limits. Their results are in docs/guarantees.md.
 
 mod crowd;
 mod deaths;

@@ -1,0 +1,3 @@
+//! The datacenters' tests that need network namespaces.
+
+mod partitions;

@@ -1,0 +1,3 @@
+//! The tests that need cloud-init, Ignition, Vagrant or Compose.
+
+mod parsers;

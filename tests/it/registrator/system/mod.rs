@@ -1,0 +1,4 @@
+//! The registrator's tests that need a real Docker engine.
+
+mod containers;
+mod skydns;

@@ -1,0 +1,18 @@
+//! The features whose tests all need root, Docker, a browser or the static binary. Other features keep such tests in
+//! their own module named `system`.
+
+mod acl_audit;
+mod address;
+mod containers;
+mod doctor_security;
+mod faults;
+mod fleet;
+mod host_names;
+mod image;
+mod image_compose;
+pub(crate) mod judges;
+mod linearizability;
+mod odd_dns_servers;
+mod resolved;
+mod stress;
+mod ui;

@@ -1,0 +1,3 @@
+//! The templates' tests that need root.
+
+mod links;
