@@ -1,7 +1,7 @@
 //! The command-line interface, with one module per command. All output goes through `output.rs`.
 //!
-//! Exit codes: 0 success, 1 failure, 2 usage error. [`as_consul`] defines the codes used when the binary is
-//! invoked as `consul`. Consul's flags work with one dash or two ([`arguments`]).
+//! Exit codes: 0 success, 1 failure, 2 usage error. `as_consul.rs` defines the codes used when the binary is
+//! invoked as `consul`. Consul's flags work with one dash or two (`arguments.rs`).
 
 mod acl;
 mod address;

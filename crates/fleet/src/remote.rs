@@ -118,7 +118,7 @@ impl Connection {
         self.run_within(words, input, None)
     }
 
-    /// Like [`Connection::run`], for a read-only command. Uses the timeout [`Connection::patience`].
+    /// Like [`Connection::run`], for a read-only command. Uses the timeout `Connection::patience`.
     ///
     /// # Errors
     /// If the connection is lost, the output is too long or the command times out.

@@ -49,7 +49,7 @@ impl dyn Platform {
         spawn_blocking(work).await.context("a blocking task failed")
     }
 
-    /// As [`Self::blocking`], for async work that contains blocking steps.
+    /// Like `blocking`, for async work that contains blocking steps.
     ///
     /// # Errors
     /// If the work panicked.

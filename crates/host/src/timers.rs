@@ -1,6 +1,6 @@
 //! Aligns timer deadlines so that each timer wakes the process only once.
 //!
-//! Tokio groups timers that are more than [`COARSE`] away into buckets, at multiples of `COARSE` since the
+//! Tokio groups timers that are more than `COARSE` away into buckets, at multiples of `COARSE` since the
 //! start of its runtime. It wakes up twice for such a timer: at the last multiple before the deadline, to
 //! move the timer to a finer bucket, and at the deadline. On an idle server these wake-ups would be most of
 //! the work. So inexact delays are rounded to such a multiple, and periodic work runs on shared ticks.
@@ -21,7 +21,7 @@ pub fn begin() {
     *START.lock() = Some(Instant::now());
 }
 
-/// The deadline for a delay that starts now and may be shortened by up to [`COARSE`].
+/// The deadline for a delay that starts now and may be shortened by up to `COARSE`.
 pub fn end_about(pause: Duration) -> Instant {
     let now = Instant::now();
     START.lock().map_or(now + pause, |start| end_before(start, now, pause))
@@ -37,7 +37,7 @@ fn multiple_before(start: Instant, time: Instant, period: Duration) -> Instant {
     time - u64::try_from(surplus).map_or(Duration::ZERO, Duration::from_nanos)
 }
 
-/// The next multiple of `period`, which must be [`COARSE`] times a power of two so that all periodic work
+/// The next multiple of `period`, which must be `COARSE` times a power of two so that all periodic work
 /// coincides.
 pub fn next_tick(period: Duration) -> Instant {
     last_tick(period).unwrap_or_else(Instant::now) + period

@@ -300,7 +300,7 @@ fn prepare_containers(wanted: Containers, changes: &mut Changes) -> anyhow::Resu
 }
 
 /// Checks that the resolver answers before Docker is configured to use it; otherwise containers could not resolve any
-/// name. [`firewall`] checks whether containers can reach it.
+/// name. [`firewall()`] checks whether containers can reach it.
 fn must_answer_containers() -> anyhow::Result<()> {
     probe::ask((LINK_ADDRESS, 53).into(), "localhost")
         .with_context(|| format!("the resolver does not answer at {LINK_ADDRESS}:53, on {LINK}"))

@@ -25,6 +25,7 @@ const HTTP_PORT: u16 = 8500;
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// Machines as [user@]host[:port]; an alternative to --machines or --vagrant.
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
     /// Spec file with the new settings. Settings that it omits are left unchanged.

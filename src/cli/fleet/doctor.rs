@@ -12,6 +12,7 @@ use crate::model::fleet::examination::{duplicates, has_error, text, together};
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// Machines as [user@]host[:port]. An alternative to --machines or --vagrant.
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
     /// Print the findings as a JSON array.

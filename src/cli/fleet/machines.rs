@@ -39,6 +39,7 @@ pub(super) struct MachineArgs {
     /// Comma-separated machines as [user@]host[:port], where a host may be an alias from your SSH
     /// configuration. Alternatively, a file with one machine per line, optionally followed by metadata for
     /// `MachineMetadata=`, such as `role=web,disk=ssd`.
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(long, value_name = "HOSTS|FILE", global = true, env = MACHINES_VARIABLE)]
     machines: Option<String>,
     /// Use the machines of the Vagrantfile in the current directory.

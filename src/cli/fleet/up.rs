@@ -48,6 +48,7 @@ const UNCHANGED: &str = "nothing to change";
 pub(super) struct Args {
     /// Machines as [user@]host[:port]; the first ones become servers. An alternative to --machines or
     /// --vagrant.
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
     /// Number of servers that form the cluster [default: 3, or 1 if there are fewer than three machines].

@@ -16,7 +16,7 @@ use corediscover_model::election::INCARNATION_FILE;
 use super::Settings;
 use super::fragment::Protection;
 
-/// File in the data directory that contains [`REQUIRED`] or [`IGNORED`].
+/// File in the data directory that contains `REQUIRED` or `IGNORED`.
 pub const PROTECTION_FILE: &str = "protection";
 /// Security keys are enforced.
 const REQUIRED: &str = "required\n";

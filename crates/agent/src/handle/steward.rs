@@ -92,7 +92,7 @@ pub enum OrderReply {
     Done,
     /// Reply to [`Order::Report`].
     Report(Box<Report>),
-    /// Reply to [`Order::MembershipStatus`].
+    /// Reply to [`Order::Standing`].
     Standing(MembershipStatus),
     /// Reply to [`Order::Depart`]: whether a replacement was found, so that the server should wait for it.
     Departing(bool),

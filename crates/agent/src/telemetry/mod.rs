@@ -1,6 +1,6 @@
 //! The agent's metrics, under the names that Consul dashboards expect.
 //!
-//! Counters and timers are defined in [`counted`] and updated lock-free where events occur. All other values
+//! Counters and timers are defined in `counted.rs` and updated lock-free where events occur. All other values
 //! are computed on demand. Names have the prefix `consul.`, and use underscores in the Prometheus format.
 
 mod counted;

@@ -19,7 +19,7 @@ const PROTOCOL: &str = "corediscover-rpc";
 /// The TLS configuration for an agent's outgoing connections.
 ///
 /// # Errors
-/// As [`super::client`].
+/// As [`super::client()`].
 pub fn connecting(trust: Trust, identity: Option<Identity>) -> anyhow::Result<Arc<ClientConfig>> {
     let mut config = client_speaking(&[&TLS13], trust, identity)?;
     config.alpn_protocols = vec![PROTOCOL.as_bytes().to_vec()];
@@ -31,7 +31,7 @@ pub fn connecting(trust: Trust, identity: Option<Identity>) -> anyhow::Result<Ar
 /// certificate signed by one of them.
 ///
 /// # Errors
-/// As [`super::server`].
+/// As [`super::server()`].
 pub fn listening(identity: Identity, authorities: Option<Authorities>) -> anyhow::Result<Arc<ServerConfig>> {
     listening_with(identity, authorities, None)
 }

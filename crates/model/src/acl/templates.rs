@@ -15,7 +15,7 @@ pub struct Template {
     pub name: &'static str,
     /// A description for users.
     pub description: &'static str,
-    /// The rules, which may contain the [`NAME`] placeholder.
+    /// The rules, which may contain the placeholder `{{.Name}}`.
     pub text: &'static str,
 }
 

@@ -38,7 +38,7 @@ pub fn bytes<S: Serializer>(value: &[u8], serializer: S) -> std::result::Result<
     serializer.serialize_str(&STANDARD.encode(value))
 }
 
-/// Appends a byte slice in the format of [`bytes`], without an intermediate string.
+/// Appends a byte slice in the format of [`bytes()`], without an intermediate string.
 pub(super) fn append_bytes(out: &mut Vec<u8>, value: &[u8]) {
     if value.is_empty() {
         out.extend_from_slice(b"null");

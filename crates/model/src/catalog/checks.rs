@@ -8,7 +8,7 @@ use super::SharedTags;
 use super::query::changed_keys;
 use super::rows::{Check, Service, Status};
 
-/// A node's checks. Only [`CheckRows::insert`] and [`CheckRows::remove`] change the maps.
+/// A node's checks. Only `insert` and `remove` change the maps.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CheckRows {
     by_id: OrdMap<Arc<str>, Arc<Check>>,

@@ -86,7 +86,7 @@ impl Command {
     /// The protocol version that an agent must support to apply the command.
     pub fn protocol(&self) -> u32 {
         // Rust 1.95 miscompiles the recursive form, `inner.protocol().max(CONSTANT)`: optimised callers assume that
-        // every result is at least that constant. `make test-upgrade` detects this.
+        // every result is at least that constant. CONTRIBUTING.md describes the bug.
         let (mut command, mut lowest) = (self, protocol::FIRST);
         while let Self::Authorized(_, inner) = command {
             (command, lowest) = (inner, AclRevisions::PROTOCOL);

@@ -81,7 +81,7 @@ pub enum ServerRows {
         /// Whether unreadable keys were filtered out.
         hides: bool,
     },
-    /// Response to [`ServerQuery::ResolveToken`]; `None` if no valid token has the secret.
+    /// Response to [`ServerQuery::WhoIs`]; `None` if no valid token has the secret.
     Identity(Option<Box<Identity>>),
     /// Response to [`ServerQuery::Acl`].
     Acl(Vec<AclRow>),

@@ -13,7 +13,7 @@ use super::roster::Roster;
 pub const PROTOCOL_VERSION: u8 = 1;
 /// Longest datagram in bytes: fits unfragmented into Ethernet's 1,500 with IPv6 headers and a tunnel around it.
 pub const DATAGRAM_BYTES_MAX: usize = 1400;
-/// Longest frame in bytes: [`MEMBERS_MAX`] members with the longest tags.
+/// Longest frame in bytes: `MEMBERS_MAX` members with the longest tags.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Typical size of a member's entry in a frame.
 const ENTRY_BYTES_USUAL: usize = 256;

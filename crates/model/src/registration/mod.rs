@@ -13,7 +13,7 @@
 //!   ([`Compat::network_address`] restores the container's address with the host's port);
 //! * `check_*` keys are not added to the metadata.
 //!
-//! systemd units are treated as containers on the host network ([`unit`]).
+//! systemd units are treated as containers on the host network ([`mod@unit`]).
 
 pub mod address;
 pub mod check_keys;

@@ -17,7 +17,7 @@ use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 
 /// Maximum size of a spec file in bytes. Valid files are far smaller.
 pub const SPEC_FILE_BYTES_MAX: usize = 64 << 10;
-/// All keys, in the order in which [`print`] writes them.
+/// All keys, in the order in which [`print()`] writes them.
 const NAMES: [&str; 26] = [
     "servers",
     "etcd",

@@ -16,6 +16,7 @@ use crate::model::fleet::securing::{Goal, Member, Step, plan, unlisted};
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// All members of the cluster, as [user@]host[:port]; an alternative to --machines or --vagrant.
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
     /// How long to watch for requests that default deny would refuse.

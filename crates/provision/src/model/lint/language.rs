@@ -16,7 +16,7 @@ pub enum Language {
     Butane,
     /// A unit file.
     Unit,
-    /// A drop-in, which extends a unit. It needs no [Install] section.
+    /// A drop-in, which extends a unit. It needs no `[Install]` section.
     DropIn,
     /// A script. coreos-cloudinit and cloud-init both run it unchanged.
     Script,
