@@ -94,6 +94,8 @@ release-check:
 	@$(MAKE) --no-print-directory --keep-going test-system test-matrix PROFILE=dist SYSTEM_TESTS=
 
 TEST := cargo test --locked --no-fail-fast
+# A filter in ARGS replaces the default filter, because a test runs if it matches any filter.
+select = $(if $(filter-out -%,$(ARGS)),,$(1)) $(ARGS)
 # Runs tests as root, against the static release binary.
 PROGRAM_TEST := COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(TEST) \
   $(if $(SUDO),--config "target.$(TRIPLE).runner='$(CURDIR)/tests/as-root'")
@@ -106,7 +108,7 @@ test-unit: quick-tools
 
 # Runs each simulation with a few seeds. `make simulate` runs fifty times as many.
 test-simulations: build-tools
-	$(TEST) --lib -- $(SIMULATIONS) $(ARGS)
+	$(TEST) --lib -- $(call select,$(SIMULATIONS))
 
 # py-consul's own tests run against our agents. pip verifies the download against the hash in requirements.txt.
 PY_CONSUL := target/py-consul/PKG-INFO
@@ -138,8 +140,8 @@ test-it: test-tools image $(PY_CONSUL)
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(ARGS)
 
 # Runs the tests that test-it-quick leaves out.
-test-it-system:
-	@$(MAKE) --no-print-directory test-it ARGS='$(SYSTEM_TESTS) $(ARGS)'
+test-it-system: test-tools image $(PY_CONSUL)
+	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(SYSTEM_TESTS))
 
 # Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
 test-cluster: test-tools deb node-image
@@ -194,7 +196,8 @@ $(OLD_PROGRAM): | build-tools
 	  echo 'hint: run `git fetch --unshallow`, or set OLD to the binary of that release' >&2; exit 1; }
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
 	  git archive --output="$$source/source.tar" $(LAST_RELEASE) && cd "$$source" && tar -xf source.tar && \
-	  CARGO_BUILD_BUILD_DIR="$$source/target" CARGO_INCREMENTAL=0 cargo build --locked --bin corediscover --target-dir target && \
+	  CARGO_BUILD_BUILD_DIR="$$source/target" CARGO_INCREMENTAL=0 \
+	  cargo build --locked --ignore-rust-version --bin corediscover --target-dir target && \
 	  install -D target/debug/corediscover '$(abspath $@).new'
 	mv '$@.new' '$@'
 
@@ -295,12 +298,13 @@ deb: release
 	units/debian/build $(RELEASE) $(DEB_DIR) $(ARCH)
 
 # Writes the files of a release page to DIST, for both architectures unless ARCH selects one. target/dist belongs to
-# the Cargo profile of that name. The directory is replaced only once all files are complete.
+# the Cargo profile of that name. The directory is replaced only once all files are complete. PROFILE is ignored,
+# because only builds of the profile `dist` check the compiler.
 override DIST := target/release-page
 dist:
 	rm -rf $(DIST).new
 	for arch in $(if $(filter file,$(ARCH_ORIGIN)),$(ARCHITECTURES),$(ARCH)); do \
-	  $(MAKE) --no-print-directory dist-files ARCH=$$arch || exit; done
+	  $(MAKE) --no-print-directory dist-files ARCH=$$arch PROFILE=dist || exit; done
 	cd $(DIST).new && sha256sum -- * >SHA256SUMS
 	rm -rf $(DIST) && mv $(DIST).new $(DIST)
 	@ls -l $(DIST)
