@@ -42,7 +42,7 @@ EMULATOR = /usr/bin/qemu-$(ARCH)*:$(or $(shell apt-cache pkgnames qemu-user-stat
 # The packages of `make test`. Both Debian and Ubuntu must have them.
 QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:haproxy curl:curl openssl:openssl faketime:faketime \
   systemd-analyze:systemd bash:bash dash:dash busybox:busybox-static ssh-keygen:openssh-client script:bsdutils groff:groff-base \
-  git:git hostname:hostname
+  git:git hostname:hostname /bin/kill:procps
 SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
   sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon prometheus:prometheus chromium:chromium /usr/sbin/collectd:collectd-core \
