@@ -4,8 +4,8 @@ pub(crate) mod consul;
 mod copy;
 mod data_directory;
 mod follow;
-mod live;
 mod snapshot;
+mod system;
 
 use std::fs::File;
 use std::path::Path;
