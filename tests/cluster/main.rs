@@ -7,6 +7,7 @@
 mod acls;
 mod by_ignition;
 mod by_manual;
+mod by_vagrant;
 #[allow(dead_code, reason = "only `soak` uses it here")]
 #[path = "../it/support/chance.rs"]
 mod chance;
@@ -31,5 +32,4 @@ mod shell;
 #[path = "../it/support/soak.rs"]
 mod soak;
 mod story;
-mod vagrant;
 mod wait;
