@@ -23,7 +23,9 @@ fn on_x86_64(machine: Machine) -> Machine {
 }
 
 fn is_emulated(machine: &Machine) -> bool {
-    std::fs::read_link(format!("/proc/{}/exe", machine.id())).unwrap().ends_with("qemu-aarch64-static")
+    // Since Debian 13, `qemu-aarch64-static` is a symbolic link to `qemu-aarch64`.
+    let program = std::fs::read_link(format!("/proc/{}/exe", machine.id())).unwrap();
+    program.ends_with("qemu-aarch64-static") || program.ends_with("qemu-aarch64")
 }
 
 /// Writes a KV entry and registers a service through each machine, and waits until all machines serve them.

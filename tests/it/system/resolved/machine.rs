@@ -228,7 +228,7 @@ impl QueryLog {
 fn packages() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("resolved-packages");
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(PACKAGES.join("+"));
         if !dir.join("lib/systemd/systemd-resolved").exists() {
             let new = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
             shell(new.path(), "apt-get", &["-qq", "update"]);
