@@ -90,12 +90,11 @@ test-system:
 # Tests the binary that is shipped, which units/release/cargo builds only with a compiler that passes its check. The empty
 # filter selects all of tests/it, because `make test` has run a part of it only against a debug binary.
 release-check:
-	@$(MAKE) --no-print-directory release PROFILE=dist
-	@$(MAKE) --no-print-directory --keep-going test-system test-matrix PROFILE=dist SYSTEM_TESTS=
+	@tests/run release-check PROFILE=dist SYSTEM_TESTS=
 
 TEST := cargo test --locked --no-fail-fast
-# A filter in ARGS replaces the default filter, because a test runs if it matches any filter.
-select = $(if $(filter-out -%,$(ARGS)),,$(1)) $(ARGS)
+# A filter at the start of ARGS replaces the default filter, because a test runs if it matches any filter.
+select = $(if $(filter-out -%,$(firstword $(ARGS))),,$(1)) $(ARGS)
 # Runs tests as root, against the static release binary.
 PROGRAM_TEST := COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(TEST) \
   $(if $(SUDO),--config "target.$(TRIPLE).runner='$(CURDIR)/tests/as-root'")
@@ -149,7 +148,7 @@ test-cluster: test-tools deb node-image
 
 # Runs the tests that CI leaves out, on an x86-64 machine. Every part runs, even after a failure, and each also runs alone.
 test-matrix:
-	@$(MAKE) --no-print-directory --keep-going test-matrix-it test-haproxy test-systems test-matrix-upgrade
+	@tests/run matrix
 
 # Tests clients from conda-forge, and the aarch64 binary under qemu-user.
 test-matrix-it: test-tools test-clients $(CONSUL_INSTALLED) image
@@ -211,8 +210,10 @@ compile-unit: build-tools
 compile-it: build-tools
 	$(TEST) --no-run --test it --test cluster --test upgrade
 
-BUILD_NODE := $(SUDO) env COREDISCOVER_CACHE='$(COREDISCOVER_CACHE)' tests/cluster/node/build
+BUILD_NODE := $(SUDO) env COREDISCOVER_CACHE='$(abspath $(COREDISCOVER_CACHE))' tests/cluster/node/build
 node-image: test-tools
+	@# Otherwise root would create these directories, and the user could not build in them.
+	@mkdir -p target $(COREDISCOVER_CACHE)
 	$(BUILD_NODE) $(NODE_IMAGE)
 	@# Debian 13 checks that the binary runs on a system with a different glibc version.
 	$(BUILD_NODE) $(NODE_IMAGE)-trixie trixie

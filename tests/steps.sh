@@ -16,7 +16,7 @@ step() {
   shift
   echo "== $name"
   "$@" || status=$?
-  printf '%-18s %3d:%02d%s\n' "${outer_table:+  }$name" $(((SECONDS - begin) / 60)) $(((SECONDS - begin) % 60)) \
+  printf '%-22s %3d:%02d%s\n' "${outer_table:+  }$name" $(((SECONDS - begin) / 60)) $(((SECONDS - begin) % 60)) \
     "$([ $status = 0 ] || echo '  failed')" >>"$COREDISCOVER_STEP_TABLE"
   return $status
 }
@@ -60,7 +60,7 @@ report() {
   if [ -z "$outer_table" ]; then
     echo "== took"
     cat "$table"
-    printf '%-18s %3d:%02d\n' 'in all' $((SECONDS / 60)) $((SECONDS % 60))
+    printf '%-22s %3d:%02d\n' 'in all' $((SECONDS / 60)) $((SECONDS % 60))
   fi
   rm -rf "$logs"
   exit $status
