@@ -3,18 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_model::acl::{ResolveToken, Secret, SecretHash};
+use corediscover_model::acl::{Identity, ResolveToken, Secret, SecretHash};
+use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::known::ResolvedToken;
 use super::resolve::now;
 use super::upkeep::FOR_DNS;
 use super::{Acl, Caller, Denied, Inner, TokenKind};
-use crate::federation::Federation;
-use crate::federation::messages::{Call, Reply};
 
 /// How long a request with an unknown token waits for the primary datacenter.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The primary datacenter, which holds the global tokens.
+pub(crate) trait PrimaryDatacenter: Send + Sync {
+    /// Returns `None` if the token is unknown, if there is no primary datacenter, or if the request fails.
+    fn resolve_token(&self, request: ResolveToken) -> BoxFuture<'_, Option<Identity>>;
+}
 
 /// The token with which a request from another datacenter runs. It is never this agent's default token.
 pub(crate) fn or_anonymous(secret: Secret) -> Secret {
@@ -22,9 +27,9 @@ pub(crate) fn or_anonymous(secret: Secret) -> Secret {
 }
 
 impl Acl {
-    pub(crate) fn set_federation(&self, federation: Federation) {
+    pub(crate) fn set_primary(&self, primary: Box<dyn PrimaryDatacenter>) {
         if let Some(acl) = &self.0 {
-            acl.federation.get_or_init(|| federation);
+            acl.primary.get_or_init(|| primary);
         }
     }
 
@@ -78,15 +83,11 @@ impl Inner {
     /// Resolves a global token that has no copy here: it is new, or replication has not been set up yet. The result
     /// is not cached, because this datacenter would not notice a revocation.
     pub(super) async fn resolve_in_primary(&self, secret: SecretHash) -> Option<Arc<ResolvedToken>> {
-        let federation = self.federation.get()?;
+        let primary = self.primary.get()?;
         let default_policy = self.state().enforced().default_policy();
         let request =
             ResolveToken { secret, default_policy, datacenter: self.datacenter.clone(), now: now() };
-        match timeout(PRIMARY_TIMEOUT, federation.call(&federation.table().primary?, Call::WhoIs(request)))
-            .await
-        {
-            Ok(Ok(Reply::Identity(identity))) => Some(Arc::new(ResolvedToken::remembered(*identity?))),
-            _ => None,
-        }
+        let identity = timeout(PRIMARY_TIMEOUT, primary.resolve_token(request)).await.ok()??;
+        Some(Arc::new(ResolvedToken::remembered(identity)))
     }
 }

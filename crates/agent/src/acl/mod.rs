@@ -40,7 +40,7 @@ pub(crate) use self::audit::{Auditor, Peer, RequestSource};
 pub use self::caller::{Caller, Denied};
 use self::cluster_policy::State;
 pub use self::dns::{DnsFilter, DnsSight, DnsView, Seen};
-pub(crate) use self::federated::or_anonymous;
+pub(crate) use self::federated::{PrimaryDatacenter, or_anonymous};
 use self::known::{Cache, ResolvedToken};
 pub(crate) use self::machine_tokens::MachineTokenTask;
 pub use self::policy_file::PolicyFile;
@@ -91,7 +91,7 @@ struct Inner {
     known: Mutex<Cache>,
     state: watch::Sender<State>,
     dns: Arc<DnsFilter>,
-    federation: std::sync::OnceLock<crate::federation::Federation>,
+    primary: std::sync::OnceLock<Box<dyn PrimaryDatacenter>>,
 }
 
 impl Inner {
@@ -156,7 +156,7 @@ impl Acl {
             store,
             known: Mutex::new(known),
             audit: Arc::default(),
-            federation: std::sync::OnceLock::new(),
+            primary: std::sync::OnceLock::new(),
             state: watch::Sender::new(state),
         };
         acl.set_dns_without_server(state);

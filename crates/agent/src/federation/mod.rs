@@ -25,22 +25,24 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
-use async_trait::async_trait;
 use corediscover_host::tasks::Spawner;
+use corediscover_model::acl::{Identity, ResolveToken};
 use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
 use corediscover_model::catalog::tables::datacenters::{Datacenters, DatacentersCommand};
 use corediscover_model::catalog::{Command, TableCommand};
 use corediscover_model::federation::{Problem, ReplicationStatus};
 use corediscover_model::membership::MemberList;
 use corediscover_model::names::Datacenter;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(crate) use self::handlers::Relay;
 pub(crate) use self::messages::Failure;
-use self::messages::{Call, Outcome};
+use self::messages::{Call, Outcome, Reply};
 pub(crate) use self::services::serve_agent;
 use crate::AgentState;
+use crate::acl::PrimaryDatacenter;
 use crate::config::Wan;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
 use crate::handle::{Consensus, ProposeError, Replica};
@@ -48,9 +50,8 @@ use crate::role::Roles;
 use crate::rpc;
 
 /// Serves the calls that need the agent's ACLs or its HTTP API.
-#[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    async fn serve(&self, call: Call) -> Outcome;
+    fn serve(&self, call: Call) -> BoxFuture<'_, Outcome>;
 }
 
 /// An agent's access to other datacenters. Cheap to clone. The default value has no other datacenter.
@@ -172,5 +173,16 @@ impl Federation {
     /// The address of the WAN port, while it is open.
     pub(crate) fn listener(&self) -> Option<SocketAddr> {
         Some(self.0.as_ref()?.listening.lock().as_ref()?.0)
+    }
+}
+
+impl PrimaryDatacenter for Federation {
+    fn resolve_token(&self, request: ResolveToken) -> BoxFuture<'_, Option<Identity>> {
+        Box::pin(async move {
+            match self.call(&self.table().primary?, Call::WhoIs(request)).await {
+                Ok(Reply::Identity(identity)) => Some(*identity?),
+                _ => None,
+            }
+        })
     }
 }

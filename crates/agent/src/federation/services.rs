@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use corediscover_host::tasks::Spawner;
+use futures_util::future::BoxFuture;
 
 use super::messages::{Call, Outcome, Reply};
 use super::{Backend, Failure, lookup, primary, replication};
@@ -20,23 +20,26 @@ struct Services {
 /// Lets other datacenters use this agent, and starts ACL replication.
 pub(crate) fn serve_agent(agent: &AgentHandle, api: InProcessApi, spawner: &Spawner) {
     let Some(inner) = &agent.federation.0 else { return };
-    agent.acl.set_federation(agent.federation.clone());
+    agent.acl.set_primary(Box::new(agent.federation.clone()));
     agent.federation.set_backend(Arc::new(Services { agent: agent.clone(), api }));
     let task = replication::Replicator { inner: inner.clone(), agent: agent.clone() };
     spawner.start_cancellable("ACL replication", task.run(leading(inner.state.clone(), spawner)));
 }
 
-#[async_trait]
 impl Backend for Services {
-    async fn serve(&self, call: Call) -> Outcome {
-        let agent = &self.agent;
-        agent.acl.await_cluster_policy().await.map_err(Failure::other)?;
-        match call {
-            Call::Api(request) => Ok(Reply::Api(Box::pin(self.api.serve_forwarded(*request)).await)),
-            Call::Lookup(request) => Box::pin(lookup::serve(agent, *request)).await,
-            Call::Acls { token, known, wait } => Box::pin(primary::export(agent, token, known, wait)).await,
-            Call::WhoIs(request) => primary::resolve(agent, request).await,
-            Call::Ping(_) | Call::Local(_) => Err(Failure::NoPath),
-        }
+    fn serve(&self, call: Call) -> BoxFuture<'_, Outcome> {
+        Box::pin(async move {
+            let agent = &self.agent;
+            agent.acl.await_cluster_policy().await.map_err(Failure::other)?;
+            match call {
+                Call::Api(request) => Ok(Reply::Api(Box::pin(self.api.serve_forwarded(*request)).await)),
+                Call::Lookup(request) => Box::pin(lookup::serve(agent, *request)).await,
+                Call::Acls { token, known, wait } => {
+                    Box::pin(primary::export(agent, token, known, wait)).await
+                }
+                Call::WhoIs(request) => primary::resolve(agent, request).await,
+                Call::Ping(_) | Call::Local(_) => Err(Failure::NoPath),
+            }
+        })
     }
 }

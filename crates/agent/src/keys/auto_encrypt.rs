@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use async_trait::async_trait;
 use corediscover_host::hint::fault;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::tls::cluster_ca::{new_key, renewal_delay};
@@ -16,6 +15,7 @@ use corediscover_model::catalog::tables::cluster_ca::{
 };
 use corediscover_model::membership::MemberStatus;
 use corediscover_model::sync::servers::ServerMember;
+use futures_util::future::BoxFuture;
 use rand::seq::IteratorRandom as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -106,17 +106,22 @@ impl CertificateServer {
     }
 }
 
-#[async_trait]
 impl Issuer for CertificateServer {
-    async fn issue(&self, enrollment: Enrollment, has_key: bool) -> Result<SignedCertificate, String> {
-        self.authorize(&enrollment, has_key).await.map_err(|error| format!("{error:#}"))?;
-        if self.agent.replica.load().table::<ClusterCa>().root.is_none() {
-            return Err("the cluster has no CA yet; set auto_encrypt.allow_tls on all servers".to_owned());
-        }
-        // Every server has the key, so a client can also start while there is no leader.
-        let catalog = self.agent.replica.snapshot();
-        corediscover_host::tls::cluster_ca::sign(catalog.table(), &enrollment.request)
-            .map_err(|error| format!("{error:#}"))
+    fn issue(
+        &self,
+        enrollment: Enrollment,
+        has_key: bool,
+    ) -> BoxFuture<'_, Result<SignedCertificate, String>> {
+        Box::pin(async move {
+            self.authorize(&enrollment, has_key).await.map_err(|error| format!("{error:#}"))?;
+            if self.agent.replica.load().table::<ClusterCa>().root.is_none() {
+                return Err("the cluster has no CA yet; set auto_encrypt.allow_tls on all servers".to_owned());
+            }
+            // Every server has the key, so a client can also start while there is no leader.
+            let catalog = self.agent.replica.snapshot();
+            corediscover_host::tls::cluster_ca::sign(catalog.table(), &enrollment.request)
+                .map_err(|error| format!("{error:#}"))
+        })
     }
 }
 

@@ -6,11 +6,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use corediscover_host::net::Stream;
 use corediscover_host::tls::is_about_certificates;
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::tables::cluster_ca::{SignedCertificate, SigningRequest};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -33,10 +33,13 @@ pub(crate) struct Enrollment {
 }
 
 /// Authorizes and signs the requests of clients.
-#[async_trait]
 pub(crate) trait Issuer: Send + Sync {
     /// `has_key` is whether the client has proved that it has the cluster key.
-    async fn issue(&self, enrollment: Enrollment, has_key: bool) -> Result<SignedCertificate, String>;
+    fn issue(
+        &self,
+        enrollment: Enrollment,
+        has_key: bool,
+    ) -> BoxFuture<'_, Result<SignedCertificate, String>>;
 }
 
 /// Requests a certificate from the server at `address`.

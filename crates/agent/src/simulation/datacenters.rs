@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use corediscover_host::simulation::network::{Net, NetworkConditions};
 use corediscover_model::catalog::{Command, Condition, KvWrite};
 use corediscover_model::cluster_key::ClusterKey;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::machine::{End, Machine, Process};
@@ -25,18 +25,23 @@ const AT_ONCE: Duration = Duration::from_millis(250);
 /// Stands in for the HTTP API: it creates the KV entry that a request names, and blocks on reads.
 struct Keys(Arc<dyn Consensus>);
 
-#[async_trait]
 impl Backend for Keys {
-    async fn serve(&self, call: Call) -> Outcome {
-        let Call::Api(request) = call else { return Err(Failure::unexpected()) };
-        if request.method == "GET" {
-            sleep(request.wait).await;
-        } else {
-            let write =
-                KvWrite { key: request.parameter, value: "".into(), flags: 0, condition: Condition::None };
-            self.0.propose(Command::KvWrite(write)).await.map_err(Failure::other)?;
-        }
-        Ok(Reply::Bool(true))
+    fn serve(&self, call: Call) -> BoxFuture<'_, Outcome> {
+        Box::pin(async move {
+            let Call::Api(request) = call else { return Err(Failure::unexpected()) };
+            if request.method == "GET" {
+                sleep(request.wait).await;
+            } else {
+                let write = KvWrite {
+                    key: request.parameter,
+                    value: "".into(),
+                    flags: 0,
+                    condition: Condition::None,
+                };
+                self.0.propose(Command::KvWrite(write)).await.map_err(Failure::other)?;
+            }
+            Ok(Reply::Bool(true))
+        })
     }
 }
 
