@@ -284,7 +284,7 @@ pub(crate) fn formed(machines: &[&Machine], nodes: usize) -> String {
     })
 }
 
-/// All log lines that report a failed member. `stress::starvation` checks that real failures produce such
+/// All log lines that report a failed member. `under_stress::starvation` checks that real failures produce such
 /// lines.
 pub(crate) fn deaths(machines: &[Machine]) -> Vec<String> {
     let told = machines.iter().flat_map(|machine| {

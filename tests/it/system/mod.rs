@@ -1,5 +1,8 @@
 //! The features whose tests all need root, Docker, a browser or the static binary. Other features keep such tests in
 //! their own module named `system`.
+//!
+//! Tests start in alphabetical order, and a test that waits for `netns::turn` occupies a thread. `under_stress` sorts last, so
+//! that its tests do not fill all threads while `linearizability` holds that lock.
 
 mod acl_audit;
 mod address;
@@ -14,5 +17,5 @@ pub(crate) mod judges;
 mod linearizability;
 mod odd_dns_servers;
 mod resolved;
-mod stress;
 mod ui;
+mod under_stress;
