@@ -16,6 +16,7 @@ mod bad_input;
 mod bootstrap;
 mod certificates;
 mod checks;
+mod ci_cache;
 mod cli;
 mod cluster;
 mod cluster_ca;
