@@ -1,34 +1,31 @@
 # shellcheck shell=bash
 # Manages the directory in which .ci/run keeps compiled dependencies, machine images and the last release's binary.
 
-# Selects the directory, and locks it until the script exits. Afterwards COREDISCOVER_CACHE is its absolute path, or is empty if
-# this run has no cache. The cache only saves time, so a run that cannot use it continues without it.
+# Selects the directory, and locks it until the script and all its children have exited. Afterwards COREDISCOVER_CACHE is its absolute
+# path, or is empty if this run has no cache. The cache only saves time, so a run that cannot use it continues without it.
 open_cache() {
   local directory=${COREDISCOVER_CACHE-${XDG_CACHE_HOME:-~/.cache}/corediscover-ci} lock
   export COREDISCOVER_CACHE=
-  if [ -z "$directory" ]; then
-    return
+  [ -n "$directory" ] || return 0
+  directory=$(realpath --canonicalize-missing -- "$directory")
+  # The path becomes part of make targets and mount options, which cannot quote it.
+  if [[ $directory == *[^[:alnum:]/._@+-]* ]]; then
+    warn_without_cache "the path $directory has spaces or special characters" 'set COREDISCOVER_CACHE to another directory'
   elif ! { mkdir -p "$directory" && exec {lock}>>"$directory/lock"; }; then
-    echo "warning: cannot write to $directory, so this run has no cache; set COREDISCOVER_CACHE to another directory" >&2
+    warn_without_cache "cannot write to $directory" 'set COREDISCOVER_CACHE to another directory'
   elif ! flock --nonblock "$lock"; then
-    echo "warning: another process holds $directory/lock, so this run has no cache" >&2
+    warn_without_cache "another process is using $directory" "\`fuser -v $directory/lock\` lists that process"
   else
-    COREDISCOVER_CACHE=$(realpath "$directory")
-    export CARGO_BUILD_BUILD_DIR=$COREDISCOVER_CACHE/build
-    echo "== the cache is $COREDISCOVER_CACHE"
+    export COREDISCOVER_CACHE=$directory CARGO_BUILD_BUILD_DIR=$directory/build
+    echo "== the cache is $directory"
   fi
 }
 
-# Removes our crates from the cache, unless this checkout compiled them. Cargo compares modification times, so it could mistake
-# another checkout's crates for this one's. A checkout is identified by its path and a random id, because CI reuses paths.
-remove_other_checkouts_crates() {
-  local owner=$COREDISCOVER_CACHE/checkout id=target/checkout-id checkout
-  mkdir -p target || return
-  [ -s $id ] || cat /proc/sys/kernel/random/uuid >$id || return
-  # Only one profile of the static binary is cleaned, so a change of the profile counts as a change of the checkout.
-  checkout="$PWD $(<$id) $PROFILE"
-  [ "$(cat "$owner" 2>/dev/null)" != "$checkout" ] || return 0
-  cargo clean --quiet --workspace &&
-    cargo clean --quiet --workspace --profile "$PROFILE" --target "$(uname -m)-unknown-linux-gnu" &&
-    echo "$checkout" >"$owner"
+warn_without_cache() {
+  printf 'warning: %s, so this run has no cache\nhint: %s\n' "$1" "$2" >&2
+}
+
+# Removes our own crates from the cache. Cargo compares modification times, so it could mistake another checkout's crates for ours.
+remove_own_crates() {
+  cargo clean --quiet --workspace && cargo clean --quiet --workspace --profile "$PROFILE" --target "$(uname -m)-unknown-linux-gnu"
 }

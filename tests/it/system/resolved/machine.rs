@@ -228,7 +228,10 @@ impl QueryLog {
 fn packages() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(PACKAGES.join("+"));
+        // The programs use this machine's libraries, so an upgrade of the system needs a new download.
+        let release = std::fs::read_to_string("/etc/debian_version").expect("the system tests run on Debian");
+        let name = format!("{}-{}", PACKAGES.join("+"), release.trim().replace('/', "-"));
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         if !dir.join("lib/systemd/systemd-resolved").exists() {
             let new = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
             shell(new.path(), "apt-get", &["-qq", "update"]);
