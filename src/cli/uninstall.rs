@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::connection::{ConnectionArgs, USUAL_ADDRESS, explain};
-use super::{EXIT_FINE, Output, block_on, settings_file, status};
+use super::{EXIT_FINE, Output, block_on, leave, settings_file, status};
 use crate::agent::consensus::FOLDER as RAFT_FOLDER;
 use crate::agent::reset_data;
 use crate::client::{Address, Client};
@@ -56,7 +56,8 @@ pub(crate) struct Args {
     /// cluster as a new member.
     #[arg(long)]
     purge: bool,
-    /// Continue even if the agent does not respond or the remaining servers would lose quorum.
+    /// Continue even if the agent does not respond, this server cannot be replaced, or the remaining servers would
+    /// lose quorum.
     #[arg(long)]
     force: bool,
 }
@@ -85,6 +86,9 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         args.connection.http_addr = agent_address().unwrap_or(args.connection.http_addr);
     }
     let leaving = prepare(&args, output)?;
+    if let Some(Leaving { client, .. }) = leaving.as_ref().filter(|_| !args.force) {
+        leave::prepare(client).context("nothing was uninstalled")?;
+    }
     let (changes, is_given) = withdraw()
         .context("nothing was uninstalled: cannot undo the DNS settings that containers may rely on")?;
     for change in changes {
@@ -106,8 +110,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         if units.contains(&REGISTRATOR) {
             systemctl(&["stop", REGISTRATOR])?;
         }
-        // A server first hands its role over to a client.
-        match explain(block_on(async { Ok(client.leave().await) })?, "Error leaving") {
+        match leave::request(&client, args.force, output) {
             Ok(()) => output.data("left the cluster\n")?,
             Err(error) if args.force => output.note(&causes(&error)),
             Err(error) => return Err(error),
@@ -121,7 +124,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     let data = data_dir();
-    if purge && has_stopped && !args.force && data.join(RAFT_FOLDER).exists() {
+    if has_stopped && !args.force && data.join(RAFT_FOLDER).exists() {
         purge = false;
         output.note(
             "this server's data was kept: its agent was not running, so the other servers may not have all of it",

@@ -66,6 +66,7 @@ mod services;
 mod shell_help;
 mod small_clusters;
 mod snapshot;
+mod spare_servers;
 mod support;
 mod system;
 mod telemetry;

@@ -133,11 +133,26 @@ impl Agent {
     pub async fn run_until(self, stop: impl Future<Output = StopRequest>) -> anyhow::Result<()> {
         let Self { tasks, settings, local, roles, leaving, .. } = self;
         let ending = async {
-            let leave = tokio::select! {
-                request = stop => settings.leaves_on(request, roles.part().server.is_some()),
-                () = leaving.asked() => true,
+            let notify_stopping = || startup::assembly::notify(sd_notify::NotifyState::Stopping);
+            tokio::pin!(stop);
+            let leave = loop {
+                let mode = tokio::select! {
+                    biased;
+                    request = &mut stop => break settings.leaves_on(request, roles.part().server.is_some()),
+                    () = leaving.asked() => break true,
+                    Some(mode) = leaving.next_request() => mode,
+                };
+                let silence = || {
+                    notify_stopping();
+                    local.stop_sync();
+                };
+                let outcome = Box::pin(roles.leave_on_request(mode, silence)).await;
+                leaving.respond(mode, &outcome.result);
+                if outcome.has_left {
+                    return leaving.finish();
+                }
             };
-            startup::assembly::notify(sd_notify::NotifyState::Stopping);
+            notify_stopping();
             roles.hand_over_leadership().await;
             if leave {
                 tracing::info!("leaving the cluster");

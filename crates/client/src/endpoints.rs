@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
-    AgentCheck, AgentService, Bytes, Client, ClientError, LEAVE_TIME_MAX, Member, Method, Query,
-    REQUEST_TIME_MAX, Reply, SNAPSHOT_TIME_MAX, escape,
+    AgentCheck, AgentService, Bytes, Client, ClientError, Member, Method, Query, REQUEST_TIME_MAX, Reply,
+    SNAPSHOT_TIME_MAX, escape,
 };
 
 /// The endpoint for the cluster's encryption keys.
@@ -73,15 +73,6 @@ impl Client {
     /// Same as [`Client::get_json`].
     pub async fn agent_checks(&self) -> Result<BTreeMap<String, AgentCheck>, ClientError> {
         self.get_json("/v1/agent/checks", &[]).await
-    }
-
-    /// `PUT /v1/agent/leave`: returns when the agent has left its cluster.
-    ///
-    /// # Errors
-    /// Same as [`Client::register_service`].
-    pub async fn leave(&self) -> Result<(), ClientError> {
-        let reply = self.ask(Method::PUT, "/v1/agent/leave", &[], Bytes::new(), LEAVE_TIME_MAX).await?;
-        reply.accepted().map(drop)
     }
 
     /// `GET /v1/snapshot`: the whole catalog as a file.

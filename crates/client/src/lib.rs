@@ -6,6 +6,7 @@
 mod address;
 mod endpoints;
 mod error;
+mod leave;
 mod local_agent;
 mod machine;
 mod stream;
@@ -44,9 +45,6 @@ pub use self::types::{AgentCheck, AgentService, Member};
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 /// Default timeout of a request. Longer than the election of a new leader, during which agents delay requests.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
-
-/// Timeout for `leave`. A leaving agent first hands its role over to another machine.
-const LEAVE_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// Timeout for transferring the snapshot of a large cluster.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_mins(10);

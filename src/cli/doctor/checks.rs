@@ -168,7 +168,7 @@ fn check_cluster(
 ) -> Option<Check> {
     let agent = inputs.get(&facts.agent);
     agent.iter().flat_map(|agent| &agent.gaps).for_each(|gap| inputs.lack(gap.clone()));
-    Some(cluster::judge(&cluster::Facts {
+    let mut check = cluster::judge(&cluster::Facts {
         agent: settings.http.to_string(),
         told: match agent {
             Some(agent) => Ok(agent.view.clone()),
@@ -177,7 +177,11 @@ fn check_cluster(
         should_answer,
         place: settings.place(),
         here: agent.map(|agent| agent.here(facts.firewall.clone())).unwrap_or_default(),
-    }))
+    });
+    check
+        .findings
+        .extend(agent.and_then(|agent| agent.no_replacement.as_deref()).map(cluster::no_replacement));
+    Some(check)
 }
 
 fn check_address(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {

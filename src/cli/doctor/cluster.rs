@@ -23,7 +23,9 @@ use crate::model::names::ClusterId;
 use crate::model::protection::Protection;
 use crate::model::resolved::firewall::Firewall;
 use crate::model::scheduler::overview::Overview;
-use crate::model::sync::servers::{TAG_CLUSTER, TAG_NODE_ID, TAG_NOMINATION, TAG_SPARE};
+use crate::model::sync::servers::{
+    ServerSettings, TAG_CLUSTER, TAG_NODE_ID, TAG_NOMINATION, TAG_SERVER_SETTINGS, TAG_SPARE,
+};
 
 /// Total timeout for all requests to the agent. A hung agent may never accept the connection or never respond.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
@@ -53,6 +55,8 @@ pub(super) struct Agent {
     /// State of gossip encryption.
     pub(super) gossip: Gossip,
     pub(super) role: Role,
+    /// The reasons why no client could replace a server.
+    pub(super) no_replacement: Option<String>,
     pub(super) security: SecurityStatus,
     /// The cluster's security mode, which can be weaker than the agent's.
     pub(super) cluster_mode: SecurityMode,
@@ -123,7 +127,9 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
     });
     // A nominated client needs a server certificate before it can become a server.
     let is_server = own["Config"]["Server"] == true || own["Member"]["Tags"][TAG_NOMINATION].is_string();
-    let role = match (is_server, own["Member"]["Tags"][TAG_SPARE].is_string()) {
+    let settings =
+        ServerSettings::from_tag(own["Member"]["Tags"][TAG_SERVER_SETTINGS].as_str().unwrap_or_default());
+    let role = match (is_server, settings.is_preferred || own["Member"]["Tags"][TAG_SPARE].is_string()) {
         (true, _) => Role::Server,
         (false, true) => Role::Spare,
         (false, false) => Role::Client,
@@ -144,6 +150,7 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
         federation: status.federation,
         cluster: cluster.as_deref().and_then(|cluster| cluster.parse().ok()),
         role,
+        no_replacement: status.no_replacement,
         security: status.enforced,
         policy: Announcement::in_effect(own["DebugConfig"][CLUSTER_ACL_POLICY].as_str(), true)
             .unwrap_or_default(),

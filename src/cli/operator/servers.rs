@@ -39,6 +39,11 @@ enum ServersCommand {
         #[arg(long)]
         new: Option<String>,
     },
+    /// Cancel the promotion that is in progress. The machine stays a client, and autopilot tries the others first.
+    Cancel {
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -62,6 +67,12 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 query.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
             put(&client, "/v1/operator/servers/replace", &query, "Error replacing a server")?;
             output.data("The replacement has started; `operator servers` shows its progress\n")?;
+        }
+        Some(ServersCommand::Cancel { connection }) => {
+            put(&connection.client()?, "/v1/operator/servers/cancel", &[], "Error cancelling the change")?;
+            output.data(
+                "The change is cancelled; if a server is still missing, autopilot chooses another client\n",
+            )?;
         }
     }
     Ok(EXIT_FINE)
@@ -118,6 +129,11 @@ pub(in crate::cli) fn lines(report: &Value) -> Vec<String> {
     }
     if let Some(reason) = report["Reason"].as_str() {
         lines.push(format!("No server change is in progress: {reason}"));
+    } else if let Some(failure) = report["Failure"].as_str() {
+        lines.push(format!("Last failure: {failure}"));
+    }
+    if let Some(reasons) = report["NoReplacement"].as_str().filter(|_| report["Reason"].is_null()) {
+        lines.push(format!("No machine could replace a server ({reasons})"));
     }
     lines
 }

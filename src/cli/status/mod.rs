@@ -88,6 +88,9 @@ pub(super) struct Status {
     /// The warnings in structured form, for `doctor`.
     #[serde(skip)]
     pub(super) disagreements: Vec<Disagreement>,
+    /// The reasons why no client could replace a server, for `doctor`.
+    #[serde(skip)]
+    pub(super) no_replacement: Option<String>,
     /// The members, for `doctor`.
     #[serde(skip)]
     pub(super) peers: Vec<Peer>,
@@ -175,6 +178,7 @@ fn assess(
         gaps: Vec::new(),
         enforced: SecurityStatus::default(),
         needs_token: false,
+        no_replacement: None,
         disagreements,
         peers,
     }

@@ -90,6 +90,8 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
         match client.get_json::<Value>("/v1/operator/servers", &[]).await {
             Ok(report) => {
                 status.servers = operator::server_lines(&report);
+                status.no_replacement =
+                    report["NoReplacement"].as_str().filter(|_| report["Mode"] != "off").map(str::to_owned);
                 status.advise_more_servers(&report, &members);
                 status.recognize_running_voters(&report);
                 unable.extend(unheard(&report, true));

@@ -13,12 +13,13 @@ use corediscover_host::site::Site;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::election::{Certificate, Incarnation, SeenServer};
 use corediscover_model::membership::Tags;
+use corediscover_model::sync::servers::ServerSettings;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::birth::{self, Decided};
 use super::copied_disk;
-use super::members::{self, AnnouncedRole, ClusterInfo, TagSource};
+use super::members::{self, AnnouncedRole, ClusterInfo, PromotionTags, TagSource};
 use crate::config::Settings;
 use crate::consensus::{self, Peer, Server};
 use crate::federation::Relay;
@@ -34,6 +35,8 @@ use crate::{AgentState, Birth, leader, rpc};
 pub(crate) struct ClusterNode {
     /// `server` reflects the role on disk, regardless of the flags.
     pub(crate) settings: Settings,
+    /// The settings that autopilot considers, with `server` as the operator has configured it.
+    server_settings: ServerSettings,
     how: Birth,
     site: Site,
     pub(crate) spawner: Spawner,
@@ -80,6 +83,10 @@ impl ClusterNode {
         };
         let key_store = KeyStore::open(&settings, site.disk.clone(), known)?;
         let role = disk::look(&*site.disk, settings.data_dir.as_deref(), settings.server, &incarnation)?;
+        let mut server_settings = ServerSettings::default();
+        // With a bootstrap through etcd, the election has set `server`, and not the operator.
+        server_settings.is_preferred = settings.server && matches!(how, Birth::ByGossip);
+        server_settings.issues_certificates = settings.connect.issues_certificates;
         if role.server != settings.server {
             tracing::info!(
                 server = role.server,
@@ -105,7 +112,7 @@ impl ClusterNode {
             from: Some(settings.bind),
             encryption: rpc::Encryption::new(key_store.keys().clone(), settings.encrypt.never_plain),
         };
-        link.encryption.set_certificates(rpc_certificates::read(&settings, link.encryption.automatic())?);
+        rpc_certificates::read(&settings, link.encryption.automatic())?.install(&link.encryption);
         Ok(Self {
             node_id: settings.node_id.clone().unwrap_or_else(|| incarnation.to_string()),
             identity: rpc::Identity::on(link.clone(), raft_id, name, cluster),
@@ -116,6 +123,7 @@ impl ClusterNode {
             has_formed_cluster: Arc::default(),
             key_store,
             settings,
+            server_settings,
             how,
             site,
             spawner,
@@ -244,8 +252,12 @@ impl ClusterNode {
             datacenter: settings.datacenter.to_string(),
             node_id: self.node_id.clone(),
             rpc_port: rpc.map_or(settings.ports.server, |address| address.port()),
-            // Other agents would not accept a server with a certificate from `auto_encrypt`.
-            spare: settings.data_dir.is_some() && !settings.connect.requests_certificate,
+            promotion: PromotionTags {
+                has_data_dir: settings.data_dir.is_some(),
+                uses_auto_encrypt: settings.connect.requests_certificate,
+                settings: self.server_settings,
+                tls: self.link.encryption.server_tls(),
+            },
             expect: settings.expect,
             bootstrap: settings.bootstrap,
             bound: None,
@@ -402,7 +414,7 @@ async fn publish_state(
     let mut told = None;
     // A successor cluster's catalog replaces the old one.
     let mut servers = replica.watch(Topic::Servers);
-    let mut keys = tags.keys.changes();
+    let (mut keys, mut tls) = (tags.keys.changes(), tags.promotion.tls.clone());
     loop {
         let ring = keys.borrow_and_update().ring.clone();
         let part = parts.borrow_and_update().clone();
@@ -443,6 +455,7 @@ async fn publish_state(
             changed = parts.changed() => if changed.is_err() { return Ok(()) },
             () = servers.changed() => {}
             changed = keys.changed() => if changed.is_err() { return Ok(()) },
+            changed = tls.changed() => if changed.is_err() { return Ok(()) },
             // Publish the cluster id at once: another cluster could admit an agent that has none.
             () = replica.wait_applied(index + 1), if !is_formed => {}
         }

@@ -13,13 +13,14 @@ use corediscover_host::platform::Platform;
 use corediscover_host::versioned::{Format, VersionedError};
 use corediscover_model::acl::{Announcement, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
 use corediscover_model::catalog::Catalog;
-use corediscover_model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN};
+use corediscover_model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN, Tags};
 use corediscover_model::names::ClusterId;
 use corediscover_model::pace;
 use corediscover_model::protocol;
 use corediscover_model::sync::servers::{
-    ROLE_CLIENT, ROLE_SERVER, ServerMember, TAG_CLUSTER, TAG_DATACENTER, TAG_EPOCH, TAG_EXPECT, TAG_NODE_ID,
-    TAG_NOMINATION, TAG_RAFT_ID, TAG_ROLE, TAG_RPC_PORT, TAG_SPARE,
+    Obstacle, ROLE_CLIENT, ROLE_SERVER, ServerMember, ServerSettings, TAG_CLUSTER, TAG_DATACENTER, TAG_EPOCH,
+    TAG_EXPECT, TAG_NODE_ID, TAG_NOMINATION, TAG_OBSTACLE, TAG_RAFT_ID, TAG_ROLE, TAG_RPC_PORT,
+    TAG_SERVER_SETTINGS, TAG_SPARE,
 };
 use corediscover_model::version::{CONSUL_VERSION, REVISION};
 use tokio::sync::watch;
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::handle::ClusterKeys;
 use crate::membership::Gossip;
+use crate::rpc::ServerTls;
 
 /// File with the addresses of members, so that an agent can rejoin its cluster after a restart.
 pub const PEERS_FILE: &str = "peers.json";
@@ -49,8 +51,7 @@ pub(crate) struct TagSource {
     pub(crate) node_id: String,
     pub(crate) incarnation: String,
     pub(crate) rpc_port: u16,
-    /// Whether this agent could become a server.
-    pub(crate) spare: bool,
+    pub(crate) promotion: PromotionTags,
     pub(crate) expect: Option<usize>,
     pub(crate) bootstrap: bool,
     /// The cluster that this disk belongs to, if it is known when the agent starts.
@@ -61,6 +62,41 @@ pub(crate) struct TagSource {
     pub(crate) acl_cache: Option<String>,
     /// Whether the agent runs with `-secure`.
     pub(crate) secure: bool,
+}
+
+/// The inputs of the tags from which autopilot learns whether this agent should become a server.
+#[derive(Debug, Clone)]
+pub(crate) struct PromotionTags {
+    pub(crate) has_data_dir: bool,
+    pub(crate) uses_auto_encrypt: bool,
+    pub(crate) settings: ServerSettings,
+    pub(crate) tls: watch::Receiver<ServerTls>,
+}
+
+impl PromotionTags {
+    fn obstacle(&self) -> Option<Obstacle> {
+        if self.uses_auto_encrypt {
+            return Some(Obstacle::AutoEncrypt);
+        }
+        self.tls.borrow().lacks_certificate.then_some(Obstacle::Certificate)
+    }
+
+    /// Adds the obstacle and the settings, unless the tags would then be too long for gossip. An agent with a very
+    /// long datacenter name must still start.
+    fn add_details(&self, role: AnnouncedRole, tags: BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let mut settings = self.settings;
+        // This role already implies `server = true`.
+        settings.is_preferred &= !matches!(role, AnnouncedRole::ByFlags { .. });
+        settings.verifies_incoming = self.tls.borrow().verifies_incoming;
+        let obstacle = self.obstacle().map_or("", Obstacle::to_tag);
+        let mut detailed = tags.clone();
+        for (name, value) in [(TAG_SERVER_SETTINGS, settings.to_tag()), (TAG_OBSTACLE, obstacle.to_owned())] {
+            if !value.is_empty() {
+                detailed.insert(name.to_owned(), value);
+            }
+        }
+        if Tags::try_from(detailed.clone()).is_ok() { detailed } else { tags }
+    }
 }
 
 /// The cluster according to this agent's catalog.
@@ -103,7 +139,7 @@ impl TagSource {
             ("vsn_max", "3".to_owned()),
         ]);
         match part {
-            AnnouncedRole::None if self.spare => {
+            AnnouncedRole::None if self.promotion.has_data_dir && self.promotion.obstacle().is_none() => {
                 tags.insert(TAG_SPARE, "1".to_owned());
             }
             AnnouncedRole::None => {}
@@ -145,7 +181,8 @@ impl TagSource {
             None => [(TAG_BOUND, self.bound.as_ref()), (TAG_ORIGIN, None)],
         };
         tags.extend(clusters.into_iter().filter_map(|(tag, cluster)| Some((tag, cluster?.to_string()))));
-        tags.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+        let tags = tags.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        self.promotion.add_details(part, tags)
     }
 
     fn server_tags(&self, raft_id: u64, tags: &mut BTreeMap<&'static str, String>) {

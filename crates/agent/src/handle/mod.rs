@@ -28,6 +28,7 @@ pub use self::consensus::{
 };
 pub use self::history::History;
 pub use self::leaving::Leaving;
+pub(crate) use self::leaving::{LeaveMode, LeaveResult};
 pub use self::local::{Local, LocalError, Maintenance};
 pub use self::members::{JoinReport, Members, NoSuchMember};
 pub use self::probes::{ProbeBoard, ProbeOrder, ProbeOrders};

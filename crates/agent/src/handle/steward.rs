@@ -16,6 +16,7 @@ use super::{NoLeader, ProposeError};
 
 /// A request to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Order {
     /// Report on the servers.
     Report,
@@ -54,6 +55,8 @@ pub enum Order {
     Heartbeat { node: String, heartbeat: Box<Heartbeat> },
     /// Sign a certificate with the cluster CA. Requires protocol 7.
     Sign(Box<SigningRequest>),
+    /// Cancel the promotion of a client. Requires servers that support protocol 9.
+    CancelChange,
 }
 
 impl Order {

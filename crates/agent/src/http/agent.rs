@@ -22,7 +22,7 @@ use super::error::HttpError;
 use super::read::{fits, list};
 use super::request::Request;
 use super::response::ApiResponse;
-use crate::handle::{JoinReport, MEETS_IN_ETCD, Topic};
+use crate::handle::{JoinReport, LeaveMode, MEETS_IN_ETCD, Topic};
 use crate::telemetry::BLOCKING_QUERIES;
 
 /// Poll interval for a blocking query on a local service. Polling is needed because, without a leader, local
@@ -315,11 +315,25 @@ pub(super) async fn force_leave(api: &Api, request: &Request) -> Result<ApiRespo
 }
 
 /// Responds once the agent has left the cluster. The process then exits, after completing open requests such
-/// as this one.
-pub(super) async fn leave(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
+/// as this one. A server that the cluster cannot spare responds with 409 and keeps running, unless `?force` is set.
+pub(super) async fn leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let is_forced = request.query.has("force") && ["", "1", "true"].contains(&request.query.text("force"));
+    request_leave(api, if is_forced { LeaveMode::Forced } else { LeaveMode::Checked }).await
+}
+
+/// Replaces this server and fails as `leave` does, but the agent stays in the cluster.
+pub(super) async fn prepare_leave(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
+    request_leave(api, LeaveMode::PrepareOnly).await
+}
+
+async fn request_leave(api: &Api, mode: LeaveMode) -> Result<ApiResponse, HttpError> {
     tokio::select! {
         biased;
-        () = api.agent.leaving.leave() => Ok(ApiResponse::empty()),
+        Some(result) = api.agent.leaving.request(mode) => Ok(match result {
+            Ok(None) => ApiResponse::empty(),
+            Ok(Some(warning)) => ApiResponse::text(StatusCode::OK, warning),
+            Err(refusal) => ApiResponse::text(StatusCode::CONFLICT, refusal),
+        }),
         // The agent was already stopping without leaving.
         () = api.stop.cancelled() => Err(HttpError::Stopping),
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use corediscover_model::api::fields::Table;
 use corediscover_model::api::{DecodeError, syntax};
 use corediscover_model::catalog::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
-use corediscover_model::duration;
-use corediscover_model::sync::servers::{Health, Report, SERVERS_MAX, ServerReport};
+use corediscover_model::membership::MemberStatus;
+use corediscover_model::sync::servers::{Health, Report, SERVERS_MAX, ServerReport, why_no_client_can_serve};
 use corediscover_model::version::CONSUL_VERSION;
+use corediscover_model::{duration, protocol};
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
@@ -21,6 +22,8 @@ use crate::handle::{Order, OrderError, OrderReply, ServerSelector};
 
 /// The Raft protocol version that Consul reports.
 const RAFT_PROTOCOL: &str = "3";
+/// The first protocol version whose servers know [`Order::CancelChange`].
+const CANCEL_SINCE: u32 = 9;
 /// How long a request waits for the removal of a server.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 /// Poll interval while waiting for the removal.
@@ -170,6 +173,7 @@ pub(super) async fn servers(api: &Api, request: &Request) -> Result<ApiResponse,
         })
         .collect();
     let pending = report.pending.as_ref();
+    let members = api.agent.members.members().to_vec();
     ApiResponse::value(&json!({
         "Mode": report.mode,
         "ReplaceAfter": duration::format(Duration::from_millis(report.replace_after_ms)),
@@ -182,6 +186,8 @@ pub(super) async fn servers(api: &Api, request: &Request) -> Result<ApiResponse,
         "Proposal": report.proposal.as_ref().map(|proposal| json!({ "Old": proposal.old, "New": proposal.new })),
         "Last": report.last.as_ref().map(last),
         "Reason": report.reason,
+        "Failure": api.agent.replica.load().servers().failure,
+        "NoReplacement": why_no_client_can_serve(&members, api.agent.replica.load().protocol()),
         "Epoch": report.epoch,
     }))
 }
@@ -221,6 +227,24 @@ pub(super) async fn replace_server(api: &Api, request: &Request) -> Result<ApiRe
     let name = |key: &str| Some(request.query.text(key)).filter(|text| !text.is_empty()).map(str::to_owned);
     api.agent.consensus.order(Order::Replace { old: name("old"), new: name("new") }).await?;
     Ok(ApiResponse::boolean(true))
+}
+
+/// Cancels the promotion of a client.
+pub(super) async fn cancel_change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    request.write_options(&api.agent.identity)?;
+    let members = api.agent.members.members();
+    let outdated = members.servers().find(|server| {
+        server.status == MemberStatus::Alive && protocol::of_tags(&server.tags) < CANCEL_SINCE
+    });
+    match (api.agent.consensus.order(Order::CancelChange).await, outdated) {
+        (Ok(_), _) => Ok(ApiResponse::boolean(true)),
+        // An outdated server reports only that it cannot decode the request.
+        (Err(error), Some(server)) => Err(HttpError::Internal(format!(
+            "{error}; note that {} runs an earlier version, which cannot cancel a change",
+            server.name
+        ))),
+        (Err(error), None) => Err(error.into()),
+    }
 }
 
 /// `?cluster=ID` starts a successor of a cluster that has lost its quorum, and returns the successor's ID.

@@ -209,6 +209,7 @@ routes! {
     PUT    "/v1/agent/join/*"                   Plain   AgentWrite    agent::join.await;
     PUT    "/v1/agent/force-leave/*"            Plain   OperatorWrite agent::force_leave.await;
     PUT    "/v1/agent/leave"                    Plain   AgentWrite    agent::leave.await;
+    PUT    "/v1/agent/leave/prepare"            Plain   AgentWrite    agent::prepare_leave.await;
     PUT    "/v1/agent/reload"                   Plain   AgentWrite    agent::reload.await;
     PUT    "/v1/event/fire/*"                   Plain   EventWrite    event::fire.await;
     GET    "/v1/event/list"                     Plain   PerItem       event::list.await;
@@ -296,6 +297,7 @@ routes! {
     GET    "/v1/operator/servers"               Plain   OperatorRead  operator::servers.await;
     PUT    "/v1/operator/servers"               Plain   OperatorWrite operator::set_servers.await;
     PUT    "/v1/operator/servers/replace"       Plain   OperatorWrite operator::replace_server.await;
+    PUT    "/v1/operator/servers/cancel"        Plain   OperatorWrite operator::cancel_change.await;
     PUT    "/v1/operator/recover"               Plain   OperatorWrite operator::recover.await;
     GET    "/v1/operator/reboot-lock"           Plain   OperatorRead  reboot::show.await;
     DELETE "/v1/operator/reboot-lock"           Plain   OperatorWrite reboot::free.await;

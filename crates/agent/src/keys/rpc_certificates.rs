@@ -7,16 +7,31 @@ use corediscover_host::tls::{self, Authorities, AutoTls, Identity, Trust};
 use rustls::pki_types::ServerName;
 
 use crate::config::{RpcTls, Settings};
-use crate::rpc::Certificates;
+use crate::rpc::{Certificates, Encryption, ServerTls};
 
-/// Returns `None` if no certificates are configured, or if their files are unusable and verification is off.
+/// The result of reading the certificate files.
+#[derive(Default)]
+pub(crate) struct LoadedCertificates {
+    certificates: Option<Certificates>,
+    server_tls: ServerTls,
+}
+
+impl LoadedCertificates {
+    /// Uses the certificates for all connections from now on.
+    pub(crate) fn install(self, encryption: &Encryption) {
+        encryption.set_certificates(self.certificates);
+        encryption.set_server_tls(self.server_tls);
+    }
+}
+
+/// The result is empty if no certificates are configured, or if their files are unusable and verification is off.
 /// The latter is not an error because configuration management tools, such as Consul's Chef cookbook, set
 /// `ca_file`, `cert_file` and `key_file` by default, even if those files do not exist.
 ///
 /// # Errors
 /// If a file cannot be used. The error names the file and the problem.
-pub(crate) fn read(settings: &Settings, automatic: &Arc<AutoTls>) -> anyhow::Result<Option<Certificates>> {
-    let Some(wanted) = &settings.tls.rpc else { return Ok(None) };
+pub(crate) fn read(settings: &Settings, automatic: &Arc<AutoTls>) -> anyhow::Result<LoadedCertificates> {
+    let Some(wanted) = &settings.tls.rpc else { return Ok(LoadedCertificates::default()) };
     match read_files(wanted, settings, automatic) {
         Err(error)
             if !wanted.verify_incoming
@@ -27,9 +42,9 @@ pub(crate) fn read(settings: &Settings, automatic: &Arc<AutoTls>) -> anyhow::Res
                 "not using a TLS certificate for connections between agents: {}",
                 hint::causes(&error)
             );
-            Ok(None)
+            Ok(LoadedCertificates::default())
         }
-        read => read.map(Some),
+        read => read,
     }
 }
 
@@ -37,7 +52,7 @@ fn read_files(
     wanted: &RpcTls,
     settings: &Settings,
     automatic: &Arc<AutoTls>,
-) -> anyhow::Result<Certificates> {
+) -> anyhow::Result<LoadedCertificates> {
     let RpcTls { certificate, authorities, verify_incoming, verify_outgoing, server_name } = wanted;
     let identity = certificate.as_ref().map(|(file, key)| Identity::read(file, key)).transpose()?;
     let authorities = if authorities.is_empty() { None } else { Some(Authorities::read(authorities)?) };
@@ -52,6 +67,13 @@ fn read_files(
             "other agents do not accept this machine's certificate: {objection}"
         );
     }
+    // The other agents are assumed to verify servers in the same way as this one.
+    let lacks_certificate = match (&authorities, &identity) {
+        (Some(authorities), Some(identity)) if *verify_outgoing => {
+            authorities.rejects_server(identity, server_name.as_ref())?
+        }
+        _ => *verify_outgoing,
+    };
     let trust = match &authorities {
         Some(authorities) if *verify_outgoing && server_name.is_some() => {
             Trust::Authorities(authorities.clone())
@@ -69,7 +91,7 @@ fn read_files(
     let listening = identity
         .map(|identity| tls::listening_with(identity, verified, Some(automatic.clone())))
         .transpose()?;
-    Ok(Certificates {
+    let certificates = Some(Certificates {
         enrolling,
         is_automatic,
         connecting,
@@ -77,5 +99,9 @@ fn read_files(
         server_name,
         verify_incoming: *verify_incoming,
         verify_outgoing: *verify_outgoing,
+    });
+    Ok(LoadedCertificates {
+        certificates,
+        server_tls: ServerTls { lacks_certificate, verifies_incoming: *verify_incoming },
     })
 }

@@ -345,10 +345,17 @@ impl CommandHandler for AutopilotTask {
                 let view = view()?;
                 let departure = self.steward.lock().order_departure(now, &view, id).map_err(refused)?;
                 let swapped = departure.is_some();
-                if let Some(action) = departure {
-                    self.act(action).await?;
+                match departure {
+                    Some(action) => self.act(action).await?,
+                    None => self.steward.lock().admit_departure(now, &view, id).map_err(refused)?,
                 }
                 Ok(OrderReply::Departing(swapped))
+            }
+            Order::CancelChange => {
+                let view = view()?;
+                let cancellation = self.steward.lock().order_cancellation(now, &view).map_err(refused)?;
+                self.act(cancellation).await?;
+                Ok(OrderReply::Done)
             }
             Order::Retire(which) => {
                 let view = view()?;
@@ -404,7 +411,11 @@ fn decides(order: &Order) -> bool {
         | Order::VerifyLogin { .. }
         | Order::CheckSigningKeys { .. }
         | Order::Sign(_) => false,
-        Order::Depart { .. } | Order::Retire(_) | Order::Replace { .. } | Order::Want(_) => true,
+        Order::Depart { .. }
+        | Order::Retire(_)
+        | Order::Replace { .. }
+        | Order::Want(_)
+        | Order::CancelChange => true,
     }
 }
 

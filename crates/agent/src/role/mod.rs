@@ -5,6 +5,7 @@
 //! replica throughout the change.
 
 pub(super) mod disk;
+mod hand_over;
 mod leaving;
 mod parts;
 mod recovery_checks;

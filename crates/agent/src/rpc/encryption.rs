@@ -112,6 +112,14 @@ pub struct Certificates {
     pub is_automatic: bool,
 }
 
+/// The properties of an agent's TLS configuration that decide whether it can be promoted to a server.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ServerTls {
+    /// Whether other agents would reject its certificate if it were a server.
+    pub(crate) lacks_certificate: bool,
+    pub(crate) verifies_incoming: bool,
+}
+
 /// The encryption settings of this agent's connections. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Encryption(Arc<Shared>);
@@ -122,6 +130,7 @@ struct Shared {
     /// See [`Encryption::new`].
     never_plain: bool,
     certificates: watch::Sender<Option<Arc<Certificates>>>,
+    server_tls: watch::Sender<ServerTls>,
     made: OnceLock<SelfSigned>,
     /// The last logged failure for each machine.
     complaints: Mutex<BTreeMap<IpAddr, String>>,
@@ -149,6 +158,15 @@ impl Encryption {
     pub fn set_certificates(&self, certificates: Option<Certificates>) {
         self.0.certificates.send_replace(certificates.map(Arc::new));
         self.0.rejections.clear();
+    }
+
+    pub(crate) fn set_server_tls(&self, server_tls: ServerTls) {
+        self.0.server_tls.send_replace(server_tls);
+    }
+
+    /// Receives a new value after each reload.
+    pub(crate) fn server_tls(&self) -> watch::Receiver<ServerTls> {
+        self.0.server_tls.subscribe()
     }
 
     /// The certificates of `auto_encrypt`, which outlast a reload.

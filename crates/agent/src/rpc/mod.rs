@@ -43,6 +43,7 @@ use tokio::sync::mpsc;
 pub use self::barrier::Barrier;
 pub use self::channel::Channel;
 pub use self::connection::Connection;
+pub(crate) use self::encryption::ServerTls;
 pub use self::encryption::{Certificates, Encryption, Needed, RequiredCredential};
 pub use self::listener::{Listener, Router};
 pub use self::server_read::server_read;

@@ -27,6 +27,7 @@ use crate::federation::Federation;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
 use crate::handle::{ClusterKeys, Consensus, Replica};
 use crate::role::{Part, Roles};
+use crate::rpc::{Encryption, ServerTls};
 use crate::{Birth, GOSSIP_BIRTH_FILE};
 
 const PORT_GOSSIP: u16 = 8301;
@@ -56,6 +57,8 @@ pub(super) struct Machine {
     pub(super) key: Option<ClusterKey>,
     /// Its datacenter and its WAN join addresses, if it takes part in federation.
     pub(super) wan: Option<(String, Vec<String>)>,
+    /// Whether its agent reports that it has no server certificate.
+    pub(super) lacks_certificate: bool,
     pub(super) disk: SimulatedDisk,
     /// The machine's last Raft id as a server, unless its disk was replaced.
     pub(super) raft_id: Option<u64>,
@@ -80,6 +83,7 @@ pub(super) struct Process {
     /// The exit reason, if the process exited by itself.
     pub(super) ended: watch::Receiver<Option<String>>,
     running: RunningNode,
+    encryption: Encryption,
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) replica: Arc<Replica>,
     pub(super) keys: ClusterKeys,
@@ -117,6 +121,7 @@ impl Machine {
             expect,
             key: None,
             wan: None,
+            lacks_certificate: false,
             disk: SimulatedDisk::new(seed()),
             raft_id: None,
             blank: true,
@@ -139,6 +144,7 @@ impl Machine {
             expect,
             key: self.key.clone(),
             wan: self.wan.clone(),
+            lacks_certificate: self.lacks_certificate,
             disk,
             raft_id: None,
             blank,
@@ -255,6 +261,7 @@ impl Machine {
             platform: Arc::new(SimulatedPlatform { process: number }),
         };
         let node = ClusterNode::look(self.settings(join)?, Birth::ByGossip, site, spawner.clone())?;
+        node.encryption().set_server_tls(self.server_tls());
         let bound = node.bind().await?;
         let running = Box::pin(node.start(bound)).await?;
         let (sender, ended) = watch::channel(None);
@@ -279,9 +286,27 @@ impl Machine {
             federation: self.wan.as_ref().map(|_| Federation::start(&node, &running)).unwrap_or_default(),
             consensus: running.roles.consensus(),
             running,
+            encryption: node.encryption(),
             keys: node.keys().clone(),
             replica: node.replica,
         })
+    }
+
+    fn server_tls(&self) -> ServerTls {
+        ServerTls { lacks_certificate: self.lacks_certificate, verifies_incoming: false }
+    }
+
+    /// Changes the machine's certificate, and reloads its agent.
+    pub(super) fn set_lacks_certificate(&mut self, lacks_certificate: bool) {
+        self.lacks_certificate = lacks_certificate;
+        if let Some(process) = &self.process {
+            process.encryption.set_server_tls(self.server_tls());
+        }
+    }
+
+    /// Whether a machine that started as a client has ever opened a Raft log.
+    pub(super) fn was_nominated(&self) -> bool {
+        ["raft", "raft.retired-0"].iter().any(|name| self.disk.exists(&Path::new(DATA).join(name)).unwrap())
     }
 
     /// The state of the machine's keyring.

@@ -12,6 +12,7 @@ mod machine;
 mod operators;
 mod oracle;
 mod plan;
+mod promotions;
 mod ruin;
 mod scheduling;
 mod slow_disks;

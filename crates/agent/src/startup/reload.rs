@@ -97,7 +97,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
     if let (Some(https), Some(tls)) = (https, tls) {
         https.served.replace(tls);
     }
-    encryption.set_certificates(certificates);
+    certificates.install(encryption);
     inspector.set_loaded(loaded);
     connectors.store(Arc::new(of_checks));
     if let Some(watches) = watches {

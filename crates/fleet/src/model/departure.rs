@@ -58,8 +58,10 @@ pub struct Leaving<'a> {
 impl Leaving<'_> {
     fn members(&self) -> impl Iterator<Item = (&str, &str)> {
         let members = self.status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let alive = members.iter().filter(|member| member["status"] == "alive");
-        alive.filter_map(|member| Some((member["name"].as_str()?, member["role"].as_str()?)))
+        // A failed member may only be rebooting, and then still needs its servers.
+        let remaining =
+            members.iter().filter(|member| member["status"] == "alive" || member["status"] == "failed");
+        remaining.filter_map(|member| Some((member["name"].as_str()?, member["role"].as_str()?)))
     }
 }
 
@@ -141,6 +143,9 @@ mod tests {
         };
         assert_eq!(told(&["a", "b", "c"]), "c1b1a1");
         assert_eq!(told(&["a", "c"]), "c0a0");
+        let status =
+            json!({"members": [member("a", "leader"), {"name": "c", "role": "client", "status": "failed"}]});
+        assert_eq!(order(&[Leaving { name: "a", status: &status }]), [(0, false)], "c may come back");
         let silent = Leaving { name: "x", status: &Value::Null };
         assert_eq!(order(&[silent]), [(0, false)]);
     }

@@ -60,6 +60,8 @@ struct State {
     machines: BTreeMap<IpAddr, Machine>,
     /// Directions that are cut: from the first address to the second.
     cuts: BTreeSet<(IpAddr, IpAddr)>,
+    /// TCP ports at which a firewall drops new connections.
+    blocked: BTreeSet<SocketAddr>,
     datagrams: BTreeMap<SocketAddr, Arc<Mailbox<(Bytes, SocketAddr)>>>,
     listeners: BTreeMap<SocketAddr, Arc<Mailbox<(Stream, SocketAddr)>>>,
     pipes: Vec<Weak<Pipe>>,
@@ -79,6 +81,7 @@ impl Net {
             weather: NetworkConditions::default(),
             machines: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             datagrams: BTreeMap::new(),
             listeners: BTreeMap::new(),
             pipes: Vec::new(),
@@ -129,6 +132,16 @@ impl Net {
     /// Drops everything that `from` sends to `to`.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.0.lock().cuts.insert((from, to));
+    }
+
+    /// Drops or allows new TCP connections to a port, as a firewall does.
+    pub fn set_blocked(&self, port: SocketAddr, is_blocked: bool) {
+        let blocked = &mut self.0.lock().blocked;
+        if is_blocked {
+            blocked.insert(port);
+        } else {
+            blocked.remove(&port);
+        }
     }
 
     /// Repairs all cuts.
@@ -224,7 +237,7 @@ impl Host {
                 let up = state.machines.get(&to.ip()).is_some_and(|machine| machine.up);
                 let lost = state.weather.lost;
                 let lucky = state.chance.below(100) >= lost;
-                (!cut && up && lucky, state.delay() + state.delay())
+                (!cut && !state.blocked.contains(&to) && up && lucky, state.delay() + state.delay())
             };
             if !reached || !self.is_alive() {
                 tokio::time::sleep(CONNECT_RETRY).await;

@@ -124,16 +124,38 @@ impl Authorities {
         identity: &Identity,
         name: Option<&ServerName<'static>>,
     ) -> anyhow::Result<Option<String>> {
+        Ok(match self.server_error(identity, name)? {
+            // A client-only certificate is fine here, although it fails verification as a server certificate.
+            None | Some(Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. })) => None,
+            Some(error) => Some(error.to_string()),
+        })
+    }
+
+    /// Whether a peer that trusts these CAs will always reject the certificate from a server with this name.
+    ///
+    /// # Errors
+    /// If a CA certificate cannot be used.
+    pub fn rejects_server(
+        &self,
+        identity: &Identity,
+        name: Option<&ServerName<'static>>,
+    ) -> anyhow::Result<bool> {
+        Ok(!matches!(
+            self.server_error(identity, name)?,
+            // A machine's clock may be behind just after it has booted.
+            None | Some(Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }))
+        ))
+    }
+
+    fn server_error(
+        &self,
+        identity: &Identity,
+        name: Option<&ServerName<'static>>,
+    ) -> anyhow::Result<Option<Error>> {
         let verifier = Verifier::new(self.clone(), name.is_some())?;
         let any_name = ServerName::from(Ipv4Addr::LOCALHOST);
         let Some((own, between)) = identity.chain.split_first() else { return Ok(None) };
-        let verified =
-            verifier.verify_server_cert(own, between, name.unwrap_or(&any_name), &[], UnixTime::now());
-        Ok(match verified {
-            // A client-only certificate is fine here, although it fails verification as a server certificate.
-            Ok(_) | Err(Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. })) => None,
-            Err(error) => Some(error.to_string()),
-        })
+        Ok(verifier.verify_server_cert(own, between, name.unwrap_or(&any_name), &[], UnixTime::now()).err())
     }
 
     pub(super) fn roots(&self) -> anyhow::Result<Arc<RootCertStore>> {

@@ -70,7 +70,7 @@ fn doctor_names_missing_mismatched_foreign_and_expiring_certificates() {
 }
 
 #[test]
-fn replacement_with_a_client_certificate_is_named_and_not_counted_as_a_voter() {
+fn spare_with_a_client_certificate_is_named_and_promoted_only_after_a_reload() {
     let host = Host::new();
     let ca = Authority::new();
     let files = ca.sign("-client");
@@ -82,21 +82,25 @@ fn replacement_with_a_client_certificate_is_named_and_not_counted_as_a_voter() {
     let first = start("s1", &ca.sign("-server"), &["-server", "-bootstrap-expect", "3"]);
     let flags = ["-server", "-bootstrap-expect", "3", "-retry-join", &first.address.to_string()];
     let [second, mut third] = ["s2", "s3"].map(|name| start(name, &ca.sign("-server"), &flags));
-    let spare = start("spare", &files, &flags[3..]);
+    formed(&[&first, &second, &third], 3);
+    let spare = start("spare", &files, &flags);
     formed(&[&first, &second, &third, &spare], 4);
-    host.reports(&spare, "", &["is a client certificate", "but this machine may replace a server"]);
-
-    third.kill();
     host.reports(
         &spare,
         "",
-        &[
-            "(it lacks the name server.dc1.consul), but this machine is a server",
-            "create -server",
-            "open: RPC on ",
-        ],
+        &["is a client certificate", "but this machine may replace a server", "create -server"],
     );
-    host.reports(&first, "", &["spare cannot become a voter", "doctor # on spare"]);
+    host.reports(
+        &first,
+        "",
+        &["no machine could replace a server", "spare: it has no valid server certificate"],
+    );
+
+    third.kill();
+    eventually(TIMEOUT, "autopilot explains why it does not replace the server", || {
+        let report = first.get("/v1/operator/servers")?;
+        report["Reason"].as_str()?.contains("spare: it has no valid server certificate").then_some(())
+    });
     let role_is = |role: &str| {
         eventually(TIMEOUT, role, || {
             let status: Value = serde_json::from_str(&first.command(&["status", "-json"]).1).ok()?;
@@ -105,7 +109,7 @@ fn replacement_with_a_client_certificate_is_named_and_not_counted_as_a_voter() {
             (is_shown && status["voters"].as_array()?.len() == 3).then_some(())
         });
     };
-    role_is("server (not voting)");
+    role_is("client");
     install(&ca.sign("-server"), &files);
     assert_eq!(spare.command(&["reload"]).0, 0);
     host.reports(&spare, "", &["ok: certificates", "ok: cluster"]);

@@ -40,6 +40,32 @@ fn removed_machines_keep_no_files_and_can_rejoin() {
     assert_eq!(code, 0, "{stderr}");
 }
 
+#[test]
+fn last_server_is_removed_only_with_force_while_a_client_remains() {
+    let site = Site::new(2);
+    let (code, stdout, stderr) = site.up(2, &[]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    let server = usize::from(site.status(0)["leader"] != "10.77.0.1:8300");
+    // Autopilot does not promote a machine that has a critical node check.
+    let register =
+        r#"curl -fsS -X PUT -d '{"Name": "disk", "TTL": "1h"}' 127.0.0.1:8500/v1/agent/check/register"#;
+    assert_eq!(site.run_shell_on(1 - server, register).0, 0);
+    eventually(TIMEOUT, "the check is in the catalog", || {
+        let critical = "curl -fsS 127.0.0.1:8500/v1/health/state/critical | grep -q disk";
+        (site.run_shell_on(server, critical).0 == 0).then_some(())
+    });
+    let (code, _, stderr) = site.fleet(&["--accept-new", "down"], &[server]);
+    assert!(
+        code == 1 && stderr.contains("nothing was uninstalled") && stderr.contains("disk is critical"),
+        "{stderr}"
+    );
+    assert!(TRACES.iter().all(|path| site.machines[server].path(path).exists()));
+    site.ssh(1 - server, &["/opt/bin/corediscover", "kv", "put", "still", "works"]);
+
+    let (code, _, stderr) = site.fleet(&["--accept-new", "down", "--force"], &[server]);
+    assert!(code == 0 && stderr.contains("no other machine replaced this server"), "{stderr}");
+}
+
 /// Runs `fleet down --purge` with further flags; returns the exit code and stderr.
 fn purge(site: &Site, directory: &Path, flags: &[&str], numbers: &[usize]) -> (i32, String) {
     let words = ["--accept-new", "down", "--purge", "--snapshot-dir", directory.to_str().unwrap()];

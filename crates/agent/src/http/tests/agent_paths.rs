@@ -242,7 +242,7 @@ async fn leave_responds_after_the_agent_has_left() {
     let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     client.write("PUT /v1/agent/leave HTTP/1.1\r\nHost: t\r\n\r\n").await;
-    subject.leaving.asked().await;
+    subject.leaving.next_request().await;
     // As in the real agent, everything stops as soon as it has left.
     subject.leaving.finish();
     subject.stop.cancel();
@@ -251,7 +251,7 @@ async fn leave_responds_after_the_agent_has_left() {
     let subject = TestApi::start().await;
     let mut client = subject.connect().await;
     client.write("PUT /v1/agent/leave HTTP/1.1\r\nHost: t\r\n\r\n").await;
-    subject.leaving.asked().await;
+    subject.leaving.next_request().await;
     subject.stop.cancel();
     assert_eq!(client.read(false).await.status, 503, "the agent stopped before it had left");
 }

@@ -7,9 +7,10 @@ use super::permissions::{Ids, MANAGEMENT, READER, body, target};
 use super::{Reply, TestApi};
 use crate::http::{Permission, routes};
 
-const NOT_COMPARED: [&str; 5] = [
-    // It stops the agent.
+const NOT_COMPARED: [&str; 6] = [
+    // They stop the agent, or change its role.
     "/v1/agent/leave",
+    "/v1/agent/leave/prepare",
     // They are refused and listed in both modes.
     "/v1/snapshot",
     "/v1/operator/import",

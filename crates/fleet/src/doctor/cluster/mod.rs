@@ -256,3 +256,13 @@ fn host(address: &str, name: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests;
+
+/// The finding for a cluster whose clients all have one of these `reasons` against their promotion.
+pub fn no_replacement(reasons: &str) -> Finding {
+    Finding::warning(
+        "no machine could replace a server that fails",
+        reasons,
+        "systemctl restart corediscover-agent.service # on a client, after giving it the servers' release and TLS \
+         settings, and a server certificate",
+    )
+}

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{ConfiguredServer, ROLE_CLIENT, TAG_CLUSTER, TAG_DATACENTER, TAG_NODE_ID, TAG_ROLE, TAG_SPARE};
+use super::eligibility::{ServerRequirements, ServerSettings, summarize};
+use super::failed_nominees::{FailedNominees, Failure};
+use super::{ConfiguredServer, ROLE_CLIENT, TAG_CLUSTER, TAG_DATACENTER, TAG_NODE_ID, TAG_ROLE};
 use crate::catalog::{Catalog, SERF_HEALTH, Status};
 use crate::membership::{Member, MemberStatus};
 use crate::names::ClusterId;
@@ -11,16 +13,20 @@ use crate::protocol;
 
 /// How long a client must have been continuously alive, unless `replace_after` is shorter.
 const STABLE_FOR: Duration = Duration::from_secs(10);
-/// How long a client is skipped after its nomination failed.
-const FAILED_NOMINATION_BACKOFF: Duration = Duration::from_mins(10);
-/// How many ineligible clients a message lists with their reasons; the rest are only counted.
-const NAMED_MAX: usize = 3;
 
 /// A client that can become a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) node: String,
     pub(super) incarnation: String,
+}
+
+/// The reason why no client can be nominated.
+#[derive(Debug)]
+pub(super) struct NoCandidate {
+    pub(super) why: String,
+    /// Whether a suitable machine exists, which is still joining or has just failed.
+    pub(super) is_temporary: bool,
 }
 
 /// The inputs to the choice.
@@ -32,32 +38,45 @@ pub(super) struct Inputs<'a> {
     pub(super) datacenter: Option<&'a str>,
     /// The time since which each client has been continuously alive, by incarnation.
     pub(super) alive: &'a BTreeMap<String, Duration>,
-    /// The time at which each client's last nomination failed, by incarnation.
-    pub(super) failed: &'a BTreeMap<String, Duration>,
+    pub(super) failed: &'a FailedNominees,
     pub(super) replace_after: Duration,
+}
+
+impl Inputs<'_> {
+    fn stable_for(&self) -> Duration {
+        STABLE_FOR.min(self.replace_after)
+    }
+
+    fn is_stable(&self, now: Duration, incarnation: &str) -> bool {
+        now.saturating_sub(self.alive.get(incarnation).copied().unwrap_or(now)) >= self.stable_for()
+    }
 }
 
 /// The requirements for a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requirement {
-    /// The client has been alive for a while and has no recently failed nomination. Used for changes that are
-    /// not urgent.
+    /// The client has been alive for a while. Used for changes that are not urgent.
     Stable,
     /// The client is alive and healthy. Used when a leaving server or an operator is waiting for the change.
     Alive,
 }
 
-/// Returns the best candidate, or the reason why there is none. The node that has been in the catalog longest
-/// is preferred, because a long-running machine is likely to keep running. `only` restricts the choice to one
-/// node name.
+/// Returns the best candidate, or the reason why there is none. `only` restricts the choice to one node name.
+///
+/// Candidates are ordered by these criteria:
+///
+/// 1. A client whose nomination has failed comes after all others.
+/// 2. The operator's `server = true` comes first.
+/// 3. This release comes before earlier ones, which would hold back the cluster's protocol version.
+/// 4. The node that has been in the catalog longest comes first, because it is likely to keep running.
 pub(super) fn choose(
     now: Duration,
     facts: &Inputs<'_>,
     only: Option<&str>,
     proof: Requirement,
-) -> Result<Candidate, String> {
-    let mut unfit = Vec::new();
-    let mut best: Option<(u64, Candidate)> = None;
+) -> Result<Candidate, NoCandidate> {
+    let requirements = ServerRequirements::new(facts.members, facts.catalog.protocol());
+    let (mut eligible, mut reasons, mut is_temporary) = (Vec::new(), Vec::new(), false);
     for member in facts.members {
         if only.is_some_and(|name| name != member.name) || tag(member, TAG_ROLE) != ROLE_CLIENT {
             continue;
@@ -65,38 +84,78 @@ pub(super) fn choose(
         if matches!(member.status, MemberStatus::Left | MemberStatus::Leaving) {
             continue;
         }
-        match judge(now, facts, member, proof) {
-            Ok(age) => {
-                let candidate =
-                    Candidate { node: member.name.clone(), incarnation: tag(member, TAG_NODE_ID).to_owned() };
-                let better =
-                    best.as_ref().is_none_or(|(other, held)| (age, &candidate.node) < (*other, &held.node));
-                if better {
-                    best = Some((age, candidate));
-                }
+        // An operator who names a client may have repaired it.
+        let failure = facts.failed.get(tag(member, TAG_NODE_ID)).filter(|_| only.is_none());
+        match (judge(now, facts, &requirements, member, proof), failure) {
+            (Err(why), _) => reasons.push(format!("{}: {why}", member.name)),
+            (Ok(_), Some(failure)) if failure.is_recent(now) => {
+                is_temporary = true;
+                reasons.insert(
+                    0,
+                    format!("{}: its last nomination failed, because {}", member.name, failure.why),
+                );
             }
-            Err(why) => unfit.push(format!("{}: {why}", member.name)),
+            (Ok(age), _) => {
+                let is_older = protocol::of_tags(&member.tags) < protocol::CURRENT;
+                let rank = (failure.map(Failure::at), !is_preferred(member), is_older, age, &member.name);
+                eligible.push((rank, member));
+            }
         }
     }
-    best.map(|(_, candidate)| candidate).ok_or_else(|| none(only, &unfit))
+    let best = eligible.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, member)| member);
+    if only.is_none()
+        && !best.is_some_and(is_preferred)
+        && let Some(member) =
+            facts.members.iter().find(|member| is_arriving(now, facts, &requirements, member))
+    {
+        let why = format!(
+            "autopilot is waiting for {}, which has `server = true` and is still joining",
+            member.name
+        );
+        return Err(NoCandidate { why, is_temporary: true });
+    }
+    let best = best.ok_or_else(|| NoCandidate { why: none(only, &reasons), is_temporary })?;
+    Ok(Candidate { node: best.name.clone(), incarnation: tag(best, TAG_NODE_ID).to_owned() })
 }
 
-fn none(only: Option<&str>, unfit: &[String]) -> String {
-    if unfit.is_empty() {
-        return only.map_or_else(
-            || "there is no client that could become a server".to_owned(),
-            |name| format!("{name} is not a client of this cluster"),
-        );
+fn is_preferred(member: &Member) -> bool {
+    ServerSettings::of(member).is_preferred
+}
+
+/// Whether the member has `server = true`, and has appeared so recently that it may not be eligible yet. Such an
+/// agent starts as a server, and becomes a client once it learns that the cluster has enough servers.
+fn is_arriving(
+    now: Duration,
+    facts: &Inputs<'_>,
+    requirements: &ServerRequirements,
+    member: &Member,
+) -> bool {
+    let incarnation = tag(member, TAG_NODE_ID);
+    member.status == MemberStatus::Alive
+        && is_preferred(member)
+        && !facts.is_stable(now, incarnation)
+        && facts.failed.get(incarnation).is_none()
+        && !facts.configured.iter().any(|server| server.name == member.name)
+        && (member.is_server() || requirements.check(member).is_ok())
+}
+
+fn none(only: Option<&str>, reasons: &[String]) -> String {
+    match only {
+        _ if !reasons.is_empty() => format!("no client can become a server now ({})", summarize(reasons)),
+        Some(name) => format!("{name} is not a client of this cluster"),
+        None => "there is no client that could become a server".to_owned(),
     }
-    let more = unfit.len().saturating_sub(NAMED_MAX);
-    let named = unfit[..unfit.len().min(NAMED_MAX)].join("; ");
-    let rest = if more > 0 { format!("; and {more} more") } else { String::new() };
-    format!("no client can become a server now ({named}{rest})")
 }
 
 /// Checks that the member can become a server. Returns the log index at which its node was created, or the
 /// reason why it is ineligible.
-fn judge(now: Duration, facts: &Inputs<'_>, member: &Member, proof: Requirement) -> Result<u64, String> {
+fn judge(
+    now: Duration,
+    facts: &Inputs<'_>,
+    requirements: &ServerRequirements,
+    member: &Member,
+    proof: Requirement,
+) -> Result<u64, String> {
     if member.status != MemberStatus::Alive {
         return Err("it is dead".to_owned());
     }
@@ -106,13 +165,8 @@ fn judge(now: Duration, facts: &Inputs<'_>, member: &Member, proof: Requirement)
     if facts.datacenter.is_some_and(|ours| ours != tag(member, TAG_DATACENTER)) {
         return Err("it is in another datacenter".to_owned());
     }
-    if protocol::of_tags(&member.tags) < facts.catalog.protocol() {
-        return Err("its version is too old for the servers' log: upgrade it".to_owned());
-    }
+    requirements.check(member)?;
     let incarnation = tag(member, TAG_NODE_ID);
-    if tag(member, TAG_SPARE).is_empty() || incarnation.is_empty() {
-        return Err("it has no data directory, or is configured not to become a server".to_owned());
-    }
     // Gossip may still report a machine as a client shortly after it became a server.
     if facts.configured.iter().any(|server| server.incarnation == incarnation) {
         return Err("it is a server already".to_owned());
@@ -125,16 +179,8 @@ fn judge(now: Duration, facts: &Inputs<'_>, member: &Member, proof: Requirement)
     if let Some(check) = ill {
         return Err(format!("its check {} is critical", check.check_id));
     }
-    if proof == Requirement::Alive {
-        return Ok(row.node.create_index);
-    }
-    let stable = STABLE_FOR.min(facts.replace_after);
-    let since = facts.alive.get(incarnation).copied().unwrap_or(now);
-    if now.saturating_sub(since) < stable {
-        return Err(format!("it has not been seen alive for {}s yet", stable.as_secs()));
-    }
-    if facts.failed.get(incarnation).is_some_and(|at| now.saturating_sub(*at) < FAILED_NOMINATION_BACKOFF) {
-        return Err("it was nominated recently and failed to become a server".to_owned());
+    if proof == Requirement::Stable && !facts.is_stable(now, incarnation) {
+        return Err(format!("it has not been seen alive for {}s yet", facts.stable_for().as_secs()));
     }
     Ok(row.node.create_index)
 }
@@ -148,7 +194,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use super::{Candidate, Inputs, Requirement, choose};
+    use super::{Candidate, FailedNominees, Inputs, Requirement, choose};
     use crate::catalog::{Catalog, Check, Command, NodeRegistration, Registration, SERF_HEALTH, Status};
     use crate::membership::{Member, MemberStatus};
     use crate::names::ClusterId;
@@ -164,7 +210,7 @@ mod tests {
         configured: Vec<ConfiguredServer>,
         datacenter: Option<&'static str>,
         alive: BTreeMap<String, Duration>,
-        failed: BTreeMap<String, Duration>,
+        failed: FailedNominees,
         replace_after: Duration,
     }
 
@@ -195,7 +241,7 @@ mod tests {
                 catalog: Catalog::default(),
                 configured: Vec::new(),
                 datacenter: Some("dc1"),
-                failed: BTreeMap::new(),
+                failed: FailedNominees::default(),
                 replace_after: Duration::from_secs(30),
             };
             for (index, node) in [(1, "b"), (2, "a"), (3, "c")] {
@@ -228,7 +274,7 @@ mod tests {
                 failed: &self.failed,
                 replace_after: self.replace_after,
             };
-            choose(NOW, &facts, only, proof).map(|Candidate { node, .. }| node)
+            choose(NOW, &facts, only, proof).map(|Candidate { node, .. }| node).map_err(|none| none.why)
         }
     }
 
@@ -300,10 +346,7 @@ mod tests {
                 |world| _ = world.alive.insert("b".to_owned(), NOW.saturating_sub(Duration::from_secs(9))),
                 "it has not been seen alive for 10s yet",
             ),
-            (
-                |world| _ = world.failed.insert("b".to_owned(), NOW.saturating_sub(Duration::from_secs(599))),
-                "it was nominated recently and failed to become a server",
-            ),
+            (|world| world.tag(1, "no_spare", "certificate"), "it has no valid server certificate"),
         ];
         for (change, why) in shortcomings {
             let mut world = TestCluster::new();
@@ -323,8 +366,53 @@ mod tests {
         assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("a"));
         world.replace_after = Duration::from_secs(4);
         assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("b"));
-        world.failed.insert("b".to_owned(), NOW.saturating_sub(Duration::from_mins(10)));
-        assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("b"), "the failure was long ago");
+    }
+
+    #[test]
+    fn prefers_configured_servers_and_then_the_current_release() {
+        let mut world = TestCluster::new();
+        world.tag(0, protocol::TAG, &protocol::CURRENT.to_string());
+        assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("a"));
+        world.tag(2, "srv", "s");
+        assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("c"));
+    }
+
+    #[test]
+    fn waits_briefly_for_a_configured_server_that_is_joining() {
+        let mut world = TestCluster::new();
+        world.tag(2, "role", "consul");
+        assert_eq!(world.choose(None, Requirement::Alive).as_deref(), Ok("b"), "c has had time to join");
+        world.alive.insert("c".to_owned(), NOW);
+        assert!(world.choose(None, Requirement::Alive).unwrap_err().contains("waiting for c"));
+    }
+
+    #[test]
+    fn failed_nominee_is_skipped_and_later_comes_last_unless_it_is_named() {
+        let mut world = TestCluster::new();
+        let ago = |seconds| NOW.saturating_sub(Duration::from_secs(seconds));
+        world.failed.record(ago(100), "b", "it was unreachable");
+        assert_eq!(world.choose(None, Requirement::Alive).as_deref(), Ok("a"));
+        world.members.retain(|member| member.name == "b");
+        assert_eq!(world.choose(None, Requirement::Alive).as_deref(), Ok("b"));
+        world.failed.record(ago(59), "b", "it was unreachable");
+        assert!(world.choose(None, Requirement::Alive).unwrap_err().contains("because it was unreachable"));
+        assert_eq!(world.choose(Some("b"), Requirement::Alive).as_deref(), Ok("b"));
+    }
+
+    #[test]
+    fn client_needs_the_settings_that_the_cluster_depends_on() {
+        let mut world = TestCluster::new();
+        world.tag(0, "role", "consul");
+        world.tag(0, "srv", "va");
+        world.tag(1, protocol::TAG, "9");
+        let choose = |world: &TestCluster| world.choose(Some("b"), Requirement::Stable);
+        assert!(choose(&world).unwrap_err().contains("verify_incoming"));
+        world.tag(1, "srv", "v");
+        assert_eq!(choose(&world).as_deref(), Ok("b"), "no client uses auto_encrypt");
+        world.tag(2, "no_spare", "auto_encrypt");
+        assert!(choose(&world).unwrap_err().contains("auto_encrypt.allow_tls"));
+        world.tag(1, "srv", "va");
+        assert_eq!(choose(&world).as_deref(), Ok("b"));
     }
 
     #[test]

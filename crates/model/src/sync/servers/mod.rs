@@ -7,6 +7,8 @@
 
 mod candidate;
 mod change;
+mod eligibility;
+mod failed_nominees;
 mod health;
 mod holdings;
 mod old_versions;
@@ -24,12 +26,15 @@ use std::time::Duration;
 use histories::mutants::{self, Mutant};
 
 pub use self::change::ServerChange;
+pub use self::eligibility::{
+    Obstacle, ServerSettings, TAG_OBSTACLE, TAG_SERVER_SETTINGS, why_no_client_can_serve,
+};
 pub use self::health::Health;
 pub use self::holdings::{DataSummary, Holdings};
 pub use self::old_versions::usable;
 pub use self::replacement_limit::{COOL_DOWN, REPLACEMENTS_PER_HOUR_MAX, Replacement};
 pub use self::report::{Proposal, Report, ServerReport};
-pub use self::requests::{MembershipStatus, NotNow, RequestRejected, Standing};
+pub use self::requests::{CANCELLED, MembershipStatus, NotNow, RequestRejected, Standing};
 pub use self::steward::{Action, AutopilotState, Steward, View};
 use crate::membership::{Member, MemberStatus};
 pub use crate::membership::{ROLE_SERVER, TAG_CLUSTER, TAG_EPOCH, TAG_NODE_ID, TAG_ROLE};
@@ -48,7 +53,7 @@ pub const TAG_RPC_PORT: &str = "port";
 pub const TAG_EXPECT: &str = "expect";
 /// Tag with the datacenter.
 pub const TAG_DATACENTER: &str = "dc";
-/// Tag of a client that can become a server, because it keeps its state on disk.
+/// Tag of a client that can become a server, because it keeps its state on disk and knows of no [`Obstacle`].
 pub const TAG_SPARE: &str = "spare";
 /// Tag of a server that was nominated instead of started with server flags. Its value is the nomination's
 /// serial, or 0 after a restart.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Mode;
-use super::candidate::Requirement;
+use super::candidate::{NoCandidate, Requirement};
 use super::holdings::DataSummary;
 use super::replacement_limit::Replacement;
 use super::steward::{AutopilotState, View, VoterChange};
@@ -145,7 +145,8 @@ impl AutopilotState {
         };
         let failure = table.failure.as_ref().map(|text| format!("; {text}")).unwrap_or_default();
         match self.candidate(now, view, None, Requirement::Stable) {
-            Err(why) => (None, Some(format!("{missing}, and {why}{failure}"))),
+            Err(NoCandidate { why, is_temporary: true }) => (None, Some(format!("{missing}, and {why}"))),
+            Err(NoCandidate { why, .. }) => (None, Some(format!("{missing}, and {why}{failure}"))),
             Ok(_) if ordered => (None, None),
             Ok(candidate) => match view.mode() {
                 Mode::Off => (None, Some(format!("{missing}, and replacement is switched off"))),

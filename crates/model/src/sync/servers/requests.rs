@@ -3,12 +3,20 @@
 
 use std::time::Duration;
 
-use super::candidate::Requirement;
+use super::candidate::{NoCandidate, Requirement};
 use super::change::has_place;
+use super::eligibility::ServerRequirements;
 use super::steward::{Action, AutopilotState, View, nominate};
-use super::{ConfiguredServer, Mode, ROLE_CLIENT, ServerMember, TAG_ROLE, TAG_SPARE, can_spare};
-use crate::catalog::{Departure, Nomination, Purpose, ServersCommand};
+use super::{ConfiguredServer, Mode, ServerMember, can_spare};
+use crate::catalog::{Departure, Nomination, Purpose, ServersCommand, Settlement};
 use crate::membership::{Member, MemberStatus};
+
+/// The reason with which the log closes a nomination that an operator has cancelled.
+pub const CANCELLED: &str = "an operator cancelled the change";
+/// How long a server has to announce its leave, before another one may leave instead.
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a new leader waits for gossip about a departure that the previous leader has allowed.
+const NEW_LEADER_DELAY: Duration = Duration::from_secs(1);
 
 /// A server's membership status in the running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -35,6 +43,12 @@ pub struct RequestRejected(pub String);
 // The former name, for compatibility.
 #[doc(hidden)]
 pub use self::RequestRejected as NotNow;
+
+impl From<NoCandidate> for RequestRejected {
+    fn from(none: NoCandidate) -> Self {
+        Self(none.why)
+    }
+}
 
 impl AutopilotState {
     /// Handles an operator command to replace the server `old` (by default the one that has been dead
@@ -65,8 +79,7 @@ impl AutopilotState {
             None => match down() {
                 Some(server) => server,
                 None if view.voters().count() < view.wanted() => {
-                    let candidate =
-                        self.candidate(now, view, new, Requirement::Alive).map_err(RequestRejected)?;
+                    let candidate = self.candidate(now, view, new, Requirement::Alive)?;
                     return Ok(nominate(candidate, Purpose::Grow));
                 }
                 None => return Err(RequestRejected("no server is dead; name the one to replace".to_owned())),
@@ -79,7 +92,7 @@ impl AutopilotState {
             )));
         }
         let why = if view.is_up(server) { Departure::Ordered } else { Departure::Dead };
-        let candidate = self.candidate(now, view, new, Requirement::Alive).map_err(RequestRejected)?;
+        let candidate = self.candidate(now, view, new, Requirement::Alive)?;
         Ok(nominate(candidate, Purpose::Replace { id: server.id, node: server.name.clone(), why }))
     }
 
@@ -96,6 +109,9 @@ impl AutopilotState {
         id: u64,
     ) -> Result<Option<Action>, RequestRejected> {
         let Some(server) = view.voters().find(|server| server.id == id) else { return Ok(None) };
+        if view.catalog.servers().retired.contains(&id) && view.voters().count() > 1 {
+            return Err(RequestRejected("its removal is in progress".to_owned()));
+        }
         let wanted = view.catalog.servers().wanted.unwrap_or(0) as usize;
         if view.policy.mode == Mode::Off || (wanted > 0 && view.voters().count() > wanted) {
             return Ok(None);
@@ -111,8 +127,70 @@ impl AutopilotState {
         match self.candidate(now, view, None, Requirement::Alive) {
             Ok(candidate) => Ok(Some(nominate(candidate, purpose))),
             Err(_) if is_last(view, server) => Ok(None),
+            Err(none) if none.is_temporary || view.voters().count() == 1 => Err(none.into()),
             Err(_) => check_spare(view, server).map(|()| None),
         }
+    }
+
+    /// Allows a server to leave without a replacement. Servers do so one at a time, because each of them would
+    /// otherwise count on the others to stay. The only voter decides for itself whether it ends the cluster.
+    ///
+    /// # Errors
+    /// Returns the reason if the server must wait before it leaves.
+    pub fn admit_departure(
+        &mut self,
+        now: Duration,
+        view: &View<'_>,
+        id: u64,
+    ) -> Result<(), RequestRejected> {
+        let server = view.voters().find(|server| server.id == id);
+        let Some(server) = server.filter(|_| view.voters().count() > 1) else { return Ok(()) };
+        check_spare(view, server)?;
+        let leading_since =
+            view.voters().find(|voter| voter.leader).and_then(|leader| self.state.get(&leader.id));
+        if server.leader
+            || leading_since.is_none_or(|(_, since)| now.saturating_sub(*since) < NEW_LEADER_DELAY)
+        {
+            return Err(RequestRejected("no other server has taken over the leadership yet".to_owned()));
+        }
+        if let Some(other) = view.voters().find(|other| other.id != id && self.is_departing(now, view, other))
+        {
+            return Err(RequestRejected(format!(
+                "{} is leaving; only one change can run at a time",
+                other.name
+            )));
+        }
+        self.departing = Some((id, now));
+        Ok(())
+    }
+
+    fn is_departing(&self, now: Duration, view: &View<'_>, server: &ConfiguredServer) -> bool {
+        let has_announced = |member: &Member| {
+            member.name == server.name && matches!(member.status, MemberStatus::Leaving | MemberStatus::Left)
+        };
+        self.departing.is_some_and(|(id, at)| id == server.id && now.saturating_sub(at) < DEPARTURE_TIMEOUT)
+            || view.catalog.servers().retired.contains(&server.id)
+            || view.members.iter().any(has_announced)
+    }
+
+    /// Handles an operator command to cancel the open nomination. The nominee stays a client.
+    ///
+    /// # Errors
+    /// Fails if there is no nomination, or if the nominee is already a voter.
+    pub fn order_cancellation(&mut self, now: Duration, view: &View<'_>) -> Result<Action, RequestRejected> {
+        let Some(nomination) = &view.catalog.servers().nomination else {
+            return Err(RequestRejected("no server change is in progress".to_owned()));
+        };
+        let nominee = view.nominee(nomination).map(|nominee| nominee.id);
+        if view.joint || view.voters().any(|voter| Some(voter.id) == nominee) {
+            return Err(RequestRejected(format!("{} has already become a server", nomination.node)));
+        }
+        self.failed.record_cancellation(now, &nomination.incarnation, CANCELLED);
+        Ok(Action::Write(ServersCommand::Settle {
+            serial: nomination.serial,
+            retire: nominee.into_iter().collect(),
+            outcome: Settlement::Withdrawn { why: CANCELLED.to_owned() },
+        }))
     }
 
     /// Handles an operator command to remove a server.
@@ -165,10 +243,11 @@ impl AutopilotState {
 
 /// Whether no other machine is or could become a server, so that waiting for a replacement is pointless.
 fn is_last(view: &View<'_>, server: &ConfiguredServer) -> bool {
+    let requirements = ServerRequirements::new(view.members, view.catalog.protocol());
     let could_serve = |member: &Member| {
-        let is_client = member.tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_CLIENT);
-        let is_spare = member.tags.get(TAG_SPARE).is_some_and(|spare| !spare.is_empty());
-        member.name != server.name && member.status == MemberStatus::Alive && (!is_client || is_spare)
+        member.name != server.name
+            && member.status == MemberStatus::Alive
+            && (member.is_server() || requirements.check(member).is_ok())
     };
     view.voters().count() == 1 && !view.members.iter().any(could_serve)
 }

@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::candidate::{self, Candidate, Inputs, Requirement};
+use super::candidate::{self, Candidate, Inputs, NoCandidate, Requirement};
 use super::change::next_change;
+use super::eligibility::{Obstacle, ServerSettings};
+use super::failed_nominees::FailedNominees;
 use super::holdings::Activity;
 use super::replacement_limit::{Replacement, ReplacementLimit};
 use super::{ConfiguredServer, Mode, Policy, ServerChange, ServerMember, TAG_DATACENTER, TAG_NODE_ID};
@@ -18,6 +20,11 @@ use crate::names::ClusterId;
 /// How long a nominated machine may take to appear as a server. It only has to bind a port and open an empty
 /// log.
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a nominated learner may take to respond to the leader for the first time. A longer silence means that
+/// its port is blocked or its certificate is rejected.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a nominated learner may be silent later. It does not respond while it installs a snapshot.
+const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a nominated machine may take to catch up. It may have to fetch gigabytes over a slow network.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -65,7 +72,9 @@ pub struct AutopilotState {
     /// Whether each configured server is up, and since when; by Raft id.
     pub(super) state: BTreeMap<u64, (bool, Duration)>,
     alive: BTreeMap<String, Duration>,
-    failed: BTreeMap<String, Duration>,
+    pub(super) failed: FailedNominees,
+    /// The Raft id of the last server that was allowed to leave without a replacement, and the time of that.
+    pub(super) departing: Option<(u64, Duration)>,
     nominated: Option<(u64, Duration)>,
     /// Whether the cluster was bootstrapped during this server's leadership.
     pub(super) newborn: bool,
@@ -189,12 +198,13 @@ impl AutopilotState {
                 Purpose::Replace { id, .. } => vec![id],
                 Purpose::Grow => Vec::new(),
             };
+            self.failed.forget(&nomination.incarnation);
             let outcome = Settlement::Fulfilled { at: view.wall };
             return Some(ServersCommand::Settle { serial, retire, outcome });
         }
         let (why, failed) = self.void(now, view, nomination, nominee.as_ref(), configured)?;
         if failed {
-            self.failed.insert(nomination.incarnation.clone(), now);
+            self.failed.record(now, &nomination.incarnation, &why);
         }
         let retire = nominee.map(|nominee| nominee.id).into_iter().collect();
         Some(ServersCommand::Settle { serial, retire, outcome: Settlement::Withdrawn { why } })
@@ -242,6 +252,16 @@ impl AutopilotState {
         if gone {
             return Some(("it became unreachable".to_owned(), true));
         }
+        if let Some(obstacle) = member.and_then(Obstacle::of) {
+            return Some((obstacle.to_string(), false));
+        }
+        if let Some(learner) = configured.filter(|learner| self.is_silent(now, learner)) {
+            let address = &learner.address;
+            let why = format!(
+                "the leader cannot reach it at {address} (check its firewall and its server certificate)"
+            );
+            return Some((why, true));
+        }
         if nominee.is_none() && since >= APPEAR_TIMEOUT {
             return Some((
                 format!("it did not start as a server within {}s", APPEAR_TIMEOUT.as_secs()),
@@ -251,6 +271,14 @@ impl AutopilotState {
         let behind = configured.is_none_or(|server| !server.caught_up);
         (behind && since >= CATCH_UP_TIMEOUT)
             .then(|| (format!("it did not catch up within {}s", CATCH_UP_TIMEOUT.as_secs()), true))
+    }
+
+    fn is_silent(&self, now: Duration, learner: &ConfiguredServer) -> bool {
+        if let Some(silence) = learner.heard {
+            return silence >= SILENCE_TIMEOUT;
+        }
+        let added = self.state.get(&learner.id).map_or(now, |(_, since)| *since);
+        learner.last_index.is_none() && now.saturating_sub(added) >= FIRST_RESPONSE_TIMEOUT
     }
 
     fn is_dead(&self, now: Duration, view: &View<'_>, server: &ConfiguredServer) -> bool {
@@ -291,7 +319,7 @@ impl AutopilotState {
         view: &View<'_>,
         only: Option<&str>,
         proof: Requirement,
-    ) -> Result<Candidate, String> {
+    ) -> Result<Candidate, NoCandidate> {
         let leader = view.configured.iter().find(|server| server.leader);
         let own = leader.and_then(|leader| view.members.iter().find(|member| member.name == leader.name));
         let facts = Inputs {
@@ -308,17 +336,23 @@ impl AutopilotState {
     }
 }
 
-/// The voter to remove when there are too many: a dead one first, then the newest; never the leader.
+/// The voter to remove when there are too many: a dead one first, then one without `server = true`, then the
+/// newest. It is never the leader.
 fn surplus(view: &View<'_>) -> Option<u64> {
     let voters = view.voters().count();
     let up = view.voters().filter(|server| view.is_up(server)).count();
     let age = |server: &ConfiguredServer| {
         view.catalog.node(&server.name).map_or(u64::MAX, |row| row.node.create_index)
     };
+    let is_preferred = |server: &ConfiguredServer| {
+        view.members
+            .iter()
+            .any(|member| member.name == server.name && ServerSettings::of(member).is_preferred)
+    };
     let going = view
         .voters()
         .filter(|server| !server.leader)
-        .max_by_key(|server| (!view.is_up(server), age(server), server.id))?;
+        .max_by_key(|server| (!view.is_up(server), !is_preferred(server), age(server), server.id))?;
     let left = up - usize::from(view.is_up(going));
     let minimum = usize::try_from(view.catalog.servers().autopilot.min_quorum).unwrap_or(usize::MAX);
     // A majority of the remaining voters must be up.
@@ -369,7 +403,7 @@ impl<'a> View<'a> {
 
     /// The nominated machine, once gossip reports it as a server. A restart makes it lose its nomination
     /// serial, so a voter with the nominated incarnation also matches.
-    fn nominee(&self, nomination: &Nomination) -> Option<ServerMember> {
+    pub(super) fn nominee(&self, nomination: &Nomination) -> Option<ServerMember> {
         let ours = |server: &ServerMember| server.incarnation == nomination.incarnation;
         let votes = |server: &ServerMember| self.voters().any(|voter| voter.id == server.id);
         let servers = || self.members.iter().filter_map(ServerMember::of).filter(ours);
