@@ -34,6 +34,17 @@ pub const NODE: Template = Template {
     text: "\nnode \"{{.Name}}\" {\n\tpolicy = \"write\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}",
 };
 
+const NOMAD_CLIENT: Template = Template {
+    name: "builtin/nomad-client",
+    description: "For a Nomad client.",
+    text: "agent_prefix \"\" {\n  policy = \"read\"\n}\nnode_prefix \"\" {\n  policy = \"read\"\n}\n\
+           service_prefix \"\" {\n  policy = \"write\"\n}\nkey_prefix \"\" {\n  policy = \"read\"\n}",
+};
+
+/// Earlier releases required a name for [`NOMAD_CLIENT`]. Tokens with a name must neither lose nor gain permissions.
+const NAMED_NOMAD_CLIENT: &str = "agent \"{{.Name}}\" {\n  policy = \"read\"\n}\nnode \"{{.Name}}\" {\n  policy = \"write\"\n}\n\
+                                  service_prefix \"\" {\n  policy = \"write\"\n}\n";
+
 /// All templates, sorted by name.
 pub const TEMPLATES: [Template; 6] = [
     Template {
@@ -49,12 +60,7 @@ pub const TEMPLATES: [Template; 6] = [
                query_prefix \"\" {\n\tpolicy = \"read\"\n}",
     },
     NODE,
-    Template {
-        name: "builtin/nomad-client",
-        description: "For a Nomad client.",
-        text: "agent \"{{.Name}}\" {\n  policy = \"read\"\n}\nnode \"{{.Name}}\" {\n  policy = \"write\"\n}\n\
-               service_prefix \"\" {\n  policy = \"write\"\n}\n",
-    },
+    NOMAD_CLIENT,
     Template {
         name: "builtin/nomad-server",
         description: "For a Nomad server.",
@@ -70,6 +76,15 @@ impl Template {
         TEMPLATES.into_iter().find(|template| template.name == name)
     }
 
+    /// The form of the template that applies to a grant with this name, which may be empty.
+    pub(crate) fn variant_for(&self, name: &str) -> Self {
+        if *self == NOMAD_CLIENT && !name.is_empty() {
+            Self { text: NAMED_NOMAD_CLIENT, ..*self }
+        } else {
+            *self
+        }
+    }
+
     /// Whether the template takes a name.
     pub fn needs_name(&self) -> bool {
         self.text.contains(NAME)
@@ -83,12 +98,13 @@ impl Template {
     /// Renders the rules for `name` as text, for display.
     pub fn text_for(&self, name: &str) -> String {
         let quoted = rules::quoted(name);
-        self.text.replace(NAME, &quoted[1..quoted.len() - 1])
+        self.variant_for(name).text.replace(NAME, &quoted[1..quoted.len() - 1])
     }
 
     /// Builds the rules for `name`, which may contain any characters.
     pub fn rules_for(&self, name: &str) -> Rules {
-        rules::parse(self.text).map_or_else(|_| Rules::closed(), |rules| rules.with_name(NAME, name))
+        rules::parse(self.variant_for(name).text)
+            .map_or_else(|_| Rules::closed(), |rules| rules.with_name(NAME, name))
     }
 }
 
@@ -96,6 +112,26 @@ impl Template {
 mod tests {
     use super::{NODE, SERVICE, TEMPLATES, Template};
     use crate::acl::{Access, DefaultPolicy, Permissions, Resource, Rules};
+
+    #[test]
+    fn nomad_client_needs_no_name_and_keeps_its_earlier_rules_with_one() {
+        let template = Template::named("builtin/nomad-client").unwrap();
+        assert!(!template.needs_name());
+        for (resource, access, wanted) in [
+            (Resource::Agent("other"), Access::Read, [true, false]),
+            (Resource::Agent("n1"), Access::Read, [true, true]),
+            (Resource::Node("other"), Access::Read, [true, false]),
+            (Resource::Node("n1"), Access::Write, [false, true]),
+            (Resource::Key("a"), Access::Read, [true, false]),
+            (Resource::Key("a"), Access::Write, [false, false]),
+            (Resource::Service("web"), Access::Write, [true, true]),
+        ] {
+            let allows = |name| {
+                Permissions::of([&template.rules_for(name)], DefaultPolicy::Deny).allows(resource, access)
+            };
+            assert_eq!(["", "n1"].map(allows), wanted, "{resource:?} {access:?}");
+        }
+    }
 
     #[test]
     fn template_grants_its_rules_for_names_with_special_characters() {

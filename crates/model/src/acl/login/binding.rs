@@ -175,7 +175,7 @@ fn templated(rule: &BindingRule, variables: &Variables<'_>) -> Result<TemplatedP
     let known = Template::named(&template).ok_or_else(|| {
         format!("no templated policy is named {template:?}; see `acl templated-policy list`")
     })?;
-    let name = match (known.needs_name(), rule.variable.is_empty()) {
+    let name = match (known.variant_for(&rule.variable).needs_name(), rule.variable.is_empty()) {
         (true, false) => interpolate("BindVars", &rule.variable, variables, is_identity)?,
         (false, true) => String::new(),
         (true, true) => return Err(format!("the templated policy {template} needs a Name in BindVars")),
