@@ -9,6 +9,7 @@ use corediscover_host::hint::WithHint as _;
 use corediscover_model::api::check_definition::CHECK;
 use corediscover_model::api::fields::Table;
 use corediscover_model::api::mesh::{LOCALITY, PROXY, UPSTREAM, asks_for_mesh};
+use corediscover_model::api::ports::NAMED_PORT;
 use corediscover_model::api::service_definition::{ADDRESS, SERVICE, WEIGHTS};
 use corediscover_model::api::{ApiError, decode_check, decode_service};
 use corediscover_model::duration;
@@ -203,6 +204,7 @@ impl Reader<'_> {
                 }
                 return None;
             }
+            "Ports" => self.objects(&NAMED_PORT, path, item),
             "Proxy" => self.object(&PROXY, path, item),
             "Upstreams" => self.objects(&UPSTREAM, path, item),
             "Locality" => self.object(&LOCALITY, path, item),
@@ -234,7 +236,7 @@ impl Reader<'_> {
                 duration::format(self.taken(path, item, item.duration())?).into()
             }
             "EnableTagOverride" | "DisableRedirects" | "TCPUseTLS" | "H2PingUseTLS" | "GRPCUseTLS"
-            | "TLSSkipVerify" => self.taken(path, item, item.boolean())?.into(),
+            | "TLSSkipVerify" | "Default" => self.taken(path, item, item.boolean())?.into(),
             _ => self.taken(path, item, item.text())?.into(),
         };
         Some(value)

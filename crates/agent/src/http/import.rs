@@ -4,7 +4,7 @@
 
 use corediscover_host::runtime::compute;
 use corediscover_model::catalog::{Command, Reply, TxnOp};
-use corediscover_model::import::{self, COMMANDS_MAX, REQUEST_BYTES_MAX, Rejection};
+use corediscover_model::import::{self, COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection};
 
 use super::Api;
 use super::error::HttpError;
@@ -25,6 +25,10 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     if request.body.len() > REQUEST_BYTES_MAX {
         return Err(too_large());
     }
+    import::check_encoding(&request.body).map_err(|error| match error {
+        PackedError::TooManyValues => HttpError::ResultTooLarge(format!("The import {error}")),
+        _ => HttpError::Invalid(format!("The import {error}")),
+    })?;
     let commands: Vec<Command> =
         rpc::decode(&request.body).map_err(|error| HttpError::Invalid(error.to_string()))?;
     if commands.len() > COMMANDS_MAX {

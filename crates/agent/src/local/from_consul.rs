@@ -98,6 +98,9 @@ fn read_all<T>(dir: &Path, decode: fn(&Value) -> Result<T, String>) -> anyhow::R
         }
         let Some(bytes) = read_at_most(&path, FILE_BYTES_MAX)? else { continue };
         let json = serde_json::from_slice(&bytes).map_err(|error| error.to_string());
+        for warning in json.iter().flat_map(agent_files::warnings) {
+            tracing::warn!("Consul's file {}: {warning}", path.display());
+        }
         match json.and_then(|json| decode(&json)) {
             Ok(item) => found.push(item),
             Err(reason) => tracing::warn!("Consul's file {} was not imported: {reason}", path.display()),

@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 
 use super::fields::{DecodeError, Fields, Table, is_zero};
 use super::mesh::decode_mesh;
-use super::service_definition::{WEIGHTS, decode_tagged_addresses, is_any_address, port};
+use super::ports::decode_ports;
+use super::service_definition::{WEIGHTS, is_any_address};
 use super::{ApiError, json};
 use crate::catalog::{
     Catalog, Check, Deregistration, Instance, Node, NodeRegistration, NodeRow, Registration, Service,
@@ -45,6 +46,7 @@ pub(super) const SERVICE: Table = Table {
         "TaggedAddresses",
         "Meta",
         "Port",
+        "Ports",
         "SocketPath",
         "Weights",
         "EnableTagOverride",
@@ -174,15 +176,16 @@ pub fn decode_register(value: &Value) -> Result<Addressed<Registration>, ApiErro
 pub(crate) fn decode_node_service(value: &Value) -> Result<Service, ApiError> {
     let fields = SERVICE.take(value)?;
     let meta = fields.text_map("Meta")?;
+    let (port, tagged_addresses) = decode_ports(&fields)?;
     Ok(Service {
         id: fields.text("ID")?,
         name: fields.text("Service")?,
         tags: fields.texts("Tags")?,
         address: fields.text("Address")?,
-        tagged_addresses: decode_tagged_addresses(&fields)?,
+        tagged_addresses,
         has_empty_meta: meta.as_ref().is_some_and(BTreeMap::is_empty),
         meta: meta.unwrap_or_default(),
-        port: port(fields.integer("Port")?)?,
+        port,
         socket_path: fields.text("SocketPath")?,
         weights: decode_weights(&fields)?,
         enable_tag_override: fields.boolean("EnableTagOverride")?,

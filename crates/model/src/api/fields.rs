@@ -254,7 +254,7 @@ fn text_of(name: &'static str, value: &Value) -> Result<String, DecodeError> {
     }
 }
 
-pub(super) fn is_zero(value: &Value) -> bool {
+pub(crate) fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(value) => !value,

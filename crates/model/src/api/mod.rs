@@ -17,6 +17,7 @@ pub mod health;
 pub mod json;
 pub mod kv;
 pub mod mesh;
+pub mod ports;
 pub mod prepared_query;
 #[cfg(test)]
 mod properties;

@@ -11,6 +11,7 @@ use super::ApiError;
 use super::check_definition::decode_service_checks;
 use super::fields::{DecodeError, Fields, Table};
 use super::mesh::decode_agent_mesh;
+use super::ports::decode_ports;
 use crate::catalog::{Service, ServiceAddress, Weights};
 use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_RESERVED_PREFIX, META_VALUE_BYTES_MAX};
 use crate::sync::ServiceRegistration;
@@ -26,6 +27,7 @@ pub const SERVICE: Table = Table {
         "TaggedAddresses",
         "Meta",
         "Port",
+        "Ports",
         "SocketPath",
         "Check",
         "Checks",
@@ -66,11 +68,10 @@ pub fn decode_service(value: &Value) -> Result<ServiceRegistration, ApiError> {
     let meta = fields.text_map("Meta")?.unwrap_or_default();
     validate_meta(&meta).map_err(|text| ApiError::Invalid(format!("Invalid Service Meta: {text}")))?;
     let weights = decode_weights(&fields)?;
-    let port = port(fields.integer("Port")?)?;
+    let (port, mut tagged_addresses) = decode_ports(&fields)?;
     let socket_path = fields.text("SocketPath")?;
     let kind = fields.text("Kind")?;
     let mesh = decode_agent_mesh(&fields, &kind, port != 0 || !socket_path.is_empty())?;
-    let mut tagged_addresses = decode_tagged_addresses(&fields)?;
     tag_own_address(&mut tagged_addresses, &address, port);
     let checks = decode_service_checks(
         fields.get("Check"),

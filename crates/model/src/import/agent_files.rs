@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::nodes::{SERVICE_FIELDS, check_kind};
+use super::unknown;
 use super::values::{check_scope_of, only};
 use crate::api::check_definition::CHECK;
 use crate::api::{decode_check, decode_service};
@@ -28,6 +29,12 @@ pub fn service(file: &Value) -> Result<ServiceRegistration, String> {
     definition["Name"] = definition.as_object_mut().and_then(|fields| fields.remove("Service")).into();
     definition["Token"] = file["Token"].clone();
     decode_service(&definition).map_err(|error| error.to_string())
+}
+
+/// Describes the data in a file of either directory that is dropped or changed.
+pub fn warnings(file: &Value) -> Vec<String> {
+    [unknown::of_service(&file["Service"]), unknown::fields("check", &file["ChkType"], &[CHECK.names])]
+        .concat()
 }
 
 /// Decodes a file in `checks`.

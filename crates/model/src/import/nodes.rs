@@ -13,7 +13,7 @@ pub const MIRROR_OF: &str = "corediscover-mirror-of";
 /// Every agent sets this node metadata.
 const SEGMENT: &str = "consul-network-segment";
 
-pub(super) const SERVICE_FIELDS: [&str; 11] = [
+pub(super) const SERVICE_FIELDS: [&str; 12] = [
     "ID",
     "Service",
     "Tags",
@@ -21,6 +21,7 @@ pub(super) const SERVICE_FIELDS: [&str; 11] = [
     "TaggedAddresses",
     "Meta",
     "Port",
+    "Ports",
     "SocketPath",
     "Weights",
     "EnableTagOverride",

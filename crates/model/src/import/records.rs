@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::nodes::NO_MESH;
 use super::values::{as_in_api, check_scope_of, only, text, time, to_json};
+use super::{packed, unknown};
 use crate::acl::rules;
 use crate::api::acl::{AuthMethodRequest, decode_binding_rule, decode_policy, decode_role, decode_token};
 use crate::api::config_entry::decode_config_entry;
@@ -19,14 +20,20 @@ use crate::catalog::tables::config_entries::ConfigEntryCommand;
 use crate::catalog::tables::prepared_queries::PreparedQueryCommand;
 use crate::catalog::{Command, Condition, KvWrite, TableCommand};
 
-/// Maximum nesting depth of a record, as rmpv counts it.
-pub(super) const DEPTH_MAX: usize = 100;
 pub(super) const NO_SESSIONS: &str = "two clusters cannot share a session";
 const LEGACY: &str =
     "legacy tokens are not supported; convert it with `consul acl token update -upgrade-legacy`";
 const OWN_CA: &str = "the new cluster creates its own CA";
 const NO_PEERING: &str = "cluster peering is not supported";
 const GRANTS: [&str; 4] = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
+const QUERY: &[&str] = &["ID", "Name", "Session", "Token", "Template", "Service", "DNS"];
+const TOKEN: &[&str] = &["AccessorID", "SecretID", "Description", "Roles", "Local", "AuthMethod"];
+const AUTH_METHOD: &[&str] =
+    &["Name", "Type", "DisplayName", "Description", "MaxTokenTTL", "TokenLocality", "Config"];
+const BINDING_RULE: &[&str] =
+    &["ID", "Description", "AuthMethod", "Selector", "BindType", "BindName", "BindVars"];
+const POLICY: &[&str] = &["ID", "Name", "Description", "Rules", "Datacenters"];
+const ROLE: &[&str] = &["ID", "Name", "Description"];
 
 type Converted = Result<TableCommand, Box<dyn std::error::Error>>;
 
@@ -90,6 +97,24 @@ pub(super) fn type_of(number: u8) -> (String, Handling) {
     (name.to_owned(), handling)
 }
 
+/// Returns a message for each field with a value that the conversion of this record ignores.
+pub(super) fn unknown_fields(kind: &str, record: &Packed) -> Vec<String> {
+    let known: &[&[&str]] = match kind {
+        "KVS" => &[&["Key", "Value", "Flags", "Session", "LockIndex"]],
+        "PreparedQuery" => &[QUERY],
+        "ACLPolicy" => &[POLICY, &["Syntax"]],
+        "ACLRole" => &[ROLE, &GRANTS],
+        "ACLToken" => &[TOKEN, &GRANTS, &["Type", "Rules", "CreateTime", "ExpirationTime", "ExpirationTTL"]],
+        "ACLAuthMethod" => &[AUTH_METHOD],
+        "ACLBindingRule" => &[BINDING_RULE],
+        _ => return Vec::new(),
+    };
+    // The known fields are not converted, because KV values can be large.
+    let fields = record.as_map().into_iter().flatten();
+    let others = fields.filter(|(name, _)| !name.as_str().is_some_and(|name| unknown::is_known(name, known)));
+    unknown::fields(kind, &others.map(|(name, value)| (text(name), to_json(value))).collect(), known)
+}
+
 /// A name by which an operator can find the record. The field `ID` is never used, because it is a secret in some types.
 pub(super) fn name_of(record: &Packed) -> String {
     let entry = entry_of(record).unwrap_or(Packed::Nil);
@@ -108,8 +133,7 @@ pub(super) fn kv(record: &Packed) -> Result<Command, String> {
 }
 
 fn query(record: &Packed) -> Converted {
-    let fields = ["ID", "Name", "Session", "Token", "Template", "Service", "DNS"];
-    let query = prepared_query::decode(&only(&to_json(record), &fields))?;
+    let query = prepared_query::decode(&only(&to_json(record), QUERY))?;
     if !query.session.is_empty() {
         return Err(format!("it is bound to a session, and {NO_SESSIONS}").into());
     }
@@ -117,8 +141,7 @@ fn query(record: &Packed) -> Converted {
 }
 
 fn policy(record: &Packed) -> Converted {
-    let mut policy =
-        decode_policy(&only(&to_json(record), &["ID", "Name", "Description", "Rules", "Datacenters"]))?;
+    let mut policy = decode_policy(&only(&to_json(record), POLICY))?;
     policy.rules = rules::for_storage(policy.rules);
     Ok(TableCommand::AclPolicies(AclPolicyCommand::Create(Box::new(policy))))
 }
@@ -128,13 +151,12 @@ fn with_grants(record: &Packed, fields: &[&str]) -> Value {
 }
 
 fn role(record: &Packed) -> Converted {
-    let role = decode_role(&with_grants(record, &["ID", "Name", "Description"]))?;
+    let role = decode_role(&with_grants(record, ROLE))?;
     Ok(TableCommand::AclRoles(AclRoleCommand::Create(Box::new(role))))
 }
 
 fn token(record: &Packed) -> Converted {
-    let fields = ["AccessorID", "SecretID", "Description", "Roles", "Local", "AuthMethod"];
-    let mut token = decode_token(&with_grants(record, &fields))?.token;
+    let mut token = decode_token(&with_grants(record, TOKEN))?.token;
     if !text(&record["Rules"]).is_empty() || token.accessor_id.is_empty() {
         return Err(LEGACY.into());
     }
@@ -154,20 +176,18 @@ fn token(record: &Packed) -> Converted {
 }
 
 fn auth_method(record: &Packed) -> Converted {
-    let fields = ["Name", "Type", "DisplayName", "Description", "MaxTokenTTL", "TokenLocality", "Config"];
-    let method = AuthMethodRequest::decode(&only(&to_json(record), &fields))?.check(false)?;
+    let method = AuthMethodRequest::decode(&only(&to_json(record), AUTH_METHOD))?.check(false)?;
     Ok(TableCommand::AclAuthMethods(AclAuthMethodCommand::Set(Box::new(method))))
 }
 
 fn binding_rule(record: &Packed) -> Converted {
-    let fields = ["ID", "Description", "AuthMethod", "Selector", "BindType", "BindName", "BindVars"];
-    let rule = decode_binding_rule(&only(&to_json(record), &fields))?;
+    let rule = decode_binding_rule(&only(&to_json(record), BINDING_RULE))?;
     Ok(TableCommand::AclAuthMethods(AclAuthMethodCommand::CreateRule(Box::new(rule))))
 }
 
 /// Unpacks a config entry. Its record is a string that holds the kind, followed by the request.
 fn entry_of(record: &Packed) -> Option<Packed> {
-    let read = |bytes: &mut &[u8]| rmpv::decode::read_value_with_max_depth(bytes, DEPTH_MAX).ok();
+    let read = |bytes: &mut &[u8]| packed::read(bytes).ok().map(|(value, _)| value);
     let mut bytes = record.as_slice()?;
     let (kind, request) = (read(&mut bytes)?, read(&mut bytes)?);
     // `proxy-defaults` is packed into a string once more.

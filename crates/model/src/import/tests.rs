@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Report, check, convert};
+use super::{NodeRows, Report, VALUES_MAX, agent_files, check, convert};
 use crate::acl::Secret;
 use crate::catalog::tables::acl::{AclAuthMethods, AclTokens};
 use crate::catalog::tables::config_entries::ConfigEntries;
@@ -131,4 +131,53 @@ fn policy_name_may_have_one_slash() {
         let (_, report) = convert(&*state(&[(19, json!({ "ID": ID, "Name": name }))])).unwrap();
         assert_eq!(report.left_out.is_empty(), is_valid, "{name}");
     }
+}
+
+#[test]
+fn default_port_is_used_and_named_ports_are_kept_from_every_source() {
+    let ports = json!([{ "Name": "admin", "Port": 81 }, { "Name": "http", "Port": 80, "Default": true }]);
+    let row = json!({ "ID": "web", "Service": "web", "Port": 0, "Ports": ports });
+    let record = json!({ "Node": "ext", "Address": "10.0.0.1", "Service": row });
+    let (catalog, report) = convert(&*state(&[(0, record.clone())])).unwrap();
+    let listed = NodeRows::from_listing(&json!({ "Node": "ext", "Services": [row] })).unwrap();
+    for service in [
+        &*catalog.node("ext").unwrap().services["web"],
+        listed.services["web"].service.as_ref().unwrap(),
+        &agent_files::service(&record).unwrap().service,
+    ] {
+        assert_eq!((service.port, service.tagged_addresses["port_admin"].port), (80, 81));
+    }
+    assert_eq!(left_out(&report), ["Field ext/web"]);
+    assert_eq!(agent_files::warnings(&record), [report.left_out[0].reason.clone()]);
+}
+
+#[test]
+fn unknown_fields_with_a_value_and_newer_releases_are_reported() {
+    let server = |node, version| {
+        let service = json!({ "ID": "consul", "Service": "consul", "Meta": { "version": version } });
+        (0, json!({ "Node": node, "Address": "10.0.0.1", "Service": service }))
+    };
+    let (catalog, report) = convert(&*state(&[
+        server("old", "1.9.17"),
+        server("new", "2.0.1"),
+        (0, json!({ "Node": "old", "Service": { "ID": "web", "Service": "web", "Zone": "s3cret" } })),
+        (2, json!({ "Key": "a", "Lease": 5 })),
+        (2, json!({ "Key": "b", "Lease": 0, "Owner": { "Name": "" } })),
+        (19, json!({ "ID": ID, "Name": "app", "Networks": ["s3cret"] })),
+    ]))
+    .unwrap();
+    assert_eq!(left_out(&report), ["Field app", "Field a", "Field old/web", "Version new"]);
+    assert_eq!(catalog.kv_count(), 2);
+    assert!(!format!("{report:?}").contains("s3cret"));
+    let recorded = snapshot_file::read(CONSUL).unwrap().consul.unwrap();
+    assert_eq!(recorded.left_out.iter().find(|item| ["Field", "Version"].contains(&&*item.kind)), None);
+}
+
+#[test]
+fn long_lists_and_names_that_many_locks_repeat_exceed_a_limit() {
+    let list = state(&[(3, json!({ "Checks": vec![0; VALUES_MAX] }))]);
+    assert!(convert(&*list).unwrap_err().to_string().contains("limit of 262144 values"));
+    let mut records = vec![(3, json!({ "ID": ID, "Name": "a".repeat(1 << 20) }))];
+    records.resize(100, (2, json!({ "Key": "a", "Session": ID })));
+    assert!(convert(&*state(&records)).unwrap_err().to_string().contains("limit of 256 MiB"));
 }
