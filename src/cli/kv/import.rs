@@ -1,10 +1,14 @@
 //! Parses the input of `kv import`: the output of `kv export` or of `GET /v1/kv/?recurse`.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context as _;
 use serde::{Deserialize, Deserializer};
 
 use super::decode_base64;
-use crate::hint::WithHint as _;
+use crate::cli::snapshot;
+use crate::cli::table::visible;
+use crate::hint::{WithHint as _, fault};
 use crate::model::text;
 
 const SHAPE: &str = "expected JSON as printed by `kv export`: [{\"key\": \"conf/port\", \"flags\": 0, \"value\": \"ODA=\"}]; \
@@ -28,6 +32,11 @@ struct RawEntry {
     /// misspelled name.
     #[serde(alias = "Value", deserialize_with = "text_or_null")]
     value: Option<String>,
+    /// Consul Enterprise exports these two fields.
+    #[serde(alias = "Namespace")]
+    namespace: Option<String>,
+    #[serde(alias = "Partition")]
+    partition: Option<String>,
 }
 
 fn text_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -37,15 +46,27 @@ fn text_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Str
 /// Parses and decodes all entries up front, so that nothing is written if one is invalid.
 pub(super) fn read(bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
     const FAILED: &str = "Error! Cannot unmarshal data";
+    snapshot::reject_as_export(bytes)?;
     let text = text::decode(bytes).context(FAILED)?;
     let written: Vec<RawEntry> = if text.trim_start().starts_with('{') {
         vec![serde_json::from_str(&text).context(FAILED).hint(SHAPE)?]
     } else {
         serde_json::from_str(&text).context(FAILED).hint(SHAPE)?
     };
-    let decode = |RawEntry { key, flags, value }| {
+    let mut scopes = BTreeMap::new();
+    for RawEntry { key, namespace, partition, .. } in &written {
+        if scopes.insert(key, (namespace, partition)).is_some_and(|other| other != (namespace, partition)) {
+            return Err(fault(
+                format!(
+                    "the key {key:?} is in several namespaces or partitions, which would overwrite each other"
+                ),
+                "export each one separately, and import it with its own -prefix",
+            ));
+        }
+    }
+    let decode = |RawEntry { key, flags, value, .. }| {
         let value = decode_base64(value.unwrap_or_default().as_bytes())
-            .with_context(|| format!("the value of {key} is not base64"))
+            .with_context(|| format!("the value of {} is not base64", visible(&key)))
             .hint("values must be base64-encoded: `printf %s VALUE | base64`")?;
         Ok(Entry { key, flags: flags.unwrap_or(0), value })
     };
@@ -92,6 +113,7 @@ mod tests {
     fn invalid_input_is_rejected_with_its_position() {
         for (bytes, words) in [
             (&b"conf.json"[..], "expected value at line 1 column 1"),
+            (br#"[{"key":"a","value":""},{"key":"a","value":"","namespace":"b"}]"#, "several namespaces"),
             (b"[{\"key\":\"a\",\n\"val\":\"eA==\"}]", "missing field `value` at line 2"),
             (b"[{\"key\":\"a\",\"value\":\"80\"}]", "the value of a is not base64"),
             (b"{\"key\":\"gr\xf6\xdfe\"}", "line 1: the byte 0xF6 is not UTF-8"),

@@ -6,7 +6,7 @@ use crate::migrate::model::{Counts, Plan, Problem};
 use crate::model::import::Report;
 
 /// Maximum number of names that are listed for one reason, unless the user has to check each of them.
-const NAMES_MAX: usize = 20;
+pub(in crate::cli) const NAMES_MAX: usize = 20;
 
 pub(super) fn overview(comparison: &Comparison) -> String {
     let mut rows = vec![["Kind", "In Consul", "Equal", "To write", "Different"].map(str::to_owned).to_vec()];
@@ -57,7 +57,7 @@ pub(super) fn dry_run(Plan { steps, problems, .. }: &Plan, lists_all: bool) -> S
 }
 
 /// Returns nothing if there are no names.
-fn list<'a>(heading: &str, names: impl Iterator<Item = &'a str>, limit: usize) -> String {
+pub(in crate::cli) fn list<'a>(heading: &str, names: impl Iterator<Item = &'a str>, limit: usize) -> String {
     let mut names = names.peekable();
     if names.peek().is_none() {
         String::new()

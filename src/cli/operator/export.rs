@@ -62,7 +62,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     let (exported, is_whole) = block_on(async {
         let exported = read(&client, &query).await;
-        let is_whole = exported.is_err() || client.reads_all().await.unwrap_or(true);
+        // A token that may read the empty prefix can still be denied a longer one.
+        let is_whole =
+            exported.is_err() || (!client.may_be_filtered() && client.reads_all().await.unwrap_or(true));
         Ok((exported, is_whole))
     })?;
     if let Err(ClientError::Status { body, .. }) = &exported
@@ -86,6 +88,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Some([]) => {}
         Some(methods) => output.data(&format!("Exported {}\n", counted(methods.len(), "auth method")))?,
     }
+    output.data(
+        "An export has no tokens, policies, roles, prepared queries, config entries or units; `snapshot save` includes them\n",
+    )?;
     if !is_whole {
         output.note(&format!(
             "the export may be incomplete: it contains only what the ACL token can read\n{HINT_PREFIX}{TOKEN_ADVICE}"
@@ -128,7 +133,7 @@ fn exported_node(name: &str, node: &Value, services: &Value, checks: &[Value]) -
         let mut all = base.clone();
         if let Some((_, service)) = service {
             let known = ["ID", "Service", "Tags", "Address", "TaggedAddresses", "Port", "Meta", "Weights"];
-            let more = ["EnableTagOverride", "Kind", "Proxy", "Connect", "Locality"];
+            let more = ["EnableTagOverride", "Kind", "Proxy", "Connect", "Locality", "SocketPath"];
             all["Service"] = only(service, &[&known[..], &more].concat());
         }
         all["Checks"] = checks_of(service.map_or("", |(id, _)| id)).into();

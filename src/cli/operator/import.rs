@@ -10,7 +10,8 @@ use serde_json::Value;
 use super::auth_methods;
 use super::export::{ExportFile, FORMAT};
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FINE, Output, block_on};
+use crate::cli::table::visible;
+use crate::cli::{EXIT_FINE, Output, block_on, snapshot};
 use crate::client::Reply;
 use crate::model::count::counted;
 
@@ -29,6 +30,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = &args.file;
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    snapshot::reject_as_export(&bytes)?;
     let exported: ExportFile = FORMAT
         .decode(&bytes)
         .map_err(|error| error.about(path, "`corediscover operator export FILE` writes such a file"))?;
@@ -42,22 +44,34 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         for (key, flags, value) in keys {
             let query = [&options[..], &[("cas", "0"), ("flags", flags.as_str())]].concat();
             let added = client.kv_put(key, value, &query).await;
+            if added.is_err() {
+                output.note(&format!(
+                    "The import stopped at the key {key:?}, after {}",
+                    counted(written + kept, "key")
+                ));
+            }
             if explain(added, "Error! Failed writing data")? {
                 written += 1;
             } else {
                 kept += 1;
-                output.note(&format!("{key} already exists and was not changed"));
+                output.note(&format!("{} already exists and was not changed", visible(key)));
             }
         }
         let mut registered = 0;
         for node in &exported.nodes {
             if node.has_agent {
-                output.note(&format!("{}: skipped, because its own agent registers its services", node.name));
+                output.note(&format!(
+                    "{}: skipped, because its own agent registers its services",
+                    visible(&node.name)
+                ));
                 continue;
             }
             for registration in &node.registrations {
                 let answer = client.put("/v1/catalog/register", &options, registration.to_string()).await;
-                explain(answer.and_then(Reply::accepted), &format!("cannot register {}", node.name))?;
+                explain(
+                    answer.and_then(Reply::accepted),
+                    &format!("cannot register {}", visible(&node.name)),
+                )?;
             }
             registered += 1;
         }
@@ -85,7 +99,13 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 /// Decodes an exported entry into key, flags and value.
 fn key(entry: &Value) -> anyhow::Result<(&str, String, Vec<u8>)> {
     let key = entry["key"].as_str().context("an entry of the file has no key")?;
-    let value = BASE64.decode(entry["value"].as_str().unwrap_or_default());
-    let value = value.with_context(|| format!("the value of {key} is not base64"))?;
-    Ok((key, entry["flags"].as_u64().unwrap_or(0).to_string(), value))
+    let value = match entry.get("value") {
+        Some(Value::Null) => Some(Vec::new()),
+        value => value.and_then(Value::as_str).and_then(|text| BASE64.decode(text).ok()),
+    };
+    let value = value.with_context(|| format!("the value of {} is not base64", visible(key)))?;
+    let flags = if entry["flags"].is_null() { Some(0) } else { entry["flags"].as_u64() };
+    let flags =
+        flags.with_context(|| format!("the flags of {} are not an unsigned integer", visible(key)))?;
+    Ok((key, flags.to_string(), value))
 }

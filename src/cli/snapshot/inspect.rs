@@ -11,6 +11,7 @@ use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::model::catalog::tables::acl::AclAuthMethods;
 use crate::model::catalog::{Catalog, KvQuery, KvRows, ServerQuery};
 use crate::model::import::{LeftOut, Report};
+use crate::model::scheduler::Schedule;
 use crate::model::snapshot_file::{self, Meta, SnapshotFile};
 
 /// Widths of the name and count columns.
@@ -57,6 +58,9 @@ struct SnapshotReport<'a> {
     /// Only for Consul's snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<&'a [LeftOut]>,
+    /// The names of the scheduler's units.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    units: Vec<&'a String>,
 }
 
 pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -87,6 +91,7 @@ fn shown(args: &Args, file: &SnapshotFile) -> Result<String, String> {
         left_out: consul.map(|report| &report.left_out[..]),
         offset_keys: keys.iter().map(|stat| stat.sum).sum(),
         keys,
+        units: file.catalog.table::<Schedule>().units.keys().collect(),
     };
     match args.format.as_str() {
         "pretty" => Ok(pretty(&inspected) + &consul.map(left_out).unwrap_or_default()),
@@ -130,10 +135,11 @@ fn stats(catalog: &Catalog, total: usize) -> Vec<Stat> {
     };
     let methods = stat("ACLAuthMethod", table.all().map(size).collect());
     let rules = stat("ACLBindingRule", table.rules().map(size).collect());
-    let rest = total.saturating_sub(registered.sum + keys.sum + methods.sum + rules.sum);
+    let units = stat("Unit", catalog.table::<Schedule>().units.values().map(size).collect());
+    let rest = total.saturating_sub(registered.sum + keys.sum + methods.sum + rules.sum + units.sum);
     let rest = Stat { name: "Other".to_owned(), sum: rest, count: 1 };
     let mut all: Vec<Stat> =
-        [registered, keys, methods, rules, rest].into_iter().filter(|stat| stat.count > 0).collect();
+        [registered, keys, methods, rules, units, rest].into_iter().filter(|stat| stat.count > 0).collect();
     all.sort_by_key(|stat| std::cmp::Reverse(stat.sum));
     all
 }
@@ -178,6 +184,10 @@ fn pretty(inspected: &SnapshotReport<'_>) -> String {
     text += &table("Type", &inspected.stats, inspected.offset);
     if !inspected.keys.is_empty() {
         text += &table("Key Name", &inspected.keys, inspected.offset_keys);
+    }
+    if !inspected.units.is_empty() {
+        text += "\nUnits:\n";
+        text.extend(inspected.units.iter().map(|name| format!("  {}\n", listed(name))));
     }
     text
 }

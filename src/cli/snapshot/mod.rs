@@ -2,16 +2,18 @@
 //! codes match Consul's.
 
 mod inspect;
+mod restore;
+mod units;
 
 use std::path::Path;
 
 use bytes::Bytes;
 
 use super::connection::{ConnectionArgs, accepted};
-use super::migrate::report::left_out;
 use super::{EXIT_FAILED, EXIT_FINE, Output, as_in_go, block_on};
+use crate::hint::fault;
 use crate::host::files::{MODE_PRIVATE, write_atomic};
-use crate::model::snapshot_file::{self, SnapshotFile};
+use crate::model::snapshot_file::{self, SnapshotFileError};
 
 /// Arguments of `snapshot`.
 #[derive(clap::Args)]
@@ -30,12 +32,7 @@ enum SnapshotCommand {
         file: Vec<String>,
     },
     /// Replace the cluster's entire state with a snapshot.
-    Restore {
-        #[command(flatten)]
-        connection: ConnectionArgs,
-        /// Snapshot file to restore, from corediscover or from Consul.
-        file: Vec<String>,
-    },
+    Restore(restore::Args),
     /// Show a snapshot's metadata and size breakdown.
     Inspect(inspect::Args),
 }
@@ -43,7 +40,7 @@ enum SnapshotCommand {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let done = match args.command {
         SnapshotCommand::Save { connection, file } => save(&connection, &file, output),
-        SnapshotCommand::Restore { connection, file } => restore(&connection, &file, output),
+        SnapshotCommand::Restore(args) => restore::run(&args, output),
         SnapshotCommand::Inspect(args) => inspect::run(&args, output).map(Ok),
     };
     match done? {
@@ -78,27 +75,31 @@ fn save(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> a
     Ok(Ok(EXIT_FINE))
 }
 
-fn restore(connection: &ConnectionArgs, files: &[String], output: &mut Output) -> anyhow::Result<Outcome> {
-    let bytes = match only(files).and_then(open) {
-        Ok(bytes) => bytes,
-        Err(text) => return Ok(Err(text)),
-    };
-    let client = connection.client()?;
-    let query = connection.query();
-    let answer = block_on(async { Ok(client.restore_snapshot(&query, bytes.clone()).await) })?;
-    let Some(reply) = accepted(answer, "Error restoring snapshot", output)? else {
-        return Ok(Ok(EXIT_FAILED));
-    };
-    output.data("Restored snapshot\n")?;
-    if let Ok(Some(SnapshotFile { consul: Some(report), .. })) = snapshot_file::read_if_from_consul(&bytes) {
-        output.data(&left_out(&report))?;
-        if report.has_tokens && !reply.denies_by_default() {
-            output.note(
-                "warning: the snapshot has ACL tokens, but this cluster does not deny requests by default",
-            );
+/// Returns a hint if the file is not an intact archive. The error itself has Consul's wording, which offers no fix.
+fn advice_for(bytes: &[u8]) -> Option<&'static str> {
+    match (bytes.trim_ascii_start().first(), snapshot_file::check_archive(bytes).err()?) {
+        (Some(b'{'), _) => {
+            Some("this is JSON and not a snapshot; load an export with `corediscover operator import FILE`")
         }
+        (Some(b'['), _) => {
+            Some("this is JSON and not a snapshot; load KV entries with `corediscover kv import @FILE`")
+        }
+        (_, SnapshotFileError::Compression(_) | SnapshotFileError::Archive(_)) => Some(
+            "the file is truncated, damaged or not a snapshot, so nothing was changed; copy it again, or use another backup",
+        ),
+        _ => None,
     }
-    Ok(Ok(EXIT_FINE))
+}
+
+/// Fails if the input of an import is a snapshot.
+pub(super) fn reject_as_export(bytes: &[u8]) -> anyhow::Result<()> {
+    if snapshot_file::check_archive(bytes).is_ok() {
+        return Err(fault(
+            "the input is a snapshot and not an export",
+            "`corediscover snapshot restore FILE` loads it, and replaces all of the cluster's data",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the single file argument that each subcommand requires.

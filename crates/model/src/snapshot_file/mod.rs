@@ -5,6 +5,7 @@
 //! Consul's own snapshots are converted while they are read.
 
 mod archive;
+pub mod units;
 
 use std::io;
 
@@ -125,6 +126,11 @@ pub fn read(bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
     Ok(SnapshotFile { meta, state: state.into(), catalog, consul: None })
 }
 
+/// Checks the archive and its checksums, without decoding the catalog.
+pub fn check_archive(bytes: &[u8]) -> Result<(), SnapshotFileError> {
+    verify(bytes).map(drop)
+}
+
 /// Like [`read`], but returns `None` without decoding the catalog if corediscover wrote the file.
 pub fn read_if_from_consul(bytes: &[u8]) -> Result<Option<SnapshotFile>, SnapshotFileError> {
     let (meta, _) = verify(bytes)?;
@@ -132,10 +138,24 @@ pub fn read_if_from_consul(bytes: &[u8]) -> Result<Option<SnapshotFile>, Snapsho
 }
 
 fn convert(meta: Meta, bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
-    let (catalog, report) =
-        import::convert(io::BufReader::new(archive::state_reader(bytes)?)).map_err(unreadable)?;
+    let state = archive::state_reader(bytes)?;
+    check_memory(state.limit())?;
+    let (catalog, report) = import::convert(io::BufReader::new(state)).map_err(unreadable)?;
     let state = catalog.to_bytes(Depth::Full).map_err(unreadable)?;
     Ok(SnapshotFile { meta, state: state.into(), catalog, consul: Some(report) })
+}
+
+/// Fails if the system refuses the memory for a large catalog and its encoding. A later refusal would abort the process.
+fn check_memory(state_bytes: u64) -> Result<(), SnapshotFileError> {
+    const LARGE_BYTES: u64 = 128 << 20;
+    let (needed, mut trial) = (usize::try_from(3 * state_bytes).unwrap_or(usize::MAX), Vec::<u8>::new());
+    if state_bytes > LARGE_BYTES && std::hint::black_box(&mut trial).try_reserve_exact(needed).is_err() {
+        return Err(SnapshotFileError::Archive(format!(
+            "converting {STATE} needs {} MiB of memory, which exceeds the limit of this process or machine",
+            needed >> 20
+        )));
+    }
+    Ok(())
 }
 
 fn unreadable(error: impl std::error::Error) -> SnapshotFileError {

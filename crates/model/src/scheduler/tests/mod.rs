@@ -5,6 +5,7 @@ mod failures;
 mod input;
 mod placement;
 mod recorded;
+mod resubmission;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

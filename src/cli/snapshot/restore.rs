@@ -1,0 +1,150 @@
+//! `snapshot restore`: sends the file, and reports what the restore has skipped, revived or exposed.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+
+use super::{Outcome, advice_for, only, open, units};
+use crate::cli::connection::{ConnectionArgs, accepted};
+use crate::cli::migrate::report::{NAMES_MAX, left_out, list};
+use crate::cli::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use crate::client::{Client, Query, Reply};
+use crate::hint::{HINT_PREFIX, WithHint as _};
+use crate::host::platform::{HostPlatform, Platform as _};
+use crate::model::acl::ANONYMOUS;
+use crate::model::catalog::Catalog;
+use crate::model::catalog::tables::acl::{AclMachines, AclTokens, Token};
+use crate::model::scheduler::Schedule;
+use crate::model::snapshot_file;
+
+/// Arguments of `snapshot restore`.
+#[derive(clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    /// Also submit the scheduler's units that the cluster no longer has, on the machines that ran them.
+    #[arg(long, conflicts_with = "datacenter")]
+    units: bool,
+    /// Like -units, but restore nothing else.
+    #[arg(long, conflicts_with_all = ["units", "datacenter"])]
+    only_units: bool,
+    /// Snapshot file to restore, from corediscover or from Consul.
+    file: Vec<String>,
+}
+
+/// The parts of a catalog that are compared. The rest is dropped, because a server on this machine needs the memory.
+struct Summary {
+    /// The tokens that work. Machine tokens are omitted, because they are never restored.
+    tokens: Vec<Token>,
+    schedule: Schedule,
+}
+
+impl Summary {
+    fn of(catalog: &Catalog) -> Self {
+        let (machines, now) = (catalog.table::<AclMachines>(), HostPlatform.wall_nanoseconds());
+        let tokens = catalog.table::<AclTokens>().all().filter(|token| {
+            token.accessor_id != ANONYMOUS
+                && !token.is_expired(now)
+                && !machines.has_token(&token.accessor_id)
+        });
+        Self { tokens: tokens.cloned().collect(), schedule: catalog.table::<Schedule>().clone() }
+    }
+
+    async fn of_cluster(client: &Client, query: Query<'_>) -> anyhow::Result<Self> {
+        let reply = client.snapshot(query).await.and_then(Reply::accepted);
+        let reply = reply.context("cannot read the cluster's current state")?;
+        Ok(Self::of(&snapshot_file::read(&reply.body)?.catalog))
+    }
+
+    /// Lists the tokens whose secrets `other` does not accept.
+    fn tokens_missing_in(&self, other: &Self, heading: &str, limit: usize) -> String {
+        let secrets: BTreeSet<_> = other.tokens.iter().map(|token| token.secret_id.hash()).collect();
+        let missing = self.tokens.iter().filter(|token| !secrets.contains(&token.secret_id.hash()));
+        let labels: Vec<_> =
+            missing.map(|token| format!("{} {:?}", token.accessor_id, token.description)).collect();
+        list(heading, labels.iter().map(String::as_str), limit)
+    }
+}
+
+pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<Outcome> {
+    match only(&args.file).and_then(open) {
+        Ok(bytes) => block_on(restore(args, bytes, output)).map(Ok),
+        Err(text) => Ok(Err(text)),
+    }
+}
+
+async fn restore(args: &Args, bytes: Bytes, output: &mut Output) -> anyhow::Result<u8> {
+    let (client, query) = (args.connection.client()?, args.connection.query());
+    // This is read first, because the restore may delete the caller's token.
+    let before = Summary::of_cluster(&client, &query).await;
+    if args.only_units {
+        let saved = snapshot_file::read(&bytes).context("Error reading snapshot")?;
+        let before = before.hint("pass a management token, and point -http-addr at a server")?;
+        return units::submit(&client, &before.schedule, saved.catalog.table(), output).await;
+    }
+    let datacenter = match query.iter().find(|(name, _)| *name == "dc") {
+        Some((_, name)) => Some((*name).to_owned()),
+        None => client.catalog_datacenters().await.unwrap_or_default().into_iter().next(),
+    };
+    let response = client.restore_snapshot(&query, bytes.clone()).await;
+    let Some(reply) = accepted(response, "Error restoring snapshot", output)? else {
+        if let Some(advice) = advice_for(&bytes) {
+            output.note(&format!("{HINT_PREFIX}{advice}"));
+        }
+        return Ok(EXIT_FAILED);
+    };
+    output.data("Restored snapshot\n")?;
+    let compared = snapshot_file::read(&bytes).map_err(anyhow::Error::new).and_then(|file| {
+        output.data(&file.consul.as_ref().map(left_out).unwrap_or_default())?;
+        let origin = file.consul.as_ref().map(|report| report.datacenter.as_str());
+        warn_about_datacenter(&file.catalog, origin, datacenter.as_deref(), output);
+        let has_tokens = file.catalog.table::<AclTokens>().all().any(|token| token.accessor_id != ANONYMOUS);
+        if has_tokens && !reply.denies_by_default() {
+            output.note(
+                "warning: the snapshot has ACL tokens, but this cluster does not deny requests by default, so anyone \
+                 may be able to read the restored data; see docs/acls.md",
+            );
+        }
+        Ok((before?, Summary::of(&file.catalog)))
+    });
+    let (before, saved) = match compared {
+        Ok(both) => both,
+        Err(error) => {
+            output.note(&format!(
+                "warning: units may have been skipped, and revoked tokens may work again; they cannot be listed: {error:#}"
+            ));
+            return Ok(if args.units { EXIT_FAILED } else { EXIT_FINE });
+        }
+    };
+    warn_about_tokens(&before, &saved, output);
+    if snapshot_file::units::are_restored_into(&before.schedule) {
+        return Ok(EXIT_FINE);
+    }
+    if args.units {
+        return units::submit(&client, &before.schedule, &saved.schedule, output).await;
+    }
+    units::report_skipped(&before.schedule, &saved.schedule, output);
+    Ok(EXIT_FINE)
+}
+
+fn warn_about_datacenter(saved: &Catalog, of_consul: Option<&str>, own: Option<&str>, output: &mut Output) {
+    let names = saved.nodes().map(|row| row.node.datacenter.as_str()).chain(of_consul);
+    let names: BTreeSet<&str> = names.filter(|name| !name.is_empty()).collect();
+    if let (Some(theirs), Some(own)) = (names.first(), own.filter(|own| !names.contains(own))) {
+        output.note(&format!(
+            "warning: the snapshot is from the datacenter {theirs:?}, and has replaced the data of {own:?}\n\
+             {HINT_PREFIX}if that was a mistake, restore a snapshot of {own:?}, and pass -datacenter for this one"
+        ));
+    }
+}
+
+fn warn_about_tokens(before: &Summary, saved: &Summary, output: &mut Output) {
+    let added = "warning: the restore has added these tokens; delete any that you had revoked:";
+    let deleted = "warning: the restore has deleted these tokens:";
+    let text = saved.tokens_missing_in(before, added, usize::MAX)
+        + &before.tokens_missing_in(saved, deleted, NAMES_MAX);
+    if !text.is_empty() {
+        output.note(text.trim_end());
+    }
+}
