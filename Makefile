@@ -152,6 +152,7 @@ test-matrix:
 
 # Tests clients from conda-forge, and the aarch64 binary under qemu-user.
 test-matrix-it: test-tools test-clients $(CONSUL_INSTALLED) image
+	$(call need,dnsmasq:dnsmasq-base,--no-install-recommends)
 	@$(MAKE) --no-print-directory release ARCH=aarch64
 	$(PROGRAM_TEST) --test it -- --ignored $(ARGS)
 

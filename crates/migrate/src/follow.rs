@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use corediscover_model::count::counted;
 use corediscover_model::import::{LeftOut, NodeRows};
+use futures_util::future::join_all;
 use tokio::sync::watch;
 
 use crate::cluster::SameCluster;
@@ -47,6 +48,7 @@ pub async fn follow(
         left_out,
         external,
         indexes: vec![None; INDEXED.len()],
+        copied_index: 0,
         is_due: true,
         copied_at: Instant::now(),
     };
@@ -69,6 +71,8 @@ struct Follower<'a> {
     external: watch::Receiver<Vec<NodeRows>>,
     /// The indexes of [`INDEXED`] before the last complete round.
     indexes: Vec<Option<u64>>,
+    /// The Raft index of the last snapshot that was copied.
+    copied_index: u64,
     /// Whether a round must copy even if it finds no further change.
     is_due: bool,
     copied_at: Instant,
@@ -81,7 +85,28 @@ impl Follower<'_> {
         while self.external.has_changed().is_ok() {
             let start = Instant::now();
             let rest = outage.note(self.round().await).map(|()| start.elapsed() * REST_FACTOR);
-            tokio::time::sleep(rest.unwrap_or_default().max(INTERVAL)).await;
+            match rest {
+                Some(rest) => self.watch_for(rest.max(INTERVAL)).await,
+                None => tokio::time::sleep(INTERVAL).await,
+            }
+        }
+    }
+
+    /// Waits in blocking queries, so that a write is noticed even if Consul stops before the next round.
+    async fn watch_for(&mut self, delay: Duration) {
+        let (client, copied) = (&self.migration.consul.client, self.copied_index);
+        let has_changed = async |(route, _): (&&str, &Option<u64>)| {
+            let (path, query) = (format!("/v1/{route}"), [("index", &*copied.to_string())]);
+            let reply = tokio::time::timeout(delay, client.get_blocking(&path, &query, delay * 2)).await;
+            matches!(reply, Ok(Ok(reply)) if reply.index() > Some(copied))
+        };
+        let routes = INDEXED.iter().zip(&self.indexes).filter(|(_, index)| index.is_some());
+        let (changes, ()) = tokio::join!(join_all(routes.map(has_changed)), tokio::time::sleep(delay));
+        if changes.contains(&true) {
+            self.is_due = true;
+            self.note_missed_changes(format!(
+                "Consul accepted writes after the last copy, which ends at its index {copied}"
+            ));
         }
     }
 
@@ -122,6 +147,8 @@ impl Follower<'_> {
             return Err(error);
         }
         self.is_due = false;
+        // An unused table reports an index of its own, which must not count as a later write.
+        self.copied_index = indexes.iter().flatten().copied().fold(self.copied_index, u64::max);
         self.indexes = indexes;
         Ok(())
     }
@@ -162,11 +189,14 @@ impl Follower<'_> {
                 counted(plan.steps.len() - rejected.len(), "change")
             );
         }
-        let problems: BTreeSet<Problem> = plan.problems.into_iter().chain(rejected).collect();
+        let remaining = plan.steps.iter().filter_map(Step::remaining_problem);
+        let problems: BTreeSet<Problem> =
+            plan.problems.into_iter().chain(rejected).chain(remaining).collect();
         for Problem { reason, label } in problems.difference(&self.problems) {
             tracing::warn!("{label} was not copied: {reason}");
         }
         self.problems = problems;
+        self.copied_index = index;
         self.copied_at = Instant::now();
         Ok(())
     }

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod copy;
+mod dns;
 mod follow;
 mod mirroring;
 pub mod model;
@@ -11,6 +12,7 @@ mod state_file;
 
 pub use self::cluster::Cluster;
 pub use self::copy::{Comparison, Migration};
+pub use self::dns::DnsServer;
 pub use self::follow::follow;
 pub use self::mirroring::{hold, remove_copies};
 pub use self::state_file::StateFile;

@@ -28,6 +28,7 @@ use self::changes::Changes;
 pub use self::docker::{Restart, check_bridge};
 pub use self::firewall::firewall;
 pub use self::inside::{Asked, ContainerQuery, ask_inside};
+pub use self::probe::has_address;
 pub use self::state::{Lookup, Status, status};
 pub use self::unused::{ContainerProblem, container_problem};
 use crate::model::docker::TOLD;

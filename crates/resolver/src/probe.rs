@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail};
 use corediscover_model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, encode_query};
 use corediscover_model::dns::{Name, RecordType};
 
-/// Timeout of one attempt; the server is on this machine.
+/// Timeout of one attempt; the server is on this machine or in its network.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// Attempts, since a datagram may be lost while the resolver starts.
 const TRIES_MAX: u32 = 3;
@@ -32,6 +32,14 @@ pub(super) fn ask(server: SocketAddr, name: &str) -> anyhow::Result<DnsAnswer> {
         return ask_for(server, &name, RecordType::AAAA);
     }
     Ok(answer)
+}
+
+/// Whether a server resolves a name.
+///
+/// # Errors
+/// If the server does not answer.
+pub fn has_address(server: SocketAddr, name: &str) -> anyhow::Result<bool> {
+    ask(server, name).map(|answer| answer.rcode == 0 && answer.records > 0)
 }
 
 fn ask_for(server: SocketAddr, name: &Name, kind: RecordType) -> anyhow::Result<DnsAnswer> {

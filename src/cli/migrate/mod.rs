@@ -1,5 +1,6 @@
 //! `corediscover migrate`: copies a running Consul cluster, and mirrors services while machines move.
 
+mod dns;
 pub(super) mod report;
 
 use std::path::PathBuf;
@@ -96,7 +97,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         if let Some(machine) = &args.hold {
             let destination = migrate::hold(&migration.consul, &migration.ours, machine).await?;
             let minutes = HOLD_MAX.as_secs() / 60;
-            output.data(&format!("Holding the services of {machine} for up to {minutes} minutes. Move it to {destination} now.\n"))?;
+            let is_ready = dns::check(&migration.ours, output).await;
+            let when = if is_ready { "now" } else { "once DNS works, or now if it needs no DNS" };
+            output.data(&format!("Holding the services of {machine} for up to {minutes} minutes. Move it to {destination} {when}.\n"))?;
             return Ok(EXIT_FINE);
         }
         for warning in migration.check().await? {
@@ -122,12 +125,13 @@ async fn copy(
     mut comparison: Comparison,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
-    let mut rejected = Vec::new();
+    let (mut rejected, mut remaining) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS_MAX {
         if comparison.plan.steps.len() == rejected.len() {
             break;
         }
         rejected = write(migration, &comparison.plan.steps, &mut state, output).await?;
+        remaining.extend(comparison.plan.steps.iter().filter_map(Step::remaining_problem));
         comparison = state.compare(migration).await?;
     }
     state.save()?;
@@ -135,7 +139,8 @@ async fn copy(
     let equal: usize = plan.counts.values().map(|counts| counts.equal).sum();
     let different: usize = plan.counts.values().map(|counts| counts.different + counts.to_write).sum();
     let is_changing = plan.steps.len() > rejected.len();
-    output.data(&report::problems(&[plan.problems, rejected].concat()))?;
+    let is_complete = different == 0 && remaining.is_empty();
+    output.data(&report::problems(&[plan.problems, rejected, remaining].concat()))?;
     output.data(&format!("Compared both clusters: {equal} equal, {different} different.\n"))?;
     if is_changing {
         return Err(fault(
@@ -143,7 +148,7 @@ async fn copy(
             "stop the programs that write to Consul and repeat the command, or use --follow",
         ));
     }
-    Ok(if different == 0 { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if is_complete { EXIT_FINE } else { EXIT_FAILED })
 }
 
 async fn follow(
@@ -154,9 +159,11 @@ async fn follow(
 ) -> anyhow::Result<u8> {
     let mut problems = write(migration, &comparison.plan.steps, &mut state, output).await?;
     problems.extend_from_slice(&comparison.plan.problems);
+    problems.extend(comparison.plan.steps.iter().filter_map(Step::remaining_problem));
     let left_out = comparison.report.left_out.clone();
     drop(comparison);
     output.data(&report::problems(&problems))?;
+    dns::check(&migration.ours, output).await;
     output.note(
         "Following Consul. If you interrupt this command, the mirrored nodes stay, but are not updated.",
     );

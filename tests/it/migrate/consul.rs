@@ -21,6 +21,17 @@ pub(crate) struct Host {
 impl Host {
     /// Starts Consul. `servers` is `bootstrap_expect`, or 0 for a client. The caller must be in a network namespace.
     pub(crate) fn start(name: &str, address: Ipv4Addr, servers: usize, join: Ipv4Addr) -> Self {
+        Self::start_with(name, address, servers, join, &json!({}))
+    }
+
+    /// Like [`Host::start`], with a second configuration file.
+    pub(super) fn start_with(
+        name: &str,
+        address: Ipv4Addr,
+        servers: usize,
+        join: Ipv4Addr,
+        more: &Value,
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let settings = json!({
             "node_name": name, "bind_addr": address, "client_addr": address, "data_dir": dir.path().join("data"),
@@ -30,6 +41,7 @@ impl Host {
         });
         std::fs::create_dir(dir.path().join("consul.d")).unwrap();
         write(&dir.path().join("consul.d/agent.json"), settings.to_string());
+        write(&dir.path().join("consul.d/more.json"), more.to_string());
         write(&dir.path().join("consul.token"), MANAGEMENT);
         let mut host = Self { name: name.to_owned(), address, agent: None, dir };
         host.start_agent("consul agent -config-dir /etc/consul.d");
@@ -49,9 +61,10 @@ impl Host {
     }
 
     #[track_caller]
-    pub(crate) fn run(&self, line: &str) {
+    pub(crate) fn run(&self, line: &str) -> String {
         let (code, stdout, stderr) = said(&self.command(line).output().unwrap());
         assert_eq!(code, 0, "{line}: {stdout}{stderr}");
+        stdout
     }
 
     /// Starts an agent as soon as the previous one has exited.

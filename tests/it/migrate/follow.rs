@@ -1,4 +1,4 @@
-//! `migrate --follow`. A second corediscover cluster takes the place of Consul; `system.rs` uses the real one.
+//! `migrate --follow`. A second corediscover cluster takes the place of Consul; `system/` uses the real one.
 
 use serde_json::Value;
 

@@ -3,7 +3,9 @@
 pub(crate) mod consul;
 mod copy;
 mod data_directory;
+mod dnsmasq;
 mod follow;
+mod reports;
 mod snapshot;
 mod system;
 

@@ -116,6 +116,10 @@ fn is_unused(token: &Token) -> bool {
     token.accessor_id == ANONYMOUS && token.roles.is_empty() && token.grants == Grants::default()
 }
 
+fn short_hash(bytes: &[u8]) -> u64 {
+    digest(&SHA256, bytes).as_ref().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
 impl Item {
     pub(super) fn id(&self) -> ItemId {
         match self {
@@ -163,8 +167,17 @@ impl Item {
             )),
             other => rmp_serde::to_vec(other),
         };
-        let hash = digest(&SHA256, &encoded.expect("rows can be encoded into memory"));
-        hash.as_ref().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+        short_hash(&encoded.expect("rows can be encoded into memory"))
+    }
+
+    /// A hash of the secret, if this is a token that could also be in a server's configuration.
+    pub(super) fn secret_digest(&self) -> Option<u64> {
+        match self {
+            Self::Token(row) if row.grants.policies.iter().any(|link| link.id == GLOBAL_MANAGEMENT) => {
+                rmp_serde::to_vec(&row.secret_id).ok().map(|bytes| short_hash(&bytes))
+            }
+            _ => None,
+        }
     }
 
     /// The commands that create this item, or that replace `old` with it.

@@ -14,6 +14,10 @@ use super::inventory::{Item, ItemId, Kind, items};
 
 /// Stands in for the digest of a token that both clusters have in different versions, so that a revocation is noticed.
 const NEVER_AGREED: u64 = 0;
+/// The description of the token that a leader creates from its configuration.
+const CONFIGURED: &str = "Initial Management Token";
+const RETURNS: &str = "Consul has revoked its secret, but a leader creates it again from acl.tokens.initial_management; \
+                       remove that setting from the new servers, restart them, and delete the token if it has returned";
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
@@ -33,6 +37,9 @@ pub struct Baseline {
     /// The keys are Consul's accessor ids. They are stored so that a token is recognised after it is revoked here.
     #[serde(default)]
     aliases: BTreeMap<String, Alias>,
+    /// The digests of the management secrets that Consul has revoked.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    revoked: BTreeSet<u64>,
 }
 
 /// The new cluster's names for a token that has another accessor id in Consul.
@@ -89,6 +96,8 @@ pub struct Step {
     id: ItemId,
     /// `None` for a deletion.
     digest: Option<u64>,
+    /// Whether the item is the token from a server's configuration.
+    is_configured: bool,
     pub label: String,
     pub commands: Vec<Command>,
 }
@@ -96,6 +105,13 @@ pub struct Step {
 impl Step {
     pub fn is_deletion(&self) -> bool {
         self.digest.is_none()
+    }
+
+    /// The problem that may remain after this step. A leader can take a minute to create its configured token again,
+    /// so the next comparison does not always find it.
+    pub fn remaining_problem(&self) -> Option<Problem> {
+        (self.is_deletion() && self.is_configured)
+            .then(|| Problem { reason: RETURNS.to_owned(), label: self.label.clone() })
     }
 
     pub fn kind(&self) -> Kind {
@@ -153,11 +169,8 @@ impl Plan {
             baseline.agreed.iter().flat_map(|(kind, names)| names.keys().map(|name| (*kind, name.clone())));
         let deleted: Vec<ItemId> = known.filter(|id| !wanted.contains_key(id)).collect();
         let (mut plan, mut trial) = (Self::default(), ours.clone());
-        let is_other =
-            |id: &ItemId| id.0 == Kind::Token && !wanted.contains_key(id) && baseline.get(id).is_none();
         if !options.without_acls {
-            plan.other_tokens
-                .extend(present.iter().filter(|(id, _)| is_other(id)).map(|(_, item)| item.label()));
+            plan.find_other_tokens(&wanted, &present, baseline);
         }
         // Deletions come first, because they may free a name.
         for id in
@@ -219,7 +232,14 @@ impl Plan {
                 Ok(()) => {
                     counts.to_write += 1;
                     baseline.planned.extend(digest.map(|digest| (id.clone(), digest)));
-                    plan.steps.push(Step { id: id.clone(), digest, label: item.label(), commands });
+                    let is_configured = matches!(item, Item::Token(token) if token.description == CONFIGURED);
+                    plan.steps.push(Step {
+                        id: id.clone(),
+                        digest,
+                        is_configured,
+                        label: item.label(),
+                        commands,
+                    });
                 }
                 Err(reason) => {
                     counts.different += 1;
@@ -228,6 +248,25 @@ impl Plan {
             }
         }
         plan
+    }
+
+    /// Lists the tokens that only the new cluster has. One with a secret that Consul has revoked is a problem.
+    fn find_other_tokens(
+        &mut self,
+        wanted: &BTreeMap<ItemId, Item>,
+        present: &BTreeMap<ItemId, Item>,
+        baseline: &mut Baseline,
+    ) {
+        for (id, item) in present.iter().filter(|(id, _)| id.0 == Kind::Token && !wanted.contains_key(id)) {
+            if baseline.get(id).is_some() {
+                baseline.revoked.extend(item.secret_digest());
+            } else if item.secret_digest().is_some_and(|secret| baseline.revoked.contains(&secret)) {
+                self.counts.entry(Kind::Token).or_default().different += 1;
+                self.problems.push(Problem { reason: RETURNS.to_owned(), label: item.label() });
+            } else {
+                self.other_tokens.push(item.label());
+            }
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Runs the commands of docs/migrate.md on a real Consul cluster, while every machine queries every service.
 
+mod protected;
+
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,8 +90,13 @@ fn node_names(listing: &Value) -> Vec<&str> {
     listing.as_array().unwrap().iter().map(|node| node["Node"].as_str().unwrap()).collect()
 }
 
-fn replace_agent(host: &mut Host, new: &Machine, probes: &Mutex<Probes>, [hold, leave, start]: [&str; 3]) {
+fn replace_agent(host: &mut Host, new: &Machine, probes: &Mutex<Probes>, lines: [&str; 3]) {
     probes.lock().moving = Some(host.address);
+    move_machine(host, new, lines);
+    assert_eq!(probes.lock().failures, [""; 0], "{}", follow_log(new));
+}
+
+fn move_machine(host: &mut Host, new: &Machine, [hold, leave, start]: [&str; 3]) {
     run(new, &hold.replace("web-1", &host.name), 0);
     host.run(leave);
     if host.name.starts_with('s') {
@@ -102,7 +109,6 @@ fn replace_agent(host: &mut Host, new: &Machine, probes: &Mutex<Probes>, [hold, 
         read(new, &format!("catalog/node/{}-moving", host.name)).filter(Value::is_null)
     });
     await_all_names(host.address);
-    assert_eq!(probes.lock().failures, [""; 0], "{}", follow_log(new));
 }
 
 #[test]
