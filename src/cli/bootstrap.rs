@@ -14,7 +14,7 @@ use crate::agent::config::Fragment;
 use crate::bootstrap::version::Space;
 use crate::bootstrap::{self, Api, CLAIM_TTL, ClaimStore, Embedded, Etcd, Settings, Tls, User, keys};
 use crate::hint::fault;
-use crate::host::{address, log, machine_id, timers};
+use crate::host::{address, bounded, log, machine_id, timers};
 use crate::model::address::{AddressSource, Choice, interface_name};
 use crate::model::election::birth::BootstrapTimeouts;
 use crate::model::names::MachineId;
@@ -312,7 +312,7 @@ pub(super) fn read_tls(files: endpoint::Tls<&PathBuf>) -> anyhow::Result<Tls> {
 }
 
 fn read_pem(path: &Path) -> anyhow::Result<Vec<u8>> {
-    std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
+    bounded::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 fn usage(message: impl std::fmt::Display, advice: impl std::fmt::Display) -> anyhow::Error {

@@ -4,6 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::bounded;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_model::text::decode;
 use glob::MatchOptions;
@@ -89,7 +90,7 @@ fn load(path: &Path, dir: &Path, home: Option<&Path>, depth: usize) -> anyhow::R
             format!("`chmod go-w {name}`"),
         ));
     }
-    let Ok(bytes) = std::fs::read(path) else { return Ok(Vec::new()) };
+    let Ok(bytes) = bounded::read(path) else { return Ok(Vec::new()) };
     // An old comment may be in Latin-1.
     let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
     let mut lines = parse(&name, &text);

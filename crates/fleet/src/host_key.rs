@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::bounded;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_if_there};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_model::shell::quote;
@@ -65,7 +66,7 @@ impl<'a> KnownFiles<'a> {
             files.push((path, String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()));
         }
         // Like `ssh`, skip system files that this user cannot read.
-        let readable = |path: PathBuf| std::fs::read(&path).ok().map(|bytes| (path, bytes));
+        let readable = |path: PathBuf| bounded::read_bulk(&path).ok().map(|bytes| (path, bytes));
         let system = system.into_iter().filter_map(readable);
         files.extend(system.map(|(path, bytes)| (path, String::from_utf8_lossy(&bytes).into_owned())));
         let accepts_new = settings.accept_new || route.host_keys == HostKeys::AcceptNew;
@@ -162,7 +163,7 @@ impl<'a> KnownFiles<'a> {
     fn check_revoked(&self, key: &[u8]) -> anyhow::Result<()> {
         let Some(path) = &self.route.revoked_keys else { return Ok(()) };
         let advice = "correct `RevokedHostKeys` in the SSH configuration";
-        let bytes = std::fs::read(path)
+        let bytes = bounded::read_bulk(path)
             .with_context(|| format!("cannot read the revoked keys in {path}"))
             .hint(advice)?;
         if bytes.starts_with(BINARY_LIST) {
@@ -192,7 +193,7 @@ impl<'a> KnownFiles<'a> {
         }
         let mut write = || -> std::io::Result<()> {
             let mut file = OpenOptions::new().append(true).create(true).mode(MODE_PRIVATE).open(path)?;
-            let text = std::fs::read(path)?;
+            let text = bounded::read_bulk(path)?;
             // Another connection to this machine may have added the key since we read the file.
             let known = String::from_utf8_lossy(&text);
             if KnownHosts::parse(&[&*known]).look(host, *port, key) == Verdict::Known {

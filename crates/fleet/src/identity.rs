@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use corediscover_host::bounded;
 use parking_lot::Mutex;
 
 use super::passphrase;
@@ -91,7 +92,7 @@ impl Identity {
     /// Reads a key file and the `.pub` and `-cert.pub` files next to it. `certificates` are additional
     /// certificate files, which may belong to any key.
     fn read(path: &Path, certificates: &[String]) -> Self {
-        let private = std::fs::read_to_string(path);
+        let private = bounded::read_to_string(path);
         let beside = |end: &str| {
             let mut name = path.as_os_str().to_owned();
             name.push(end);
@@ -101,10 +102,10 @@ impl Identity {
         // The file itself may be the public key of a private key that only the SSH agent has.
         let public = public_half(text)
             .or_else(|| blob_of(text))
-            .or_else(|| blob_of(&std::fs::read_to_string(beside(".pub")).ok()?));
+            .or_else(|| blob_of(&bounded::read_to_string(beside(".pub")).ok()?));
         let files = certificates.iter().map(PathBuf::from).chain([beside("-cert.pub")]);
         let certificate = |path: PathBuf| {
-            let text = std::fs::read_to_string(&path).ok()?;
+            let text = bounded::read_to_string(&path).ok()?;
             let blob = blob_of(&text)?;
             let is_ours = public.as_ref().is_none_or(|public| {
                 Certificate::parse(&blob).is_some_and(|certificate| certificate.key == *public)

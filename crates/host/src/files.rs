@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use corediscover_model::text;
 
 use super::disk::{self, Disk, FileLock, HostDisk};
+use crate::bounded;
 use crate::hint::{WithHint as _, fault};
 
 /// Mode of files that may contain addresses and tokens: only the owner may read them.
@@ -48,12 +49,22 @@ pub fn sync_folder(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Reads a text file written by a person or another program, in any encoding that [`text::decode`] supports.
-/// The path `-` has no special meaning.
+/// The path `-` has no special meaning. The size is limited to [`bounded::INPUT_BYTES_MAX`].
 ///
 /// # Errors
 /// The error names the path and, if the file cannot be decoded, the line of the invalid byte.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    read_text_at_most(path, bounded::INPUT_BYTES_MAX)
+}
+
+/// As [`read_text`], with another limit.
+///
+/// # Errors
+/// Same as [`read_text`].
+pub fn read_text_at_most(path: &Path, bytes_max: u64) -> anyhow::Result<String> {
+    let bytes = File::open(path)
+        .and_then(|file| bounded::read_from(file, bytes_max))
+        .with_context(|| format!("cannot read {}", path.display()))?;
     Ok(text::decode(&bytes).with_context(|| path.display().to_string())?.into_owned())
 }
 

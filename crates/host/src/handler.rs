@@ -20,6 +20,7 @@ use super::guard::Guard;
 use super::process_tree::ProcessTree;
 pub use super::shell::Signals;
 use super::{runtime, shell};
+use crate::bounded;
 
 /// The shell, unless `SHELL` names another one.
 const SHELL: &str = "/bin/sh";
@@ -255,7 +256,7 @@ fn pid(child: &Child) -> Option<Pid> {
 /// Runs a command without input and collects its output. Dropping the future kills all processes of the command.
 ///
 /// # Errors
-/// The operating system's error.
+/// The operating system's error, or if an output exceeds [`bounded::STREAM_BYTES_MAX`].
 pub async fn output(mut command: std::process::Command) -> std::io::Result<Output> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // In our process group, Ctrl-C reaches it too.
@@ -267,10 +268,10 @@ pub async fn output(mut command: std::process::Command) -> std::io::Result<Outpu
 
 async fn read_all(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if let Some(mut pipe) = pipe {
-        pipe.read_to_end(&mut bytes).await?;
+    if let Some(pipe) = pipe {
+        pipe.take(bounded::STREAM_BYTES_MAX + 1).read_to_end(&mut bytes).await?;
     }
-    Ok(bytes)
+    bounded::within(bytes, bounded::STREAM_BYTES_MAX)
 }
 
 /// Like [`Handler::start`], but the command does not inherit this process's capabilities. Capabilities are

@@ -3,6 +3,7 @@
 pub mod accounts;
 pub mod address;
 pub mod agent_user;
+pub mod bounded;
 pub mod clock;
 pub mod data_dir;
 pub mod descriptors;

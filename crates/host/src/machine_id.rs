@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use corediscover_model::names::MachineId;
 
+use crate::bounded;
 use crate::hint::{WithHint as _, fault};
 
 pub const MACHINE_ID_FILE: &str = "/etc/machine-id";
@@ -17,7 +18,7 @@ const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 /// If the file cannot be read or is invalid; names the file.
 pub fn read(path: &Path) -> anyhow::Result<MachineId> {
     let advice = "specify the id with --machine-id, or create the file with `systemd-machine-id-setup`";
-    let text = std::fs::read_to_string(path)
+    let text = bounded::read_to_string(path)
         .with_context(|| format!("cannot read the machine-id from {}", path.display()))
         .hint(advice)?;
     let text = text.trim();
@@ -33,6 +34,6 @@ pub fn read(path: &Path) -> anyhow::Result<MachineId> {
 /// If the kernel does not provide it.
 pub fn boot_id() -> anyhow::Result<String> {
     let text =
-        std::fs::read_to_string(BOOT_ID_FILE).with_context(|| format!("cannot read {BOOT_ID_FILE}"))?;
+        bounded::read_to_string(BOOT_ID_FILE).with_context(|| format!("cannot read {BOOT_ID_FILE}"))?;
     Ok(text.trim().to_owned())
 }

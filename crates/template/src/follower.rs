@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use corediscover_client::{Client, ClientError};
+use corediscover_host::bounded;
 use corediscover_host::hint::{advise, causes, fault};
 use tokio::sync::mpsc;
 
@@ -127,7 +128,7 @@ impl Follower {
             if self.stamp == Some(stamp) {
                 return Ok(None);
             }
-            let text = std::fs::read(path)?;
+            let text = bounded::read_bulk(path)?;
             self.stamp = Some(stamp);
             return Ok(Some(Response { answer: self.question.read(200, &text)?, index: None }));
         }

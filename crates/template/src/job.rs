@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use corediscover_host::bounded;
 use corediscover_host::hint::{WithHint as _, advise};
 
 use super::quiet::{QuiescenceTimer, Wait};
@@ -46,7 +47,7 @@ impl Job {
     pub(super) fn new(mut settings: TemplateSettings, now: Instant) -> anyhow::Result<Self> {
         let (name, text) = match &settings.source {
             Source::File(path) => {
-                let text = std::fs::read(path)
+                let text = bounded::read(path)
                     .with_context(|| format!("cannot read the template {}", path.display()));
                 (path.display().to_string(), text.hint("`-template` takes TEMPLATE:FILE:COMMAND")?)
             }

@@ -9,7 +9,7 @@ use super::settings::Settings;
 use crate::bootstrap::remembered;
 use crate::hint::causes;
 use crate::host::modes::Modes;
-use crate::host::{clock as host_clock, docker_socket, interfaces, program, sockets, unit_files};
+use crate::host::{bounded, clock as host_clock, docker_socket, interfaces, program, sockets, unit_files};
 use crate::model::doctor::command_line;
 use crate::model::doctor::coverage::{Fact, Gap, Reason};
 use crate::model::doctor::docker::{self, Engine, Facts as Docker};
@@ -75,7 +75,7 @@ pub(super) async fn units(settings: &Settings) -> Result<Facts, Gap> {
         let journal = program::run("journalctl", &arguments, SYSTEMD_WAIT).await.unwrap_or_default();
         unit.said = journal.lines().rfind(|line| line.contains("error: ")).map(str::to_owned);
     }
-    let uptime = std::fs::read_to_string("/proc/uptime")
+    let uptime = bounded::read_to_string("/proc/uptime")
         .map_err(|error| Reason::Failure.gap(format!("/proc/uptime: {error}")))?;
     let uptime_seconds = uptime.split('.').next().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX);
     let version = program::run("systemctl", &["--version"], SYSTEMD_WAIT).await.unwrap_or_default();
@@ -173,7 +173,7 @@ pub(super) async fn disk(settings: &Settings) -> Disk {
 }
 
 fn machine_id(path: &Path) -> File {
-    match std::fs::read(path) {
+    match bounded::read(path) {
         Ok(bytes) => File::Text(String::from_utf8_lossy(&bytes).into_owned()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => File::Missing,
         Err(error) => File::Unreadable(error.to_string()),
@@ -229,7 +229,7 @@ pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, Gap>) -> Resul
             paths.into_iter().zip(texts)
         });
         let files = ENGINE_FILES.iter().map(PathBuf::from);
-        let of_files = files.filter_map(|path| Some((path.clone(), std::fs::read_to_string(path).ok()?)));
+        let of_files = files.filter_map(|path| Some((path.clone(), bounded::read_to_string(path).ok()?)));
         let setting = |(path, text): (PathBuf, String)| Setting { path: path.display().to_string(), text };
         Ok(OpenDocker {
             asked,

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use crate::cli::Output;
 use crate::fleet::Machine;
 use crate::hint::{WithHint as _, fault};
+use crate::host::bounded;
 use crate::model::architecture::Architecture;
 use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::tokens::TOKENS;
@@ -141,7 +142,7 @@ fn architecture_of(machine: &Machine) -> Option<Architecture> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    std::fs::read(path)
+    bounded::read_bulk(path)
         .with_context(|| format!("cannot read the binary {}", path.display()))
         .hint("use --binary to choose the file to install")
 }

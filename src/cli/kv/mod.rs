@@ -281,7 +281,7 @@ fn import(connection: &ConnectionArgs, prefix: &str, data: &str, output: &mut Ou
     if data.is_empty() {
         bail!("Error! Missing DATA argument");
     }
-    let entries = read(&argument(data)?)?;
+    let entries = read(&source::read_bulk(data).map_err(|error| anyhow::anyhow!("Error! {error}"))?)?;
     let client = connection.client()?;
     // Use one runtime for all writes, so that they share a connection.
     block_on(async {

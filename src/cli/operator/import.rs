@@ -29,7 +29,8 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = &args.file;
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes =
+        crate::host::bounded::read_bulk(path).with_context(|| format!("cannot read {}", path.display()))?;
     snapshot::reject_as_export(&bytes)?;
     let exported: ExportFile = FORMAT
         .decode(&bytes)

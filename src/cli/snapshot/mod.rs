@@ -112,7 +112,7 @@ fn only(files: &[String]) -> Result<&str, String> {
 }
 
 fn open(path: &str) -> Result<Bytes, String> {
-    std::fs::read(path)
+    crate::host::bounded::read_bulk(path)
         .map(Bytes::from)
         .map_err(|error| format!("Error opening snapshot file: open {path}: {}", as_in_go(&error)))
 }

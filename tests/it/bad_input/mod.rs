@@ -2,6 +2,7 @@
 
 mod disk;
 mod dns;
+mod endless;
 mod http;
 mod limits;
 mod reserved;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::Context as _;
+use corediscover_host::bounded;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_model::key_ring::{ClusterKey, WrongKey};
 
@@ -126,7 +127,7 @@ fn read_key(file: &Path, warnings: &mut Vec<String>) -> anyhow::Result<ClusterKe
             file.display()
         )
     };
-    let text = std::fs::read_to_string(file)
+    let text = bounded::read_to_string(file)
         .with_context(|| format!("cannot read the cluster key in {}", file.display()))
         .hint(&advice)?;
     let has = |path: &Path, bits: u32| {

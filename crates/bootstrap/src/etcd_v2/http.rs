@@ -147,7 +147,13 @@ impl Http {
 
     async fn is_healthy(&self, endpoint: &str) -> Option<bool> {
         let request = self.client.get(format!("{endpoint}/health")).timeout(HEALTH_DEADLINE);
-        let body = request.send().await.ok()?.bytes().await.ok()?;
+        let (mut response, mut body) = (request.send().await.ok()?, Vec::new());
+        while let Some(chunk) = response.chunk().await.ok()? {
+            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+                return None;
+            }
+            body.extend_from_slice(&chunk);
+        }
         let answer: serde_json::Value = serde_json::from_slice(&body).ok()?;
         // Most versions return a string rather than a boolean.
         let health = answer.get("health")?;

@@ -138,7 +138,7 @@ impl Disk for HostDisk {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        fs::read(path)
+        crate::bounded::read_bulk(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {

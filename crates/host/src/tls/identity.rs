@@ -16,6 +16,7 @@ use x509_parser::time::ASN1Time;
 
 use super::client::Verifier;
 use super::unsupported::{self, Unsupported};
+use crate::bounded;
 use crate::hint::{WithHint as _, fault};
 
 /// The mode bit that makes a file world-readable.
@@ -223,7 +224,7 @@ fn sections<T: PemObject>(path: &Path, text: &str) -> anyhow::Result<Vec<T>> {
 }
 
 fn pem(path: &Path) -> anyhow::Result<String> {
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes = bounded::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let text = text::decode(&bytes).ok();
     text.map(std::borrow::Cow::into_owned)
         .with_context(|| format!("{} is not a PEM file: it contains binary data", path.display()))

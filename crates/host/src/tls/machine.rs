@@ -9,6 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use super::Authorities;
+use crate::bounded;
 
 /// Places where distributions keep their CA bundle; the first readable file is used.
 const FILES: [&str; 6] = [
@@ -80,7 +81,7 @@ fn usual(path: &Path, read: fn(&Path) -> std::io::Result<Certificates>) -> Optio
 }
 
 fn file(path: &Path) -> std::io::Result<Certificates> {
-    let bytes = std::fs::read(path)?;
+    let bytes = bounded::read(path)?;
     Ok(CertificateDer::pem_slice_iter(&bytes).filter_map(Result::ok).collect())
 }
 
