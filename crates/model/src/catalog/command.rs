@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::kv::{KvDelete, KvWrite};
+use super::owners::{self, OwnersDigest};
 use super::rows::{Check, Service};
 use super::servers::ServersCommand;
 use super::tables::acl::{AclError, AclRevisions, AclRow, Authorization, TokenChanged};
@@ -52,6 +53,9 @@ pub enum Command {
     Txn(Vec<TxnOp>),
     /// A command from an API request, which is applied only if the request's token is unchanged.
     Authorized(Authorization, Box<Command>),
+    /// A command that is applied only if its rows still have the owners that it was authorized for. See
+    /// [`super::Catalog::guard`].
+    Guarded(OwnersDigest, Box<Command>),
 }
 
 impl Command {
@@ -60,25 +64,31 @@ impl Command {
         match self {
             Self::KvWrite(_) | Self::KvDelete(_) | Self::KvReap { .. } | Self::Txn(_) => Holder::Servers,
             Self::Table(command) => command.holder(),
-            Self::Authorized(_, command) => command.holder(),
+            Self::Authorized(_, command) | Self::Guarded(_, command) => command.holder(),
             _ => Holder::EveryAgent,
         }
     }
 
-    /// Whether client replicas apply the command as it is. They have no tokens to check an authorization against.
+    /// Whether client replicas apply the command as it is. They have no tokens to check an authorization against,
+    /// and those of earlier releases cannot decode a guard.
     pub fn is_streamed(&self) -> bool {
-        self.holder() == Holder::EveryAgent && !matches!(self, Self::Authorized(..))
+        self.holder() == Holder::EveryAgent && !matches!(self, Self::Authorized(..) | Self::Guarded(..))
     }
 
     /// The command that client replicas apply in place of one that is not streamed, given that command's result.
     pub fn for_every_agent(&self, result: &Result<Reply, CatalogError>) -> Option<Self> {
         match (self, result) {
             (Self::Txn(ops), Ok(Reply::Txn(answer))) if answer.has_succeeded() => txn::for_every_agent(ops),
-            (_, Err(CatalogError::TokenChanged(_) | CatalogError::TooEarly)) => None,
-            (Self::Authorized(_, command), _) => match command.holder() {
-                Holder::EveryAgent => Some(Self::clone(command)),
-                Holder::Servers => command.for_every_agent(result),
-            },
+            (_, Err(CatalogError::TokenChanged(_) | CatalogError::OwnerChanged | CatalogError::TooEarly)) => {
+                None
+            }
+            (Self::Authorized(_, command) | Self::Guarded(_, command), _) => {
+                if command.is_streamed() {
+                    Some(Self::clone(command))
+                } else {
+                    command.for_every_agent(result)
+                }
+            }
             _ => None,
         }
     }
@@ -88,8 +98,12 @@ impl Command {
         // Rust 1.95 miscompiles the recursive form, `inner.protocol().max(CONSTANT)`: optimised callers assume that
         // every result is at least that constant. CONTRIBUTING.md describes the bug.
         let (mut command, mut lowest) = (self, protocol::FIRST);
-        while let Self::Authorized(_, inner) = command {
-            (command, lowest) = (inner, AclRevisions::PROTOCOL);
+        loop {
+            (command, lowest) = match command {
+                Self::Authorized(_, inner) => (&**inner, lowest.max(AclRevisions::PROTOCOL)),
+                Self::Guarded(_, inner) => (&**inner, lowest.max(owners::PROTOCOL)),
+                _ => break,
+            };
         }
         lowest.max(match command {
             Self::Protocol { number } => *number,
@@ -120,7 +134,7 @@ impl fmt::Display for Command {
             Self::Servers(command) => write!(f, "servers: {command}"),
             Self::Protocol { number } => write!(f, "protocol {number}"),
             Self::Table(command) => command.fmt(f),
-            Self::Authorized(_, command) => command.fmt(f),
+            Self::Authorized(_, command) | Self::Guarded(_, command) => command.fmt(f),
             Self::Txn(ops) => write!(f, "transaction of {}", ops.len()),
         }
     }
@@ -229,6 +243,9 @@ pub enum CatalogError {
     /// The token of a [`Command::Authorized`] has changed.
     #[error(transparent)]
     TokenChanged(#[from] TokenChanged),
+    /// A row of a [`Command::Guarded`] was created, removed or renamed after the command was authorized.
+    #[error("the target of the request changed after its permissions were checked; send the request again")]
+    OwnerChanged,
     /// A prepared query command was rejected.
     #[error(transparent)]
     PreparedQuery(#[from] PreparedQueryError),

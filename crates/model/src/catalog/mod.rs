@@ -10,6 +10,7 @@ mod excerpt;
 mod kv;
 mod kv_directories;
 mod kv_read;
+mod owners;
 mod query;
 mod registration;
 mod rows;
@@ -34,6 +35,7 @@ pub use self::command::{CatalogError, Command, Deregistration, NodeRegistration,
 pub use self::excerpt::Selection;
 pub use self::kv::{Condition, KvAnswer, KvDelete, KvEntry, KvQuery, KvRows, KvWrite};
 use self::kv_directories::KvDirectories;
+pub use self::owners::OwnersDigest;
 pub use self::query::Instance;
 pub use self::rows::{Check, Mesh, Node, Service, ServiceAddress, Status, Weights};
 pub use self::server_query::{Awaited, ServerAnswer, ServerQuery, ServerRows};
@@ -166,6 +168,12 @@ impl Catalog {
             }
             Command::Authorized(token, command) => {
                 self.check_authorization(token)?;
+                self.execute(command, changes)
+            }
+            Command::Guarded(owners, command) => {
+                if self.owners_digest(command) != Some(*owners) {
+                    return Err(CatalogError::OwnerChanged);
+                }
                 self.execute(command, changes)
             }
             Command::Table(command) => self.apply_and_revise(command, changes),
