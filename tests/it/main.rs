@@ -10,6 +10,7 @@ mod acl_explain;
 mod acl_hidden;
 mod acl_hints;
 mod acl_policy;
+mod acl_races;
 mod acl_revocation;
 mod architecture;
 mod bad_input;

@@ -8,6 +8,10 @@ use crate::cli::Output;
 use crate::cli::connection::ConnectionArgs;
 use crate::model::acl::ANONYMOUS;
 
+/// The descriptions that corediscover and Consul give to a cluster's first management token.
+const FIRST_TOKEN_DESCRIPTIONS: [&str; 3] =
+    ["Initial Management Token", "Master Token", "Bootstrap Token (Global Management)"];
+
 /// Arguments of `acl token`.
 #[derive(clap::Args)]
 pub(super) struct Args {
@@ -174,13 +178,28 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         TokenCommand::Delete { connection, which } => {
             let agent = Agent::new(&connection)?;
             let found = find(&agent, &which, "Must specify the -id parameter", output)?;
-            agent.delete_found::<Token>(found, output)
+            delete(&agent, found, output)
         }
         TokenCommand::List { common: CommonArgs { connection, shape } } => {
             let tokens: Vec<Token> = Agent::new(&connection)?.list()?;
             shape.print(output, &tokens)
         }
     }
+}
+
+/// Deletes a token. The agent refuses if its own configuration would restore the token, but it cannot see the
+/// configuration of the servers.
+fn delete(agent: &Agent<'_>, found: Result<String, u8>, output: &mut Output) -> anyhow::Result<u8> {
+    // If the token cannot be read, the deletion reports the cause.
+    let token = found.as_ref().ok().and_then(|id| agent.read::<Token>(id).ok());
+    let code = agent.delete_found::<Token>(found, output)?;
+    if token.is_some_and(|token| FIRST_TOKEN_DESCRIPTIONS.contains(&token.description.as_str())) {
+        output.note(
+            "warning: if a server has this token's secret in `acl.tokens.initial_management`, it creates the token \
+             again. In that case, remove the setting from every agent, restart them, and delete the new token",
+        );
+    }
+    Ok(code)
 }
 
 fn create(

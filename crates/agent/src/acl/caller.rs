@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use corediscover_model::acl::{ANONYMOUS, Access, Identity, Permissions, Resource, Secret};
-use corediscover_model::catalog::{Catalog, Extent, Visible};
+use corediscover_model::catalog::{Catalog, Command, Extent, Visible};
 
 use super::audit::Auditor;
 use super::known::ResolvedToken;
@@ -47,6 +47,11 @@ impl Caller {
 
     pub(super) fn with_auditor(self, auditor: Auditor) -> Self {
         Self { auditor: Some(Arc::new(auditor)), ..self }
+    }
+
+    /// The same caller, for repeating a check that the audit has already recorded.
+    pub(crate) fn without_auditor(&self) -> Self {
+        Self { auditor: None, ..self.clone() }
     }
 
     pub(crate) fn auditor(&self) -> Option<&Auditor> {
@@ -120,6 +125,14 @@ impl Caller {
             }
             denied => denied,
         })
+    }
+
+    /// Ties a command to the `catalog` in which it was authorized; see [`Catalog::guard`].
+    ///
+    /// A caller with `acl` write can grant itself any permission, and is exempt. Other tokens could otherwise make an
+    /// operator's write fail by changing its target continually.
+    pub(crate) fn guard(&self, catalog: &Catalog, command: Command) -> Command {
+        if self.allows(Resource::Acl, Access::Write) { command } else { catalog.guard(command) }
     }
 
     /// Reads one subject of the current catalog. `index` returns the subject's index in the unfiltered catalog.

@@ -16,6 +16,8 @@ mod machine_files;
 mod machine_tokens;
 mod policy_file;
 mod readable;
+#[cfg(test)]
+mod recorded;
 mod resolve;
 mod revocation;
 mod security;
@@ -213,6 +215,12 @@ impl Acl {
             .as_ref()
             .map(|acl| acl.tokens.first_of(&[TokenKind::Agent, TokenKind::Default]))
             .unwrap_or_default()
+    }
+
+    /// The secret of the management token that this agent creates whenever it is the leader and the token is missing.
+    pub(crate) fn initial_management(&self) -> Option<&Secret> {
+        let settings = &self.0.as_ref()?.settings;
+        settings.tokens.initial_management.as_ref().filter(|_| settings.enabled || settings.secure)
     }
 
     /// Replaces one of the agent's tokens.

@@ -84,6 +84,11 @@ impl Acl {
         SecurityStatus { mode, default_policy: self.enforced().level, tokens_ready }
     }
 
+    /// The settings that determine a caller's permissions, besides its token.
+    pub(crate) fn mode_and_policy(&self) -> (SecurityMode, Level) {
+        (self.security_mode(), self.enforced().level)
+    }
+
     /// The value of `acl.anonymous_reboot_lock`.
     pub(crate) fn allows_anonymous_reboot_lock(&self) -> bool {
         self.0.as_ref().is_some_and(|acl| acl.settings.anonymous_reboot_lock)

@@ -7,6 +7,9 @@ use async_trait::async_trait;
 use corediscover_model::catalog::{Check, Service, Status};
 use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 
+use super::{LocalChange, LocalChangeError};
+use crate::acl::Caller;
+
 /// Why a request was rejected. The messages match Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LocalError {
@@ -74,6 +77,25 @@ pub trait Local: Send + Sync {
     /// Whether a change of these services and checks still has to be written to the catalog.
     fn is_sync_pending(&self) -> bool {
         false
+    }
+
+    /// Applies a change if `caller` may make it on `node`, which is this agent's node. The methods below check no
+    /// permissions, so requests must use this one.
+    ///
+    /// An implementation that is used concurrently must override this method, and hold one lock during both the check
+    /// and the change.
+    async fn apply(&self, change: LocalChange, caller: &Caller, node: &str) -> Result<(), LocalChangeError> {
+        change.authorize(caller, node, |id| self.service(id), |id| self.check(id))?;
+        Ok(match change {
+            LocalChange::RegisterService(service) => self.register_service(*service).await,
+            LocalChange::DeregisterService(id) => self.deregister_service(&id).await,
+            LocalChange::RegisterCheck(check) => self.register_check(*check).await,
+            LocalChange::DeregisterCheck(id) => self.deregister_check(&id).await,
+            LocalChange::UpdateTtl { check_id, status, output } => {
+                self.update_ttl(&check_id, status, &output).await
+            }
+            LocalChange::Maintain(maintenance) => self.maintain(maintenance).await,
+        }?)
     }
 
     /// Registers or replaces a service with its checks. Returns once the registration is on disk; the catalog

@@ -169,13 +169,17 @@ pub(super) async fn register(api: &Api, request: &Request) -> Result<ApiResponse
     let catalog = api.knowing(request, knows).await?;
     let vet = CatalogAuthorizer { caller: &request.caller, catalog: &catalog };
     vet.registration(&registration)?;
-    if vet.only_repeats_node(&registration) {
+    let may_write_node = vet.may_write_node(&registration.node.node);
+    if !may_write_node && registration.service.is_none() && registration.checks.is_empty() {
         // Consul accepts this without a token. It is a no-op, so it must not cause a disk write on every
         // server.
         return Ok(ApiResponse::boolean(true));
     }
     limits::check_registration(&catalog, &registration)?;
-    api.agent.consensus.propose(Command::Register(Box::new(registration))).await?;
+    // The node is unchanged in the replica, but writing it could undo a more recent change.
+    registration.skip_node_update |= !may_write_node;
+    let command = request.caller.guard(&catalog, Command::Register(Box::new(registration)));
+    api.agent.consensus.propose(command).await?;
     Ok(ApiResponse::boolean(true))
 }
 
@@ -188,6 +192,6 @@ pub(super) async fn deregister(api: &Api, request: &Request) -> Result<ApiRespon
     };
     let catalog = api.knowing(request, knows).await?;
     CatalogAuthorizer { caller: &request.caller, catalog: &catalog }.deregistration(&deregistration)?;
-    api.agent.consensus.propose(Command::Deregister(deregistration)).await?;
+    api.agent.consensus.propose(request.caller.guard(&catalog, Command::Deregister(deregistration))).await?;
     Ok(ApiResponse::boolean(true))
 }

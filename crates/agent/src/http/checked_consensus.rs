@@ -18,7 +18,7 @@ use crate::handle::{
 };
 
 /// How often a request is repeated because its token has changed.
-pub(super) const RETRIES_MAX: usize = 8;
+const RETRIES_MAX: usize = 8;
 
 tokio::task_local! {
     static RUN: Arc<Mutex<HandlerRun>>;
@@ -33,7 +33,7 @@ pub(super) struct HandlerRun {
     pub(super) has_written: bool,
     /// Whether the handler has asked for the leader's state, which includes every change to the token.
     pub(super) has_asked_leader: bool,
-    /// Set if a server refused the token: `Ok` if it has other permissions now, `Err` if it no longer works.
+    /// Set if a server refused the request: `Ok` if it must be authorized again, `Err` if its token no longer works.
     pub(super) refusal: Option<Result<(), Denied>>,
 }
 
@@ -104,6 +104,12 @@ impl Consensus for CheckedConsensus {
                 result => break result,
             }
         };
+        if matches!(result, Err(ProposeError::Rejected(CatalogError::OwnerChanged))) {
+            // Nothing was written. The handler runs again once the replica has the new owner.
+            self.inner.barrier(ReadMode::Default).await?;
+            with_run(|run| run.refusal = Some(Ok(())));
+            return result;
+        }
         with_run(|run| run.has_written = true);
         result
     }

@@ -112,9 +112,11 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, 
     let coordinate = fields.get("Coord").map(decode).transpose()?.flatten();
     let coordinate = coordinate.filter(Coordinate::is_valid).ok_or(ApiError::Server("invalid coordinate"))?;
     let update = CoordinateUpdate { node: text("Node")?, coordinate };
-    names_of(&api.agent.replica.snapshot(), &update.node)
+    let catalog = api.agent.replica.snapshot();
+    names_of(&catalog, &update.node)
         .try_for_each(|name| request.caller.check(Resource::Node(name), Access::Write))?;
-    api.agent.consensus.propose(Command::Table(TableCommand::Coordinates(update))).await?;
+    let command = request.caller.guard(&catalog, Command::Table(TableCommand::Coordinates(update)));
+    api.agent.consensus.propose(command).await?;
     Ok(ApiResponse::empty())
 }
 

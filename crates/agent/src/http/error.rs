@@ -6,14 +6,12 @@ use corediscover_model::api::{ApiError, DecodeError};
 use corediscover_model::limits::LimitError;
 use hyper::StatusCode;
 
+use super::body::LimitKind;
 use super::browser;
 use super::response::ApiResponse;
 use crate::acl::Denied;
 use crate::federation::Failure;
-use crate::handle::{LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
-
-/// Part of Consul's error message, which scripts may search for.
-const LIMIT_DOCUMENTATION: &str = "https://developer.hashicorp.com/docs/agent/config/config-files";
+use crate::handle::{LocalChangeError, LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -83,20 +81,17 @@ pub(super) enum HttpError {
     #[error("{0}")]
     Internal(String),
     /// 413 for a body with `Content-Length`.
-    #[error(
-        "Request body({length} bytes) too large, max size: {limit} bytes. See {LIMIT_DOCUMENTATION}#{setting}."
-    )]
+    #[error("Request body({length} bytes) too large, max size: {limit} bytes. {kind}")]
     BodyTooLarge {
         /// The body's length in bytes.
         length: u64,
         /// The limit in bytes.
         limit: usize,
-        /// The configuration key of the limit.
-        setting: &'static str,
+        kind: LimitKind,
     },
     /// 413 for a body without `Content-Length`.
-    #[error("Request body too large, max size: {limit} bytes. See {LIMIT_DOCUMENTATION}#{setting}.")]
-    StreamTooLarge { limit: usize, setting: &'static str },
+    #[error("Request body too large, max size: {limit} bytes. {kind}")]
+    StreamTooLarge { limit: usize, kind: LimitKind },
     /// 400 if the request exceeds a limit, 413 if the response would exceed one.
     #[error(transparent)]
     Limit(#[from] LimitError),
@@ -125,6 +120,15 @@ impl From<FilterError> for HttpError {
         match error {
             FilterError::Limit(limit) => limit.into(),
             error => Self::Filter(error),
+        }
+    }
+}
+
+impl From<LocalChangeError> for HttpError {
+    fn from(error: LocalChangeError) -> Self {
+        match error {
+            LocalChangeError::Denied(denied) => denied.into(),
+            LocalChangeError::Failed(error) => error.into(),
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use hyper::HeaderMap;
 
+use super::body::BodyLimit;
 use super::error::HttpError;
 use super::forward::is_forwarded;
 use super::request::{BlockingLimits, Origin, Query, Request};
 use super::response::ApiResponse;
-use super::server::BodyLimit;
 use super::{InProcessApi, Route, keyring, not_found, refusal, routes};
 use crate::acl::{Peer, or_anonymous};
 use crate::federation::messages::{ApiReply, ApiRequest};
@@ -38,11 +38,11 @@ impl InProcessApi {
         let ApiRequest { parameter, query, cache_control, body, token, wait, node, hops, .. } = forwarded;
         let query = Query::parse(&query).ok_or_else(|| HttpError::invalid("Invalid query parameters"))?;
         let caller = self.api.admitted_by_cluster(route, &parameter, &query, || or_anonymous(token)).await?;
-        let BodyLimit { limit, setting, is_unpermitted, .. } = self.api.body_limit(route, &caller);
+        let BodyLimit { limit, kind, is_unpermitted, .. } = self.api.body_limit(route, &query, &caller);
         let body = match body {
             Some(body) if body.len() <= limit => body,
             _ if is_unpermitted => return Err(HttpError::BodyNotPermitted(limit)),
-            Some(body) => return Err(HttpError::BodyTooLarge { length: body.len() as u64, limit, setting }),
+            Some(body) => return Err(HttpError::BodyTooLarge { length: body.len() as u64, limit, kind }),
             None => return Ok(ApiResponse::empty()),
         };
         let wait = wait.min(self.api.settings.limits.waits.longest);

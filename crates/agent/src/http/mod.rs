@@ -12,6 +12,7 @@ mod access;
 mod acl;
 mod agent;
 mod audit;
+mod body;
 mod browser;
 mod cache;
 mod cache_control;

@@ -1,6 +1,7 @@
 //! `/v1/query`: manages and executes prepared queries.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::runtime::compute;
@@ -147,10 +148,13 @@ fn may_access_stored(request: &Request, query: &PreparedQuery, access: Access) -
     Ok(request.caller.check_stored(Resource::Query(name), access)?)
 }
 
+/// Returns a catalog that has the query with this id, if it exists.
+async fn catalog_with(api: &Api, request: &Request, id: &str) -> Result<Arc<Catalog>, HttpError> {
+    Ok(api.knowing(request, |catalog| catalog.table::<PreparedQueries>().get(id).is_some()).await?)
+}
+
 /// Checks write access to the existing query with this id. Returns whether it exists.
-async fn may_change(api: &Api, request: &Request, id: &str) -> Result<bool, HttpError> {
-    let catalog =
-        api.knowing(request, |catalog| catalog.table::<PreparedQueries>().get(id).is_some()).await?;
+fn may_change(api: &Api, request: &Request, catalog: &Catalog, id: &str) -> Result<bool, HttpError> {
     let present = catalog.table::<PreparedQueries>().get(id);
     let Some(query) = present else { return Ok(false) };
     may_use_unnamed(api, request, query, Access::Write)?;
@@ -184,7 +188,8 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, 
     refuse_unknown(request, has_session, PreparedQueryError::UnknownSession(query.session.clone()))?;
     let id = uuid_text(rand::random());
     query.id.clone_from(&id);
-    propose(api, PreparedQueryCommand::Create(Box::new(query))).await?;
+    let create = TableCommand::PreparedQueries(PreparedQueryCommand::Create(Box::new(query)));
+    api.agent.consensus.propose(Command::Table(create)).await?;
     ApiResponse::value(&Created { id: &id })
 }
 
@@ -194,23 +199,32 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, 
     let query = PreparedQuery { id: id.to_owned(), ..definition::decode(&request.json()?)? };
     may_use_unnamed(api, request, &query, Access::Write)?;
     may(request, &query, Access::Write)?;
-    let exists = may_change(api, request, id).await?;
+    let catalog = catalog_with(api, request, id).await?;
+    let exists = may_change(api, request, &catalog, id)?;
     let has_session = check(api, request, &query).await?;
     refuse_unknown(request, exists, PreparedQueryError::Unknown(id.to_owned()))?;
     refuse_unknown(request, has_session, PreparedQueryError::UnknownSession(query.session.clone()))?;
-    propose(api, PreparedQueryCommand::Update(Box::new(query))).await
+    change(api, request, &catalog, PreparedQueryCommand::Update(Box::new(query))).await
 }
 
 pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
-    let exists = may_change(api, request, id).await?;
+    let catalog = catalog_with(api, request, id).await?;
+    let exists = may_change(api, request, &catalog, id)?;
     refuse_unknown(request, exists, PreparedQueryError::Unknown(id.to_owned()))?;
-    propose(api, PreparedQueryCommand::Delete { id: id.to_owned() }).await
+    change(api, request, &catalog, PreparedQueryCommand::Delete { id: id.to_owned() }).await
 }
 
-async fn propose(api: &Api, command: PreparedQueryCommand) -> Result<ApiResponse, HttpError> {
-    api.agent.consensus.propose(Command::Table(TableCommand::PreparedQueries(command))).await?;
+/// Proposes a change that was authorized in `catalog`.
+async fn change(
+    api: &Api,
+    request: &Request,
+    catalog: &Catalog,
+    command: PreparedQueryCommand,
+) -> Result<ApiResponse, HttpError> {
+    let command = request.caller.guard(catalog, Command::Table(TableCommand::PreparedQueries(command)));
+    api.agent.consensus.propose(command).await?;
     Ok(ApiResponse::empty())
 }
 

@@ -100,7 +100,8 @@ async fn give_back(api: &Api, request: &Request) -> Result<Result<(), Denial>, H
     check(api, request, &grant.node).await?;
     let over = is_over(&catalog, grant);
     if over.is_ok() {
-        propose(api, RebootLockCommand::Free { id }).await?;
+        let free = Command::Table(TableCommand::RebootLock(RebootLockCommand::Free { id }));
+        api.agent.consensus.propose(request.caller.guard(&catalog, free)).await?;
     }
     Ok(over)
 }

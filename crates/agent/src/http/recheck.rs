@@ -2,18 +2,22 @@
 //!
 //! A request is admitted with a cached token. Servers check that token with everything that the handler sends
 //! them (`checked_consensus.rs`). For the rest, the replica has every change to the token after a read barrier.
-//! If the permissions turn out to be different, the response is discarded and the handler runs again.
+//! If the permissions turn out to be different, the response is discarded and the handler runs again. It also
+//! runs again if the target of its write has another owner than when it was authorized (`Caller::guard`).
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
-use super::checked_consensus::{RETRIES_MAX, run_as};
+use super::checked_consensus::run_as;
 use super::error::HttpError;
 use super::request::Request;
 use super::response::ApiResponse;
 use super::router::dispatch;
 use super::{Api, Permission, Route};
 use crate::acl::Caller;
+
+/// How often a handler runs again before the request fails.
+const REPEATS_MAX: usize = 32;
 
 /// Path prefixes whose writes have no effect except through the Raft log. Any other write waits for a read
 /// barrier before its handler runs.
@@ -63,7 +67,7 @@ impl Api {
     }
 
     async fn repeat(&self, route: &Route, request: &Request) -> Result<ApiResponse, HttpError> {
-        for _ in 0..RETRIES_MAX {
+        for _ in 0..REPEATS_MAX {
             let caller = self.admitted(route, &request.rest, || request.caller.secret().clone()).await?;
             let mut changed_at = caller.changed_at();
             // The permissions can also change while the token does not, as when the agent gets another default token.
@@ -78,7 +82,8 @@ impl Api {
             }
         }
         Err(HttpError::Internal(format!(
-            "the permissions of the token changed {RETRIES_MAX} times during the request; send the request again"
+            "the permissions of the token, or the owner of the target, changed {REPEATS_MAX} times during the \
+             request; send the request again"
         )))
     }
 

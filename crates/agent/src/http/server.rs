@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use corediscover_host::tasks::Spawner;
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{CACHE_CONTROL, EXPECT};
+use hyper::header::CACHE_CONTROL;
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
 use nix::errno::Errno;
@@ -18,10 +17,11 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::body::SMALL_BODY_BYTES_MAX;
 use super::connection::serve;
 use super::error::HttpError;
 use super::listeners::{Listeners, Stream};
-use super::permission::{Permission, may_send_large_body, token_of};
+use super::permission::token_of;
 use super::request::{BlockingLimits, Query, Request};
 use super::request_log::LoggedRequest;
 use super::response::{ApiResponse, Body, deny_by_default};
@@ -38,11 +38,6 @@ const FLEET_LOCK: &str = "fleet-lock-protocol";
 const TRANSLATE_ADDRESSES: &str = "x-consul-translate-addresses";
 /// The header in which proxies list the client addresses, starting with the original client.
 const FORWARDED_FOR: &str = "x-forwarded-for";
-/// Maximum bytes of a rejected body to read and discard. Clients read the error only after they have sent the
-/// body.
-const DRAIN_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Maximum body size in bytes for a caller without permissions. Equal to the request header limit.
-const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
 /// How long open requests may continue when the agent stops. Blocking queries return immediately.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// Delay after a failed accept, for example when file descriptors run out. Prevents a busy loop.
@@ -231,16 +226,6 @@ fn prepare(stream: &TcpStream) {
     }
 }
 
-/// The limits on the body of one request.
-pub(super) struct BodyLimit {
-    pub(super) limit: usize,
-    deadline: Duration,
-    /// The configuration key of the limit.
-    pub(super) setting: &'static str,
-    /// Whether the limit is lower than usual, because the caller has no permission on the route.
-    pub(super) is_unpermitted: bool,
-}
-
 impl Api {
     /// Responds to a request. `loopback_port` is the listener's port if it serves plain HTTP on a loopback address.
     pub(super) async fn handle(
@@ -324,6 +309,7 @@ impl Api {
         };
         let token = || token_of(&query, &head.headers);
         let remote = self.remote_datacenter(route, &rest, &query);
+        let policy = self.agent.acl.mode_and_policy();
         let admitted = match &remote {
             Some(_) if body.size_hint().lower() > BODY_BYTES_MAX as u64 => Err(super::forward::too_large()),
             Some(name)
@@ -335,7 +321,7 @@ impl Api {
             Some(_) => Ok(Caller::anybody(token())),
             None => self.admitted_by_cluster(route, &rest, &query, token).await,
         };
-        let caller = match admitted {
+        let mut caller = match admitted {
             Ok(caller) => self.audited(caller, route, peer, &head.headers),
             Err(error) => {
                 if route.takes_snapshot() && matches!(error, HttpError::Denied(Denied::Lacks(_))) {
@@ -345,13 +331,20 @@ impl Api {
             }
         };
         let body = if head.method != Method::GET && !body.is_end_stream() {
-            match self.body(route, &caller, body).await {
+            match self.body(route, &query, &caller, body).await {
                 Ok(body) => body,
                 Err(error) => return refusal(route, &error),
             }
         } else {
             Bytes::new()
         };
+        // A client can delay its body until the cluster is secured, and must not keep its earlier permissions.
+        if remote.is_none() && self.agent.acl.mode_and_policy() != policy {
+            match Box::pin(self.admitted(route, &rest, token)).await {
+                Ok(current) => caller = self.audited(current, route, peer, &head.headers),
+                Err(error) => return refusal(route, &error),
+            }
+        }
         let is_fleet_lock = head.headers.get(FLEET_LOCK).is_some_and(|value| value == "true");
         let cache_control = head.headers.get(CACHE_CONTROL).and_then(|value| value.to_str().ok());
         let cache_control = cache_control.unwrap_or_default().to_owned();
@@ -378,78 +371,6 @@ impl Api {
         match remote {
             Some(name) => self.forward(&name, route, &request).await,
             None => self.answer(route, &request).await,
-        }
-    }
-
-    /// Discards the body of a rejected request; see [`DRAIN_BYTES_MAX`].
-    async fn skip(&self, head: &Parts, body: Incoming) -> Result<(), HttpError> {
-        // A client that sent `Expect` waits for the response before it sends the body.
-        if head.headers.contains_key(EXPECT) {
-            return Ok(());
-        }
-        let skipped = tokio::time::timeout(self.settings.limits.body_deadline, drain(body)).await;
-        skipped.map_err(|_| HttpError::BodyTooSlow)
-    }
-
-    pub(super) fn body_limit(&self, route: &Route, caller: &Caller) -> BodyLimit {
-        let limits = &self.settings.limits;
-        let setting = if route.takes_transaction() { "txn_max_req_len" } else { "kv_max_value_size" };
-        let (limit, deadline) = if route.takes_transaction() {
-            (limits.txn_bytes.max(limits.value_bytes), limits.body_deadline)
-        } else if route.takes_value() {
-            (limits.value_bytes, limits.body_deadline)
-        } else if route.takes_snapshot() {
-            (limits.snapshot_bytes, limits.snapshot_deadline)
-        } else {
-            (limits.body_bytes, limits.body_deadline)
-        };
-        let is_unpermitted = !may_send_large_body(route, caller) && limit > SMALL_BODY_BYTES_MAX;
-        let is_small = is_unpermitted || route.permission == Permission::Anyone;
-        let limit = if is_small { limit.min(SMALL_BODY_BYTES_MAX) } else { limit };
-        BodyLimit { limit, deadline, setting, is_unpermitted }
-    }
-
-    async fn body(&self, route: &Route, caller: &Caller, body: Incoming) -> Result<Bytes, HttpError> {
-        let BodyLimit { limit, deadline, setting, is_unpermitted } = self.body_limit(route, caller);
-        let announced = body.size_hint().lower();
-        let reading = async {
-            if announced > limit as u64 {
-                drain(body).await;
-                return Err(HttpError::BodyTooLarge { length: announced, limit, setting });
-            }
-            collect(Limited::new(body, limit)).await.map_err(|error| {
-                if error.is::<LengthLimitError>() {
-                    HttpError::StreamTooLarge { limit, setting }
-                } else {
-                    HttpError::BodyBroken(error.to_string())
-                }
-            })
-        };
-        match tokio::time::timeout(deadline, reading).await.unwrap_or(Err(HttpError::BodyTooSlow)) {
-            Err(HttpError::BodyTooLarge { .. } | HttpError::StreamTooLarge { .. }) if is_unpermitted => {
-                Err(HttpError::BodyNotPermitted(limit))
-            }
-            read => read,
-        }
-    }
-}
-
-/// Reads a body into one buffer. `BodyExt::collect` would hold a large body twice.
-async fn collect<B: hyper::body::Body<Data = Bytes> + Unpin>(mut body: B) -> Result<Bytes, B::Error> {
-    let mut bytes = Vec::new();
-    while let Some(frame) = body.frame().await {
-        bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
-    }
-    Ok(bytes.into())
-}
-
-/// Reads and discards a body, up to a limit.
-async fn drain(mut body: Incoming) {
-    let mut drained = 0;
-    while let Some(Ok(frame)) = body.frame().await {
-        drained += frame.data_ref().map_or(0, Bytes::len) as u64;
-        if drained > DRAIN_BYTES_MAX {
-            return;
         }
     }
 }

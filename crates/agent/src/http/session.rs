@@ -31,10 +31,12 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, 
         SessionError::Decode(error) => HttpError::Api(ApiError::from(error)),
         SessionError::Refused(text) => HttpError::Internal(text),
     })?;
-    names_of(&api.agent.replica.snapshot(), &session.node)
+    let catalog = api.agent.replica.snapshot();
+    names_of(&catalog, &session.node)
         .try_for_each(|name| request.caller.check(Resource::Session(name), Access::Write))?;
     limits::check_session(&session)?;
-    write(api, SessionCommand::Create(Box::new(session))).await?;
+    let create = Command::Table(TableCommand::Sessions(SessionCommand::Create(Box::new(session))));
+    write(api, request.caller.guard(&catalog, create)).await?;
     ApiResponse::value(&std::collections::BTreeMap::from([("ID", id)]))
 }
 
@@ -45,7 +47,7 @@ pub(super) async fn destroy(api: &Api, request: &Request) -> Result<ApiResponse,
     // If no session was ever created, there is nothing to destroy. Skip the write, which would raise the
     // protocol version.
     if has_sessions(api).await? && may_end(api, request, &id).await? {
-        write(api, SessionCommand::Destroy { id }).await?;
+        write(api, Command::Table(TableCommand::Sessions(SessionCommand::Destroy { id }))).await?;
     }
     Ok(ApiResponse::boolean(true))
 }
@@ -140,8 +142,8 @@ async fn has_sessions(api: &Api) -> Result<bool, HttpError> {
     Ok(known())
 }
 
-async fn write(api: &Api, command: SessionCommand) -> Result<(), HttpError> {
-    match api.agent.consensus.propose(Command::Table(TableCommand::Sessions(command))).await {
+async fn write(api: &Api, command: Command) -> Result<(), HttpError> {
+    match api.agent.consensus.propose(command).await {
         Ok(_) => Ok(()),
         Err(ProposeError::Rejected(error)) => Err(HttpError::Internal(format!("apply failed: {error}"))),
         Err(error) => Err(error.into()),

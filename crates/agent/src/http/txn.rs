@@ -33,12 +33,11 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         Err(error) => return Err(HttpError::Invalid(error.to_string())),
     };
     check_value_sizes(&transaction.ops, api.settings.limits.value_bytes)?;
+    // A stale read needs no leader.
+    let is_stale = transaction.is_read && options.mode == ReadMode::Stale;
+    let knows = |catalog: &Catalog| is_stale || transaction.ops.iter().all(|op| is_known(catalog, op));
+    let catalog = api.knowing(request, knows).await?;
     if request.caller.is_restricted() {
-        let ops = &transaction.ops;
-        // A stale read needs no leader.
-        let is_stale = transaction.is_read && options.mode == ReadMode::Stale;
-        let knows = |catalog: &Catalog| is_stale || ops.iter().all(|op| is_known(catalog, op));
-        let catalog = api.knowing(request, knows).await?;
         let vet = CatalogAuthorizer { caller: &request.caller, catalog: &catalog };
         for op in &mut transaction.ops {
             if let Err(denied) = vet.operation(op) {
@@ -51,9 +50,7 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
             }
         }
     }
-    let catalog = api.agent.replica.snapshot();
     transaction.ops.iter().try_for_each(|op| limits::check_operation(&catalog, op))?;
-    drop(catalog);
     if transaction.is_read {
         let (mut result, freshness) = read(api, transaction.ops, options.mode).await?;
         keep_readable(request, &mut result);
@@ -71,7 +68,9 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     if may_return_much(&transaction.ops, api.settings.limits.value_bytes) {
         read(api, transaction.ops.clone(), ReadMode::Default).await?;
     }
-    match api.agent.consensus.propose(Command::Txn(transaction.ops)).await? {
+    let command = request.caller.guard(&catalog, Command::Txn(transaction.ops));
+    drop(catalog);
+    match api.agent.consensus.propose(command).await? {
         Reply::Txn(result) if result.is_too_large() => {
             Err(HttpError::Internal(format!("The transaction was applied, but {}", too_large())))
         }
@@ -132,18 +131,21 @@ fn is_known(catalog: &Catalog, op: &TxnOp) -> bool {
     }
 }
 
-/// Removes the KV entries and nodes that the caller may not read. Other rows were authorized with their
-/// operation.
+/// Removes the rows that the caller may not read. Services and checks were authorized and audited with their
+/// operation, but the server may have newer rows than the replica had.
 fn keep_readable(request: &Request, result: &mut TxnAnswer) {
     let count = result.rows.len();
+    let allows = |resource: Resource<'_>| request.caller.allows(resource, Access::Read);
     let reads = |resource: Resource<'_>| {
         request.caller.audit(resource, Access::Read);
-        request.caller.allows(resource, Access::Read)
+        allows(resource)
     };
     result.rows.retain(|row| match row {
         TxnRow::Kv(entry) => reads(Resource::Key(&entry.key)),
         TxnRow::Node(node) => reads(Resource::Node(&node.node)),
-        TxnRow::Service(_) | TxnRow::Check(_) => true,
+        TxnRow::Service(service) => allows(Resource::Service(&service.name)),
+        TxnRow::Check(check) if check.is_node_level() => allows(Resource::Node(&check.node)),
+        TxnRow::Check(check) => allows(Resource::Service(&check.service_name)),
     });
     request.hide(|| result.rows.len() < count);
 }

@@ -1,5 +1,7 @@
 //! Authorizes catalog writes. Nodes require `node = "write"`; services and their checks require
 //! `service = "write"`.
+//!
+//! Every stored name that a decision reads must be part of the digest of `Catalog::guard`.
 
 use std::iter;
 use std::sync::Arc;
@@ -149,13 +151,9 @@ impl CatalogAuthorizer<'_> {
         Ok(())
     }
 
-    /// Whether an already authorized registration contains only an unchanged node that the caller may not
-    /// write.
-    pub(super) fn only_repeats_node(&self, wanted: &Registration) -> bool {
-        wanted.service.is_none()
-            && wanted.checks.is_empty()
-            && !names_of(self.catalog, &wanted.node.node)
-                .all(|name| self.caller.allows(Resource::Node(name), Access::Write))
+    /// Like [`CatalogAuthorizer::node`], but not audited.
+    pub(super) fn may_write_node(&self, node: &str) -> bool {
+        names_of(self.catalog, node).all(|name| self.caller.allows(Resource::Node(name), Access::Write))
     }
 
     /// The name of the service that a deregistration removes, or whose check it removes.
@@ -232,7 +230,7 @@ impl CatalogAuthorizer<'_> {
                     Some(session) => {
                         self.caller.check_stored(Resource::Session(&session.node), Access::Write)
                     }
-                    None => Ok(()),
+                    None => self.caller.check(Resource::Session(""), Access::Write),
                 }
             }
         }
@@ -242,7 +240,10 @@ impl CatalogAuthorizer<'_> {
         let present = self.catalog.node(&check.node).and_then(|row| row.checks.get(&check.check_id));
         // A check is read and deleted by id alone, so the owner of the existing check decides.
         let is_new = matches!(verb, RowVerb::Set | RowVerb::Cas(_)).then_some(check);
-        for check in present.map(|check| &**check).into_iter().chain(is_new) {
+        // As in Consul, deleting a check that does not exist needs permission for the owner that the request names.
+        // Anyone could otherwise append to the Raft log.
+        let named = (is_new.is_some() || present.is_none() && verb != RowVerb::Get).then_some(check);
+        for check in present.map(|check| &**check).into_iter().chain(named) {
             if check.is_node_level() {
                 self.node_access(&check.node, needed(verb))?;
                 continue;

@@ -81,7 +81,17 @@ impl AclDuty {
         // The replica must include what earlier leaders wrote.
         self.consensus.barrier(ReadMode::Default).await?;
         let (random, now) = (self.platform.random_bits(), self.platform.wall_nanoseconds());
-        let commands = plan_acl(&self.replica.snapshot(), self.management.as_ref(), random, now);
+        let catalog = self.replica.snapshot();
+        let tokens = catalog.table::<AclTokens>();
+        if tokens.bootstrapped() > 0
+            && self.management.as_ref().is_some_and(|secret| tokens.with_secret(&secret.hash()).is_none())
+        {
+            tracing::warn!(
+                "creating a management token, because no token has the secret in `acl.tokens.initial_management`. To \
+                 revoke that secret, remove the setting from every agent, restart them, and delete the token"
+            );
+        }
+        let commands = plan_acl(&catalog, self.management.as_ref(), random, now);
         for command in commands {
             self.consensus.propose(command).await?;
         }

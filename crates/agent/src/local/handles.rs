@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::LocalState;
 use crate::acl::{Caller, Denied};
-use crate::handle::{Local, LocalError, Maintenance, ProbeBoard, ProbeOrders};
+use crate::handle::{Local, LocalChange, LocalChangeError, LocalError, Maintenance, ProbeBoard, ProbeOrders};
 
 #[async_trait]
 impl Local for LocalState {
@@ -45,6 +45,15 @@ impl Local for LocalState {
         state.is_syncing || !state.dirty.is_empty()
     }
 
+    async fn apply(&self, change: LocalChange, caller: &Caller, node: &str) -> Result<(), LocalChangeError> {
+        // TTL updates are frequent and write no file, so they do not wait for registrations.
+        if matches!(change, LocalChange::UpdateTtl { .. }) {
+            return self.shared.apply(change, caller, node);
+        }
+        let (caller, node) = (caller.clone(), node.to_owned());
+        self.run_to_completion(move |shared| shared.apply(change, &caller, &node)).await
+    }
+
     async fn register_service(&self, registration: ServiceRegistration) -> Result<(), LocalError> {
         self.run_to_completion(move |shared| shared.register_service(registration)).await
     }
@@ -64,18 +73,7 @@ impl Local for LocalState {
     }
 
     async fn update_ttl(&self, check_id: &str, status: Status, output: &str) -> Result<(), LocalError> {
-        let shared = &self.shared;
-        let (delay, now) = (shared.output_delay(), shared.now());
-        let had_expired = {
-            let mut state = shared.state.lock();
-            if state.check(check_id).is_none() {
-                return Err(LocalError::UnknownCheck(check_id.to_owned()));
-            }
-            state.report_ttl(check_id, status, output, shared.output_max, delay, now)
-        };
-        let had_expired = had_expired.ok_or_else(|| LocalError::NotTtl(check_id.to_owned()))?;
-        shared.wake(had_expired);
-        Ok(())
+        self.shared.update_ttl(self.shared.state.lock(), check_id, status, output)
     }
 
     async fn maintain(&self, maintenance: Maintenance) -> Result<(), LocalError> {

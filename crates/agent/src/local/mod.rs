@@ -5,6 +5,7 @@
 
 mod alias_tokens;
 mod aliases;
+mod changes;
 mod deadlines;
 mod from_consul;
 mod groups;
@@ -194,10 +195,10 @@ impl LocalState {
 
     /// Runs an operation that writes to disk. It completes even if the caller stops waiting, so that disk and memory
     /// stay consistent.
-    async fn run_to_completion(
+    async fn run_to_completion<E: From<LocalError> + Send + 'static>(
         &self,
-        work: impl FnOnce(&Shared) -> Result<(), LocalError> + Send + 'static,
-    ) -> Result<(), LocalError> {
+        work: impl FnOnce(&Shared) -> Result<(), E> + Send + 'static,
+    ) -> Result<(), E> {
         let shared = self.shared.clone();
         let done = runtime::spawn_blocking(move || {
             let _lock = shared.registration_lock.lock();

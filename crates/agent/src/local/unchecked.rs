@@ -32,8 +32,15 @@ pub(super) async fn remove_denied(shared: &Arc<Shared>, acl: &Acl, replica: &Rep
         let is_synced = row
             .and_then(|row| row.services.get(id.as_str()))
             .is_some_and(|synced| synced.name == service.name);
-        if !is_synced && is_denied(acl, token, Resource::Service(&service.name)).await? {
-            log_removal("service", &id, local.deregister_service(&id).await)?;
+        if !is_synced && is_denied(acl, token.clone(), Resource::Service(&service.name)).await? {
+            let remove = move |shared: &Shared| {
+                // The service may have been registered with another token while this one was resolved.
+                if shared.state.lock().token_of_service(&id) != token {
+                    return Ok(());
+                }
+                log_removal("service", &id, shared.deregister_service(&id))
+            };
+            local.run_to_completion(remove).await?;
         }
     }
     for (id, check) in local.checks() {
@@ -46,8 +53,14 @@ pub(super) async fn remove_denied(shared: &Arc<Shared>, acl: &Acl, replica: &Rep
         } else {
             Resource::Service(&check.service_name)
         };
-        if is_denied(acl, token, owner).await? {
-            log_removal("check", &id, local.deregister_check(&id).await)?;
+        if is_denied(acl, token.clone(), owner).await? {
+            let remove = move |shared: &Shared| {
+                if shared.state.lock().own_token_of_check(&id) != Some(token) {
+                    return Ok(());
+                }
+                log_removal("check", &id, shared.deregister_check(&id))
+            };
+            local.run_to_completion(remove).await?;
         }
     }
     acl.mark_registrations_checked();

@@ -47,8 +47,7 @@ pub(crate) fn start(
     };
     spawner.start("security duty", duty.run(leading.clone(), stop()));
 
-    let own = &settings.acl.settings;
-    let management = own.tokens.initial_management.clone().filter(|_| own.enabled || own.secure);
+    let management = acl.initial_management().cloned();
     let duty = AclDuty { management, replica, consensus, platform: Arc::new(HostPlatform) };
     let (gate, stop) = (acl.clone(), stop());
     spawner.start("acl duty", async move {

@@ -138,7 +138,7 @@ impl WriteKind {
     pub(crate) fn of(command: &Command) -> Self {
         match command {
             Command::KvWrite(_) | Command::KvDelete(_) => Self::Key,
-            Command::Authorized(_, command) => Self::of(command),
+            Command::Authorized(_, command) | Command::Guarded(_, command) => Self::of(command),
             Command::Txn(_) => Self::Transaction,
             Command::Table(TableCommand::Sessions(_)) => Self::Session,
             Command::Table(TableCommand::PreparedQueries(_)) => Self::Query,

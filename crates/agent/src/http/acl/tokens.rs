@@ -1,6 +1,6 @@
 //! `/v1/acl/token`: creates, reads, updates, clones and deletes ACL tokens.
 
-use corediscover_model::acl::{Access, Resource};
+use corediscover_model::acl::{Access, Resource, Secret};
 use corediscover_model::api::acl::{TokenRow, changed_token, check_id, decode_token, new_token};
 use corediscover_model::catalog::tables::acl::{AclQuery, AclRow, AclTokenCommand, Token};
 use corediscover_model::catalog::{ServerQuery, TableCommand};
@@ -130,13 +130,26 @@ pub(in crate::http) async fn delete_token(api: &Api, request: &Request) -> Resul
     if !is_uuid(&accessor_id) {
         return Err(HttpError::Internal("Accessor ID is missing or an invalid UUID".to_owned()));
     }
-    let query = AclQuery::TokenWithSecret { secret: request.caller.secret().hash(), now: now() };
-    let own = ServerRead::new(ServerQuery::Acl(query), ReadMode::Default);
-    let own = api.agent.consensus.read(own).await?.0.rows.into_acl();
-    let is_own = |token: &Token| token.accessor_id.eq_ignore_ascii_case(&accessor_id);
-    if !request.caller.secret().is_empty() && own.iter().filter_map(found).any(is_own) {
+    let own = request.caller.secret();
+    if !own.is_empty() && has_secret(api, &accessor_id, own).await? {
         let text = "Deletion of the request's authorization token is not permitted";
         return Err(HttpError::Internal(text.to_owned()));
     }
+    if let Some(configured) = api.agent.acl.initial_management()
+        && has_secret(api, &accessor_id, configured).await?
+    {
+        return Err(HttpError::Invalid(format!(
+            "The token was not deleted: its secret is set as `acl.tokens.initial_management` on {}, so it would be \
+             created again. Remove that setting from every agent, restart them, and then delete the token",
+            api.agent.identity.node_name
+        )));
+    }
     remove(api, TableCommand::AclTokens(AclTokenCommand::Delete { accessor_id })).await
+}
+
+/// Whether the token with this accessor id has this secret.
+async fn has_secret(api: &Api, accessor_id: &str, secret: &Secret) -> Result<bool, HttpError> {
+    let query = ServerQuery::Acl(AclQuery::TokenWithSecret { secret: secret.hash(), now: now() });
+    let rows = api.agent.consensus.read(ServerRead::new(query, ReadMode::Default)).await?.0.rows.into_acl();
+    Ok(rows.iter().filter_map(found).any(|token| token.accessor_id.eq_ignore_ascii_case(accessor_id)))
 }

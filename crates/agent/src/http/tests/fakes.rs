@@ -18,6 +18,7 @@ use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::races::pause::Pause;
 use crate::handle::{
     Consensus, ConsensusState, ConsensusStatus, Freshness, JoinReport, Local, LocalError, Maintenance,
     Members, NoLeader, NoSuchMember, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode,
@@ -43,6 +44,7 @@ pub(super) struct FakeConsensus {
     pub(super) refusal: Mutex<Option<String>>,
     /// Whether the last recovery was requested with `force`.
     pub(super) forced: AtomicBool,
+    pub(super) pause: Arc<Pause>,
 }
 
 impl FakeConsensus {
@@ -73,7 +75,13 @@ impl FakeConsensus {
             unreadable: Mutex::default(),
             refusal: Mutex::default(),
             forced: AtomicBool::default(),
+            pause: Arc::default(),
         }
+    }
+
+    /// The leader's catalog.
+    pub(super) fn catalog(&self) -> Catalog {
+        self.writer.lock().clone()
     }
 
     /// Applies a command as the next log entry.
@@ -91,6 +99,7 @@ impl FakeConsensus {
 #[async_trait]
 impl Consensus for FakeConsensus {
     async fn propose(&self, command: Command) -> Result<Reply, ProposeError> {
+        self.pause.step().await;
         if !self.has_leader.load(Ordering::Relaxed) {
             return Err(NoLeader.into());
         }
@@ -103,6 +112,7 @@ impl Consensus for FakeConsensus {
     }
 
     async fn barrier(&self, _: ReadMode) -> Result<Freshness, NoLeader> {
+        self.pause.step().await;
         self.barriers.fetch_add(1, Ordering::Relaxed);
         if self.lags.load(Ordering::Relaxed) {
             self.replica.publish(Arc::new(self.writer.lock().clone()), &Changes::default());
@@ -111,6 +121,7 @@ impl Consensus for FakeConsensus {
     }
 
     async fn read(&self, read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
+        self.pause.step().await;
         if let Some(why) = self.unreadable.lock().clone() {
             return Err(ReadError::Failed(why));
         }
@@ -167,6 +178,7 @@ impl Consensus for FakeConsensus {
     }
 
     async fn order(&self, order: Order) -> Result<OrderReply, OrderError> {
+        self.pause.step().await;
         if !self.has_leader.load(Ordering::Relaxed) {
             return Err(NoLeader.into());
         }

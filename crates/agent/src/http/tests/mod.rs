@@ -17,6 +17,7 @@ mod operator_paths;
 mod permissions;
 mod protected;
 mod query_paths;
+mod races;
 mod reboot_paths;
 mod revocation;
 mod session_paths;
@@ -66,6 +67,17 @@ impl TestApi {
     }
 
     async fn start_from(settings: Settings, more: &[Address], pretty: bool, acls: acl::Settings) -> Self {
+        Self::start_customized(settings, more, pretty, acls, |_, _| {}).await
+    }
+
+    /// `customize` may replace components of the agent.
+    async fn start_customized(
+        settings: Settings,
+        more: &[Address],
+        pretty: bool,
+        acls: acl::Settings,
+        customize: impl FnOnce(&mut AgentHandle, &FakeConsensus),
+    ) -> Self {
         let replica = Arc::new(Replica::default());
         let consensus = Arc::new(FakeConsensus::new(replica.clone()));
         let members = Arc::new(FakeMembers::default());
@@ -82,7 +94,7 @@ impl TestApi {
             consensus: consensus.clone(),
         })
         .unwrap();
-        let agent = AgentHandle {
+        let mut agent = AgentHandle {
             federation: crate::federation::Federation::default(),
             identity: Arc::new(identity(pretty)),
             replica: replica.clone(),
@@ -95,6 +107,7 @@ impl TestApi {
             keys: keys.clone(),
             acl: acl.clone(),
         };
+        customize(&mut agent, &consensus);
         let mut addresses = vec!["127.0.0.1:0".parse().unwrap()];
         addresses.extend_from_slice(more);
         let mut listeners = bind(&addresses).await.unwrap();

@@ -119,7 +119,33 @@ async fn bodies_have_a_size_limit() {
     let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
     let reply = subject.put("/v1/agent/service/register", &"x".repeat(101)).await;
     assert_eq!(reply.status, 413);
-    assert!(reply.text().starts_with("Request body(101 bytes) too large, max size: 100 bytes. See https://"));
+    assert!(
+        reply.text().starts_with("Request body(101 bytes) too large, max size: 100 bytes. This is the fixed")
+    );
+}
+
+#[tokio::test]
+async fn chunked_body_is_read_only_up_to_the_limit_that_the_error_names() {
+    let limits = Limits { snapshot_bytes: 31 << 20, ..Limits::default() };
+    let subject = TestApi::start_with(Settings { limits, ..Settings::default() }, &[], false).await;
+    for (path, limit, name) in [
+        ("snapshot?dc=dc2", 30 << 20, "another datacenter"),
+        ("snapshot?dc=dc1", 31 << 20, "limit for snapshots"),
+        ("catalog/register", 1 << 20, "requests other than KV writes"),
+        ("kv/a", 512 << 10, "#kv_max_value_size"),
+        ("txn", 512 << 10, "#txn_max_req_len"),
+    ] {
+        let mut client = subject.connect().await;
+        let head = format!("PUT /v1/{path} HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n");
+        // The chunk is never completed.
+        client.write(&format!("{head}ffffffff\r\n{}", "x".repeat(limit + 1))).await;
+        let reply = tokio::time::timeout(DEADLINE, client.read(false)).await.expect(path);
+        let text = reply.text();
+        assert!(
+            reply.status == 413 && text.contains(&format!("{limit} bytes")) && text.contains(name),
+            "{text}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,142 @@
+//! Reads request bodies, within the limits of their routes.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::EXPECT;
+use hyper::http::request::Parts;
+
+use super::error::HttpError;
+use super::permission::{Permission, may_send_large_body};
+use super::request::{Query, same_datacenter};
+use super::{Api, Route};
+use crate::acl::Caller;
+use crate::federation::messages::BODY_BYTES_MAX;
+
+/// Maximum bytes of a rejected body to read and discard. Clients read the error only after they have sent the
+/// body.
+const DRAIN_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Maximum body size in bytes for a caller without permissions. Equal to the request header limit.
+pub(super) const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
+/// Part of Consul's error message, which scripts may search for.
+const LIMIT_DOCUMENTATION: &str = "https://developer.hashicorp.com/docs/agent/config/config-files";
+
+/// The limits on the body of one request.
+pub(super) struct BodyLimit {
+    pub(super) limit: usize,
+    deadline: Duration,
+    pub(super) kind: LimitKind,
+    /// Whether the limit is lower than usual, because the caller has no permission on the route.
+    pub(super) is_unpermitted: bool,
+}
+
+/// The limit that applies to a body. It is displayed as the last sentence of a 413 response.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LimitKind {
+    /// The limit with this configuration key.
+    Setting(&'static str),
+    General,
+    Snapshot,
+    WithoutToken,
+    Forwarded,
+}
+
+impl fmt::Display for LimitKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = match self {
+            Self::Setting(key) => return write!(f, "See {LIMIT_DOCUMENTATION}#{key}."),
+            Self::General => "requests other than KV writes, transactions and snapshots",
+            Self::Snapshot => "snapshots and imports",
+            Self::WithoutToken => "endpoints that need no token",
+            Self::Forwarded => "a request to another datacenter; send it to an agent in that datacenter",
+        };
+        write!(f, "This is the fixed limit for {subject}.")
+    }
+}
+
+impl Api {
+    /// Discards the body of a rejected request; see [`DRAIN_BYTES_MAX`].
+    pub(super) async fn skip(&self, head: &Parts, body: Incoming) -> Result<(), HttpError> {
+        // A client that sent `Expect` waits for the response before it sends the body.
+        if head.headers.contains_key(EXPECT) {
+            return Ok(());
+        }
+        let skipped = tokio::time::timeout(self.settings.limits.body_deadline, drain(body)).await;
+        skipped.map_err(|_| HttpError::BodyTooSlow)
+    }
+
+    pub(super) fn body_limit(&self, route: &Route, query: &Query, caller: &Caller) -> BodyLimit {
+        let limits = &self.settings.limits;
+        let deadline = if route.takes_snapshot() { limits.snapshot_deadline } else { limits.body_deadline };
+        let (mut limit, mut kind) = if route.takes_transaction() {
+            (limits.txn_bytes.max(limits.value_bytes), LimitKind::Setting("txn_max_req_len"))
+        } else if route.takes_value() {
+            (limits.value_bytes, LimitKind::Setting("kv_max_value_size"))
+        } else if route.takes_snapshot() {
+            (limits.snapshot_bytes, LimitKind::Snapshot)
+        } else {
+            (limits.body_bytes, LimitKind::General)
+        };
+        let is_unpermitted = !may_send_large_body(route, caller) && limit > SMALL_BODY_BYTES_MAX;
+        if is_unpermitted || route.permission == Permission::Anyone && limit > SMALL_BODY_BYTES_MAX {
+            (limit, kind) = (SMALL_BODY_BYTES_MAX, LimitKind::WithoutToken);
+        } else if limit > BODY_BYTES_MAX && same_datacenter(query.datacenter(), &self.agent.identity).is_err()
+        {
+            (limit, kind) = (BODY_BYTES_MAX, LimitKind::Forwarded);
+        }
+        BodyLimit { limit, deadline, kind, is_unpermitted }
+    }
+
+    pub(super) async fn body(
+        &self,
+        route: &Route,
+        query: &Query,
+        caller: &Caller,
+        body: Incoming,
+    ) -> Result<Bytes, HttpError> {
+        let BodyLimit { limit, deadline, kind, is_unpermitted } = self.body_limit(route, query, caller);
+        let announced = body.size_hint().lower();
+        let reading = async {
+            if announced > limit as u64 {
+                drain(body).await;
+                return Err(HttpError::BodyTooLarge { length: announced, limit, kind });
+            }
+            collect(Limited::new(body, limit)).await.map_err(|error| {
+                if error.is::<LengthLimitError>() {
+                    HttpError::StreamTooLarge { limit, kind }
+                } else {
+                    HttpError::BodyBroken(error.to_string())
+                }
+            })
+        };
+        match tokio::time::timeout(deadline, reading).await.unwrap_or(Err(HttpError::BodyTooSlow)) {
+            Err(HttpError::BodyTooLarge { .. } | HttpError::StreamTooLarge { .. }) if is_unpermitted => {
+                Err(HttpError::BodyNotPermitted(limit))
+            }
+            read => read,
+        }
+    }
+}
+
+/// Reads a body into one buffer. `BodyExt::collect` would hold a large body twice.
+async fn collect<B: hyper::body::Body<Data = Bytes> + Unpin>(mut body: B) -> Result<Bytes, B::Error> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+    }
+    Ok(bytes.into())
+}
+
+/// Reads and discards a body, up to a limit.
+async fn drain(mut body: Incoming) {
+    let mut drained = 0;
+    while let Some(Ok(frame)) = body.frame().await {
+        drained += frame.data_ref().map_or(0, Bytes::len) as u64;
+        if drained > DRAIN_BYTES_MAX {
+            return;
+        }
+    }
+}
