@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corediscover_model::acl::SecretHash;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Failure;
 
 /// A message takes one permit, and one more for each this many bytes.
 const PERMIT_BYTES: usize = 64 << 10;
+/// One token may hold four fifths of the permits that other tokens leave, so that it cannot lock them out.
+const HELD_PER_FREE_MAX: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Budget {
@@ -29,7 +31,7 @@ pub(super) enum Budget {
 }
 
 impl Budget {
-    fn permits(self) -> u32 {
+    fn permits(self) -> usize {
         match self {
             Self::Outgoing => 1024,
             Self::Blocking | Self::Names => 1500,
@@ -41,12 +43,38 @@ impl Budget {
 }
 
 #[derive(Default)]
-pub(super) struct Budgets(Mutex<BTreeMap<(String, Budget), Arc<Semaphore>>>);
+pub(super) struct Budgets(Mutex<BTreeMap<(String, Budget), SharedUsage>>);
+
+type SharedUsage = Arc<Mutex<Usage>>;
+
+/// The permits of one budget that are taken.
+#[derive(Default)]
+struct Usage {
+    total: usize,
+    by_token: BTreeMap<Option<SecretHash>, usize>,
+}
+
+/// Returns its permits when it is dropped.
+pub(super) struct Permit {
+    usage: SharedUsage,
+    token: Option<SecretHash>,
+    count: usize,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut usage = self.usage.lock();
+        usage.total -= self.count;
+        if let Some(held) = usage.by_token.remove(&self.token).filter(|held| *held > self.count) {
+            usage.by_token.insert(self.token, held - self.count);
+        }
+    }
+}
 
 /// A response that returns its permits when its last part has been written.
 struct Charged {
     bytes: Bytes,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 impl AsRef<[u8]> for Charged {
@@ -56,21 +84,30 @@ impl AsRef<[u8]> for Charged {
 }
 
 impl Budgets {
-    /// Never waits. A message that is larger than the budget takes all of it.
+    /// Never waits. A message that is larger than the budget takes all of it. With a `token`, the message must
+    /// also fit into that token's share.
     pub(super) fn take(
         &self,
         datacenter: &str,
         budget: Budget,
         bytes: usize,
-    ) -> Result<OwnedSemaphorePermit, Failure> {
-        let new = || Arc::new(Semaphore::new(budget.permits() as usize));
-        let semaphore = self.0.lock().entry((datacenter.to_owned(), budget)).or_insert_with(new).clone();
-        let permits = u32::try_from(1 + bytes / PERMIT_BYTES).unwrap_or(u32::MAX).min(budget.permits());
-        semaphore.try_acquire_many_owned(permits).map_err(|_| Failure::Busy)
+        token: Option<SecretHash>,
+    ) -> Result<Permit, Failure> {
+        let shared = self.0.lock().entry((datacenter.to_owned(), budget)).or_default().clone();
+        let count = (1 + bytes / PERMIT_BYTES).min(budget.permits());
+        let mut usage = shared.lock();
+        let left = budget.permits().checked_sub(usage.total + count).ok_or(Failure::Busy)?;
+        let held = usage.by_token.entry(token).or_default();
+        if token.is_some() && *held > 0 && *held + count > HELD_PER_FREE_MAX * left {
+            return Err(Failure::Busy);
+        }
+        *held += count;
+        usage.total += count;
+        Ok(Permit { usage: shared.clone(), token, count })
     }
 
     pub(super) fn charge_response(&self, datacenter: &str, bytes: Bytes) -> Result<Bytes, Failure> {
-        let permit = self.take(datacenter, Budget::Unsent, bytes.len())?;
+        let permit = self.take(datacenter, Budget::Unsent, bytes.len(), None)?;
         Ok(Bytes::from_owner(Charged { bytes, _permit: permit }))
     }
 }

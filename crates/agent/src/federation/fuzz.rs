@@ -24,6 +24,7 @@ pub fn messages(bytes: &[u8]) {
         Ok(Ok(Reply::Rows { rows, .. })) => {
             assert!(rows.rows.into_iter().all(|row| row.into_node_row(true).instances().count() <= 1));
         }
+        Ok(Ok(Reply::AclDelta { delta, .. })) => drop(delta.apply(Vec::new())),
         Ok(Ok(Reply::Acls { rows, .. })) => {
             let mut catalog = Catalog::default();
             catalog.apply(1, &Command::Protocol { number: protocol::CURRENT });

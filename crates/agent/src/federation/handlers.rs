@@ -64,7 +64,8 @@ impl WanHandler {
         }
         // Datacenters that have not joined share one budget.
         let from = if inner.table().others.contains_key(&peer.name) { &peer.name } else { "" };
-        let _permit = inner.budgets.take(from, Budget::Incoming, bytes).map_err(|_| RemoteError::Busy)?;
+        let _permit =
+            inner.budgets.take(from, Budget::Incoming, bytes, call.token()).map_err(|_| RemoteError::Busy)?;
         let refusal =
             if call.is_write() { RemoteError::Failed(Failure::Busy.to_string()) } else { RemoteError::Busy };
         let response = encode(&inner.serve(call).await)?;

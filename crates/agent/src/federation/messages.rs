@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_model::acl::{Identity, ResolveToken, Secret};
-use corediscover_model::catalog::tables::acl::{AclRow, RowId};
+use corediscover_model::acl::{Identity, ResolveToken, Secret, SecretHash};
+use corediscover_model::catalog::tables::acl::{AclDelta, AclRow, RowId};
 use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
 use corediscover_model::catalog::tables::prepared_queries::ServiceQuery;
 use corediscover_model::federation::{Problem, Record, RemoteRows, ReplicationStatus, Report};
@@ -40,6 +40,10 @@ pub(crate) enum Call {
         token: Secret,
         known: u64,
         wait: Duration,
+        /// Whether the caller has the rows at `known`, and accepts [`Reply::AclDelta`]. A server before protocol 9
+        /// ignores this field, and drops it when it relays the call.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        wants_delta: bool,
     },
     /// Resolves a global token that has not been replicated.
     WhoIs(ResolveToken),
@@ -142,6 +146,10 @@ pub(crate) enum Reply {
     Report(Box<Report>),
     ReplicationStatus(ReplicationStatus),
     Bool(bool),
+    AclDelta {
+        index: u64,
+        delta: Box<AclDelta>,
+    },
 }
 
 /// Why a call failed. The first two messages are Consul's.
@@ -154,7 +162,10 @@ pub(crate) enum Failure {
     Unreachable,
     #[error("No known Consul servers")]
     NoLocalServer,
-    #[error("too many requests between the two datacenters are in progress; send the request again later")]
+    #[error(
+        "too many requests between the two datacenters are in progress (at most 1024, and 1500 blocking \
+         queries, of which one token may use four fifths); send the request again later"
+    )]
     Busy,
     #[error("the other datacenter did not respond, so the write may or may not have been applied: {0}")]
     Uncertain(String),
@@ -192,6 +203,16 @@ impl Failure {
 impl Call {
     pub(super) fn is_write(&self) -> bool {
         matches!(self, Self::Api(request) if request.method != "GET" && request.body.is_some())
+    }
+
+    /// The token whose share of a budget the call uses.
+    pub(super) fn token(&self) -> Option<SecretHash> {
+        match self {
+            Self::Api(request) => Some(request.token.hash()),
+            Self::Lookup(lookup) => Some(lookup.token.hash()),
+            Self::WhoIs(request) => Some(request.secret),
+            Self::Ping(_) | Self::Acls { .. } | Self::Local(_) => None,
+        }
     }
 
     pub(super) fn body_bytes(&self) -> usize {

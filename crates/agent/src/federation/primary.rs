@@ -5,7 +5,7 @@ use std::time::Duration;
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::{Access, ResolveToken, Resource, Secret};
 use corediscover_model::catalog::Listed as _;
-use corediscover_model::catalog::tables::acl::{AclReplication, AclRevisions, AclTokens};
+use corediscover_model::catalog::tables::acl::{AclDelta, AclReplication, AclRevisions, AclTokens};
 use tokio::time::Instant;
 
 use super::Failure;
@@ -27,8 +27,14 @@ async fn require_primary(agent: &AgentHandle) -> Result<(), Failure> {
     agent.consensus.barrier(ReadMode::Default).await.map(drop).map_err(Failure::other)
 }
 
-/// Returns all replicated rows, once the ACL index differs from `known`.
-pub(super) async fn export(agent: &AgentHandle, token: Secret, known: u64, wait: Duration) -> Outcome {
+/// Returns all replicated rows, or only their changes, once the ACL index differs from `known`.
+pub(super) async fn export(
+    agent: &AgentHandle,
+    token: Secret,
+    known: u64,
+    wait: Duration,
+    wants_delta: bool,
+) -> Outcome {
     let mut changes = agent.replica.watch(Topic::Table(AclRevisions::NAME));
     let deadline = Instant::now() + wait;
     loop {
@@ -43,6 +49,10 @@ pub(super) async fn export(agent: &AgentHandle, token: Secret, known: u64, wait:
             },
         )?;
         if catalog.acl_index() != known {
+            if wants_delta {
+                let delta = Box::new(compute(true, || AclDelta::since(&catalog, known)).await);
+                return Ok(Reply::AclDelta { index: catalog.acl_index(), delta });
+            }
             return Ok(Reply::Acls {
                 index: catalog.acl_index(),
                 rows: compute(true, || AclReplication::export(&catalog)).await,

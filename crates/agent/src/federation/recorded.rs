@@ -1,11 +1,11 @@
-//! Tests that the messages and commands of protocol 8 keep their format.
+//! Tests that the messages and commands of federation keep their format.
 
 use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::acl::{AclReplication, AclTokens};
+use corediscover_model::catalog::tables::acl::{AclReplication, AclRow, AclTokens, Token};
 use corediscover_model::catalog::tables::datacenters::Datacenters;
 use corediscover_model::catalog::{Catalog, Command};
 
-use super::messages::{Envelope, Outcome};
+use super::messages::{Call, Envelope, Outcome, Reply};
 use crate::rpc::recorded::recorded_by;
 use crate::rpc::{decode, encode};
 
@@ -14,6 +14,20 @@ fn messages_between_datacenters_keep_their_format() {
     let [requests, responses] = ["requests", "responses"].map(|name| recorded_by(8, name));
     assert_eq!(encode(&decode::<Vec<Envelope>>(&requests).unwrap()).unwrap(), requests);
     assert_eq!(encode(&decode::<Vec<Outcome>>(&responses).unwrap()).unwrap(), responses);
+}
+
+#[test]
+fn acl_delta_keeps_its_format_and_its_checksum() {
+    let bytes = recorded_by(9, "acl-delta");
+    let exchange: (Call, Reply) = decode(&bytes).unwrap();
+    assert_eq!(encode(&exchange).unwrap(), bytes);
+    let (Call::Acls { wants_delta: true, .. }, Reply::AclDelta { delta, .. }) = exchange else {
+        panic!("the fixture holds other messages");
+    };
+    let token = |id: &str| {
+        AclRow::Token(Token { accessor_id: id.to_owned(), secret_id: id.into(), ..Token::default() })
+    };
+    assert_eq!(delta.apply(vec![token("deleted"), token("kept")]), Some(vec![token("kept")]));
 }
 
 #[test]

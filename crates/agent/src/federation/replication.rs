@@ -224,15 +224,10 @@ impl Replicator {
             ));
         }
         let if_index = replica.load().table_index::<AclReplication>();
-        let fetch = self
-            .agent
-            .federation
-            .call(&source.datacenter, Call::Acls { token: token.clone(), known: source.index, wait: WAIT });
         // The rows are compared even if they are unchanged, because a restore may have replaced the copies, or an
         // operator may have resolved a conflict.
-        match fetch.await {
-            Ok(Reply::Acls { index, rows }) => (source.index, source.rows) = (index, rows),
-            Ok(_) => {}
+        match self.fetch(source, &token).await {
+            Ok(()) => {}
             Err(denied @ Failure::Denied(_)) => return self.remove_copy_of(&token).await.and(Err(denied)),
             Err(failure) => return Err(failure),
         }
@@ -241,6 +236,27 @@ impl Replicator {
         // Each round compares all rows, so at most half of the time is spent on that.
         sleep(begin.elapsed()).await;
         Ok(())
+    }
+
+    /// Updates `source` with the primary's changes, or with all its rows if the changes do not suffice.
+    async fn fetch(&self, source: &mut Source, token: &Secret) -> Result<(), Failure> {
+        let mut known = source.index;
+        loop {
+            let call = Call::Acls { token: token.clone(), known, wait: WAIT, wants_delta: known > 0 };
+            let (index, rows) = match self.agent.federation.call(&source.datacenter, call).await? {
+                Reply::Acls { index, rows } => (index, Some(rows)),
+                Reply::AclDelta { index, delta } if known > 0 => {
+                    (index, compute(true, || delta.apply(source.rows.clone())).await)
+                }
+                Reply::Unchanged => return Ok(()),
+                _ => return Err(Failure::unexpected()),
+            };
+            if let Some(rows) = rows {
+                (source.index, source.rows) = (index, rows);
+                return Ok(());
+            }
+            known = 0;
+        }
     }
 
     /// The revocation of the replication token cannot be replicated with that token.

@@ -10,7 +10,7 @@ use corediscover_model::names::ClusterId;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::budget::Budget;
+use super::budget::{Budget, Permit};
 use super::messages::{Call, Envelope, LocalCall, Outcome, Reply};
 use super::{Failure, Federation, Inner};
 use crate::formation::members::server_addresses;
@@ -71,17 +71,16 @@ impl Inner {
         Err(failure)
     }
 
-    pub(super) fn permit_for(
-        &self,
-        envelope: &Envelope,
-    ) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
+    pub(super) fn permit_for(&self, envelope: &Envelope) -> Result<Permit, Failure> {
         let budget = match &envelope.call {
             Call::Acls { .. } => Budget::Replication,
             call if call.wait().is_zero() => Budget::Outgoing,
             Call::Lookup(_) => Budget::Names,
             _ => Budget::Blocking,
         };
-        self.budgets.take(&envelope.datacenter, budget, envelope.call.body_bytes())
+        // Agents usually share one token for DNS, and they poll the names that do not fit.
+        let token = envelope.call.token().filter(|_| budget != Budget::Names);
+        self.budgets.take(&envelope.datacenter, budget, envelope.call.body_bytes(), token)
     }
 
     /// The other live servers. Each agent starts at its own position, which spreads the load.

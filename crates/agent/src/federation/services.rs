@@ -34,8 +34,8 @@ impl Backend for Services {
             match call {
                 Call::Api(request) => Ok(Reply::Api(Box::pin(self.api.serve_forwarded(*request)).await)),
                 Call::Lookup(request) => Box::pin(lookup::serve(agent, *request)).await,
-                Call::Acls { token, known, wait } => {
-                    Box::pin(primary::export(agent, token, known, wait)).await
+                Call::Acls { token, known, wait, wants_delta } => {
+                    Box::pin(primary::export(agent, token, known, wait, wants_delta)).await
                 }
                 Call::WhoIs(request) => primary::resolve(agent, request).await,
                 Call::Ping(_) | Call::Local(_) => Err(Failure::NoPath),

@@ -177,20 +177,23 @@ fn servers_that_are_replaced_during_a_partition_are_found_without_a_join_address
 }
 
 #[test]
-fn blocking_queries_beyond_the_limit_are_refused_and_do_not_delay_writes() {
+fn blocking_queries_beyond_a_tokens_share_are_refused_and_affect_neither_writes_nor_other_tokens() {
     on_simulated_clock(1, async {
         let pair = Pair::start(1).await;
         let reads =
             futures_util::future::join_all((0..1600).map(|_| pair.call_other(3, request("GET", DETECTION))));
         let (reads, (write, took)) = tokio::join!(reads, async {
             sleep(DETECTION / 2).await;
+            let Call::Api(mut read) = request("GET", AT_ONCE) else { unreachable!() };
+            read.token = "another".into();
+            assert!(pair.call_other(3, Call::Api(read)).await.0.is_ok());
             pair.call_other(3, request("PUT", Duration::ZERO)).await
         });
         assert!(write.is_ok() && took < AT_ONCE, "{write:?} after {took:?}");
-        assert_eq!(reads.iter().filter(|(read, _)| read.is_ok()).count(), 1500);
+        assert_eq!(reads.iter().filter(|(read, _)| read.is_ok()).count(), 1200);
         assert_eq!(
             reads.iter().filter(|(read, took)| *read == Err(Failure::Busy) && took.is_zero()).count(),
-            100
+            400
         );
     });
 }

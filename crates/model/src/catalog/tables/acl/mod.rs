@@ -2,6 +2,7 @@
 //! [`WhoIs`](crate::acl::WhoIs).
 
 mod auth_methods;
+mod delta;
 mod enforcement;
 mod enrollment;
 mod grants;
@@ -20,6 +21,7 @@ mod tokens;
 use serde::{Deserialize, Serialize};
 
 pub use self::auth_methods::{AclAuthMethodCommand, AclAuthMethods, AuthMethod, BindingRule};
+pub use self::delta::AclDelta;
 pub use self::enforcement::AclEnforcement;
 pub use self::enrollment::{Enrollment, MachineSecrets, TokenIds};
 pub use self::grants::{Grants, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy};

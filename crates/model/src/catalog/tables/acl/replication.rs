@@ -26,7 +26,7 @@ pub enum RowId {
 
 impl RowId {
     /// `None` for a row that is never replicated.
-    fn of(row: &AclRow) -> Option<Self> {
+    pub(super) fn of(row: &AclRow) -> Option<Self> {
         match row {
             AclRow::Token(token) if !token.local => Some(Self::Token(key_of(&token.accessor_id))),
             AclRow::Role(role) => Some(Self::Role(key_of(&role.id))),

@@ -72,6 +72,11 @@ impl fmt::Display for ChangedTokens {
 }
 
 impl AclRevisions {
+    /// The groups that have changed after `index`.
+    pub(super) fn groups_since(&self, index: u64) -> impl Iterator<Item = TokenGroup> {
+        self.groups.iter().filter(move |(_, revision)| **revision > index).map(|(group, _)| *group)
+    }
+
     fn of_group(&self, group: TokenGroup) -> u64 {
         self.groups.get(&group).copied().unwrap_or(0)
     }
@@ -101,7 +106,7 @@ impl Table for AclRevisions {
 }
 
 /// The group that records the deletion of a policy or role, which leaves no row with an index behind.
-fn group_of_deleted(id: &str) -> TokenGroup {
+pub(super) fn group_of_deleted(id: &str) -> TokenGroup {
     Secret::from(&*key_of(id)).hash().group()
 }
 
