@@ -1,9 +1,11 @@
 //! Tests the cluster CA: its root, certificates for services, and `auto_encrypt`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::acl::{ask, manage};
 use crate::migrate::{MANAGEMENT, read, run, server, write};
 use crate::rpc_tls::{Authority, wait_for_log};
+use crate::support::concurrent::count_accepted;
 use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{Running, eventually};
 
@@ -133,4 +135,43 @@ fn neither_a_node_token_nor_a_service_certificate_makes_a_member() {
     wait_for_log(&client, "needs a cluster key");
     wait_for_log(&service, "certificate rejected");
     assert_eq!((client.leader(), service.leader()), (None, None));
+}
+
+#[test]
+fn certificate_of_a_service_is_not_valid_for_the_host_with_that_name() {
+    let machine = server("s1", &["-hcl", "connect { enabled = true }"]);
+    await_root(&machine);
+    for name in ["db.service.consul", "*.service.consul", "DB.service.dc1.Consul.", "server.dc1.consul"] {
+        let (status, body) = leaf(&machine, MANAGEMENT, name);
+        assert!(status == 400 && body.contains("is a DNS name or a wildcard"), "{name}: {status}");
+    }
+    for (name, is_common_name) in
+        [("db.example.com", false), ("10.0.0.1", false), ("DB", true), ("my_db", true)]
+    {
+        let leaf = read(&machine, &format!("agent/connect/ca/leaf/{name}")).unwrap();
+        write(&machine.home().join("leaf.pem"), leaf["CertPEM"].as_str().unwrap());
+        run(&machine, "openssl verify -x509_strict -CAfile root.pem leaf.pem", 0);
+        run(&machine, &format!("openssl verify -CAfile root.pem -verify_hostname {name} leaf.pem"), 2);
+        assert_eq!(
+            run(&machine, "openssl x509 -in leaf.pem -noout -subject", 0).contains(name),
+            is_common_name
+        );
+    }
+}
+
+#[test]
+fn token_that_fills_the_agent_with_certificates_does_not_affect_other_tokens() {
+    let machine = server("s1", &["-hcl", "connect { enabled = true }"]);
+    await_root(&machine);
+    let token = json!({"SecretID": NODE_TOKEN, "Policies": [{"Name": "global-management"}]});
+    manage(&machine, "PUT", "/v1/acl/token", &token);
+    let first = leaf(&machine, MANAGEMENT, "db");
+    let request = |number| leaf(&machine, NODE_TOKEN, &format!("app-{number}"));
+    assert_eq!(count_accepted(4100, (400, "at most 4096 services"), request), 4095);
+    assert_eq!(leaf(&machine, MANAGEMENT, "web").0, 200);
+    assert_eq!(leaf(&machine, MANAGEMENT, "db"), first);
+}
+
+fn leaf(machine: &Machine, token: &str, service: &str) -> (u16, String) {
+    ask(machine, token, "GET", &format!("/v1/agent/connect/ca/leaf/{service}"), &Value::Null).unwrap()
 }

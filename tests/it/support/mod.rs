@@ -3,6 +3,7 @@
 
 pub(crate) mod chance;
 pub(crate) mod client;
+pub(crate) mod concurrent;
 pub(crate) mod docker;
 pub(crate) mod etc;
 pub(crate) mod etcd;

@@ -1,6 +1,5 @@
 //! `/v1/connect/ca` and `/v1/agent/connect/ca`: the root of the cluster CA, and certificates for services.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,13 +18,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Api;
 use super::error::HttpError;
+use super::leaf_slots::LeafSlots;
 use super::mesh::DISABLED;
 use super::request::Request;
 use super::response::{ApiResponse, ReadMeta};
+use crate::acl::Caller;
 use crate::handle::{Blocking, Order, OrderReply, ReadMode, ServerRead};
 
-/// Maximum number of services for which one agent holds a certificate.
-const LEAVES_MAX: usize = 4096;
 const NAME_BYTES_MAX: usize = 256;
 /// How often a certificate is compared with the current root, and how soon a failed renewal is retried.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -35,7 +34,7 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The certificates that this agent has obtained, by service. All requests for a service get the same one, because
 /// the certificate and its key may be fetched separately.
 #[derive(Default)]
-pub(super) struct Leaves(Mutex<BTreeMap<String, Slot>>);
+pub(super) struct Leaves(Mutex<LeafSlots<Slot>>);
 
 type Slot = Arc<tokio::sync::Mutex<Option<Leaf>>>;
 
@@ -57,20 +56,11 @@ impl Leaf {
 }
 
 impl Leaves {
-    fn slot(&self, service: &str) -> Result<Slot, HttpError> {
-        let mut slots = self.0.lock();
-        if slots.len() >= LEAVES_MAX && !slots.contains_key(service) {
-            slots.retain(|_, slot| {
-                slot.try_lock().map_or(true, |leaf| leaf.as_ref().is_some_and(Leaf::is_valid))
-            });
-            if slots.len() >= LEAVES_MAX {
-                let text = format!(
-                    "An agent holds certificates for at most {LEAVES_MAX} services; use another agent"
-                );
-                return Err(HttpError::Invalid(text));
-            }
-        }
-        Ok(slots.entry(service.to_owned()).or_default().clone())
+    fn slot(&self, service: &str, caller: &Caller) -> Result<Slot, HttpError> {
+        let owner = caller.identity().map_or("", |identity| &identity.accessor_id);
+        let is_in_use =
+            |slot: &Slot| slot.try_lock().map_or(true, |leaf| leaf.as_ref().is_some_and(Leaf::is_valid));
+        self.0.lock().get(service, owner, is_in_use).map_err(|full| HttpError::Invalid(full.to_string()))
     }
 }
 
@@ -158,12 +148,19 @@ pub(super) async fn leaf(api: &Api, request: &Request) -> Result<ApiResponse, Ht
             "A service name in a certificate is limited to {NAME_BYTES_MAX} bytes"
         )));
     }
+    let suffix = format!(".{}", api.agent.identity.domain);
+    if service.contains('*') || service.trim_end_matches('.').to_ascii_lowercase().ends_with(&suffix) {
+        return Err(HttpError::Invalid(format!(
+            "{service:?} is a DNS name or a wildcard; request the certificate by the service's name, such as \"web\" \
+             for web.service{suffix}"
+        )));
+    }
     let options = request.read_options(&api.agent.identity)?;
     let deadline = Instant::now() + options.wait;
-    let mut leaf = current_leaf(api, service).await?;
+    let mut leaf = current_leaf(api, service, &request.caller).await?;
     while leaf.index == options.index && Instant::now() < deadline {
         sleep_until(deadline.min(leaf.check_at)).await;
-        leaf = current_leaf(api, service).await?;
+        leaf = current_leaf(api, service, &request.caller).await?;
     }
     let Leaf { certificate, key, index, .. } = leaf;
     let body = json!({
@@ -184,8 +181,8 @@ pub(super) async fn leaf(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     }))
 }
 
-async fn current_leaf(api: &Api, service: &str) -> Result<Leaf, HttpError> {
-    let slot = api.leaves.slot(service)?;
+async fn current_leaf(api: &Api, service: &str, caller: &Caller) -> Result<Leaf, HttpError> {
+    let slot = api.leaves.slot(service, caller)?;
     let mut slot = slot.lock().await;
     let leaf = match slot.clone().filter(Leaf::is_valid) {
         None => refresh(api, service, None).await?,

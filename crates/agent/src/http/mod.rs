@@ -42,6 +42,7 @@ mod internal;
 mod keyring;
 mod keyring_wan;
 mod kv;
+mod leaf_slots;
 mod listeners;
 mod mesh;
 mod monitor;

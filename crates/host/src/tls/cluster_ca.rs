@@ -11,7 +11,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SanType, SubjectPublicKeyInfo,
 };
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -21,6 +21,8 @@ use super::issue::{lasting, named, pem};
 const ROOT_LIFETIME: Duration = Duration::from_hours(87_600);
 /// Maximum length of a common name (RFC 5280).
 const COMMON_NAME_MAX: usize = 64;
+/// A reserved name (RFC 6761). Without any DNS name, OpenSSL would take the common name for a host name.
+const NO_HOST: &str = "no-dns-name.invalid";
 
 /// A new key pair.
 pub struct NewKey {
@@ -53,8 +55,11 @@ pub fn new_root(key: &Secret, trust_domain: String, leaf_ttl: Duration) -> anyho
 /// Signs a certificate for both server and client authentication. The caller must have authorized the request.
 pub fn sign(ca: &ClusterCa, request: &SigningRequest) -> anyhow::Result<SignedCertificate> {
     let root = ca.root.as_ref().context("the cluster has no CA yet")?;
-    let (Subject::Agent(name) | Subject::Service(name)) = &request.subject;
-    let (mut params, mut certificate) = prepare(name, request.uri(&root.trust_domain), root.leaf_ttl)?;
+    let name = common_name(&request.subject);
+    let (mut params, mut certificate) = prepare(&name, request.uri(&root.trust_domain), root.leaf_ttl)?;
+    if request.dns_names.is_empty() {
+        params.subject_alt_names.push(SanType::DnsName(NO_HOST.try_into()?));
+    }
     for name in &request.dns_names {
         let valid = name.as_str().try_into().with_context(|| format!("{name:?} is not a DNS name"))?;
         params.subject_alt_names.push(SanType::DnsName(valid));
@@ -69,6 +74,18 @@ pub fn sign(ca: &ClusterCa, request: &SigningRequest) -> anyhow::Result<SignedCe
     let issuer = Issuer::from_ca_cert_der(&root, key_pair(&ca.key)?)?;
     certificate.pem = pem("CERTIFICATE", params.signed_by(&public_key, &issuer)?.der());
     Ok(certificate)
+}
+
+/// Some programs identify a peer by its common name alone. A service's name is therefore replaced with a hash if it
+/// could pass for a domain name, a wildcard or an address, or if truncating it would give another service's name.
+fn common_name(subject: &Subject) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    match subject {
+        Subject::Service(name) if name.len() > COMMON_NAME_MAX || !name.bytes().all(is_plain) => {
+            format!("service {}", colon_hex(&digest(&SHA256, name.as_bytes()).as_ref()[..16]))
+        }
+        Subject::Agent(name) | Subject::Service(name) => name.clone(),
+    }
 }
 
 /// The time from signing to renewal: 60 to 90 % of the lifetime, as in Consul, so that holders do not renew together.
