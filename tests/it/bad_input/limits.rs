@@ -9,6 +9,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
+use crate::acl::ask;
+use crate::support::concurrent::count_accepted;
 use crate::support::machine::{Machine, TIMEOUT, exchange, formed};
 use crate::support::{binary, eventually, loopback, said};
 
@@ -25,7 +27,7 @@ fn capped(name: &str, flags: &[&str]) -> Machine {
     Machine::agent_at(name, loopback(), CAPS.map(str::to_owned).to_vec(), flags)
 }
 
-fn server() -> Machine {
+pub(super) fn server() -> Machine {
     let machine = capped("m1", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
     machine
@@ -38,7 +40,7 @@ fn send(machine: &Machine, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u
 }
 
 #[track_caller]
-fn expect(machine: &Machine, method: &str, path: &str, body: &Value, status: u16, message: &str) {
+pub(super) fn expect(machine: &Machine, method: &str, path: &str, body: &Value, status: u16, message: &str) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let (found, body) = send(machine, method, path, body.as_bytes());
     let text = String::from_utf8_lossy(&body);
@@ -271,4 +273,16 @@ fn oversized_data_from_release_0_2_still_loads_and_syncs() {
     let snapshot = std::fs::read(fixtures.join("wide.snap")).unwrap();
     assert_eq!(send(&server, "PUT", "/v1/snapshot", &snapshot).0, 200);
     assert_complete();
+}
+
+#[test]
+fn concurrent_requests_create_at_most_256_query_templates_with_a_regexp() {
+    let machine = server();
+    let create = |number| {
+        let template = json!({"Type": "name_prefix_match", "Regexp": "a"});
+        let query =
+            json!({"Name": format!("q{number}-"), "Template": template, "Service": {"Service": "web"}});
+        ask(&machine, "", "POST", "/v1/query", &query).unwrap()
+    };
+    assert_eq!(count_accepted(300, (400, "limited to 256 templates"), create), 256);
 }

@@ -7,6 +7,7 @@ mod http;
 mod limits;
 mod reserved;
 mod start;
+mod units;
 
 use std::fs::{self, File};
 

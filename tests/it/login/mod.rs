@@ -3,6 +3,7 @@
 
 mod commands;
 mod issuer;
+mod limits;
 
 use openssl::nid::Nid;
 use openssl::pkey::PKey;

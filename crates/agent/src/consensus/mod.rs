@@ -21,6 +21,7 @@ mod lease;
 mod log;
 mod membership;
 mod network;
+mod quota;
 mod read;
 #[cfg(test)]
 mod recorded;

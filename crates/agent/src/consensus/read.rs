@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_host::runtime::compute;
 use corediscover_model::catalog::Catalog;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, LinearizerOption, ReadPolicy};
@@ -160,7 +161,9 @@ impl ServerState {
         if let (None, Some(told)) = (&read.blocking, self.only_told(read.mode)) {
             return Ok((told.server_query(query), self.freshness()));
         }
-        let answer = match read.blocking {
+        let substitute = query.cheap_substitute();
+        let query = substitute.as_ref().unwrap_or(query);
+        let mut answer = match read.blocking {
             None => self.replica.load().server_query(query),
             Some(wanted) => {
                 let look = |catalog: &Catalog| {
@@ -178,6 +181,10 @@ impl ServerState {
                 }
             }
         };
+        if substitute.is_some() {
+            let catalog = self.replica.snapshot();
+            answer = Box::pin(compute(true, || catalog.server_query(&read.query))).await;
+        }
         Ok((answer, self.freshness()))
     }
 

@@ -20,6 +20,7 @@ use super::data::{Data, open_data};
 use super::feed::Feed;
 use super::lease::Lease;
 use super::network::{Channels, Networks};
+use super::quota::Quotas;
 use super::service::Service;
 use super::state::{Server, ServerState};
 use super::state_machine::StateMachine;
@@ -101,6 +102,7 @@ impl Server {
                 reads_default,
                 reads_consistent,
                 steward: Mutex::default(),
+                quotas: Quotas::default(),
                 logins: Verifier::default(),
                 votes_from,
                 store,

@@ -16,6 +16,7 @@ use super::feed::Feed;
 use super::lease::Lease;
 use super::log::{Log, Space};
 use super::network::Channels;
+use super::quota::Quotas;
 use super::snapshot::SnapshotStore;
 #[cfg(test)]
 use super::types::LogId;
@@ -65,6 +66,7 @@ pub(super) struct ServerState {
     /// Before this time the server neither votes nor asks for votes (see `start.rs`).
     pub(super) votes_from: Instant,
     pub(super) logins: Verifier,
+    pub(super) quotas: Quotas,
     pub(super) store: SnapshotStore,
     pub(super) space: watch::Receiver<Space>,
     /// The data directory, for the full-disk message.

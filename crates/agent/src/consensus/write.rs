@@ -5,10 +5,12 @@
 //! caller gets [`ProposeError::Uncertain`]. After a check-and-set the caller must then read before it writes
 //! again; an idempotent write can simply be repeated.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_model::catalog::{self, Command, Holder};
+use corediscover_model::limits::Addition;
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::time::Instant;
 
@@ -36,6 +38,7 @@ pub(super) struct Write {
     pub(super) holder: Holder,
     protocol: u32,
     kind: WriteKind,
+    addition: Option<Arc<Addition>>,
 }
 
 impl Write {
@@ -54,7 +57,8 @@ impl Write {
 
     fn of(command: &Command, bytes: Bytes) -> Self {
         let kind = WriteKind::of(command);
-        Self { bytes, holder: command.holder(), protocol: command.protocol(), kind }
+        let addition = Addition::of(command).map(Arc::new);
+        Self { bytes, holder: command.holder(), protocol: command.protocol(), kind, addition }
     }
 }
 
@@ -122,6 +126,14 @@ impl ServerState {
         if write.protocol > self.replica.load().protocol() {
             self.raise_protocol(write.protocol).await?;
         }
+        let _reservation = match &write.addition {
+            Some(addition) => Some(
+                Box::pin(tokio::time::timeout(HOLD, self.reserve(addition)))
+                    .await
+                    .map_err(|_| NoLeader)??,
+            ),
+            None => None,
+        };
         self.write_as_leader(write).await
     }
 
@@ -133,7 +145,7 @@ impl ServerState {
     }
 
     /// Writes a command if this server is the leader, without checking its protocol version.
-    async fn write_as_leader(&self, write: Write) -> ProposeAnswer {
+    pub(super) async fn write_as_leader(&self, write: Write) -> ProposeAnswer {
         self.admit_write(&write)?;
         let begin = Instant::now();
         let written = tokio::time::timeout(WRITE_WAIT, self.raft.client_write(Proposal(write.bytes))).await;

@@ -73,6 +73,19 @@ pub enum ProposeError {
     Unavailable(String),
 }
 
+/// Marks a refusal because a table is full. Agents of earlier releases could not decode a variant of its own.
+const OVER_LIMIT: &str = "Limit reached: ";
+
+impl ProposeError {
+    pub(crate) fn over_limit(reason: &str) -> Self {
+        Self::Unavailable(format!("{OVER_LIMIT}{reason}"))
+    }
+
+    pub(crate) fn is_over_limit(&self) -> bool {
+        matches!(self, Self::Unavailable(message) if message.starts_with(OVER_LIMIT))
+    }
+}
+
 /// A read of server-only data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerRead {

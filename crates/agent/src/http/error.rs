@@ -175,6 +175,7 @@ impl HttpError {
             | Self::BodyNotPermitted(_)
             | Self::Forbidden(_)
             | Self::Denied(_) => StatusCode::FORBIDDEN,
+            Self::Propose(error) if error.is_over_limit() => StatusCode::BAD_REQUEST,
             Self::Remote(status, _) => *status,
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use corediscover_host::runtime::compute;
 use corediscover_model::catalog::tables::Table as _;
 use corediscover_model::catalog::{CatalogError, Command, ServerQuery, ServerRows, TableCommand};
+use corediscover_model::limits::{bound_report, prepare_changes};
 use corediscover_model::scheduler::change::{Change, check_room};
 use corediscover_model::scheduler::messages::Heartbeat;
 use corediscover_model::scheduler::overview::{NAMES_MAX, ScheduleQuery, ScheduleRows};
@@ -35,9 +36,8 @@ pub(super) async fn units(api: &Api, request: &Request) -> Result<ApiResponse, H
 pub(super) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut changes: Vec<Change> = body(request)?;
-    compute(changes.len() > 1, || changes.iter_mut().try_for_each(Change::prepare))
-        .await
-        .map_err(HttpError::Invalid)?;
+    compute(true, || prepare_changes(&mut changes)).await.map_err(HttpError::Invalid)?;
+    // The leader checks this again, unless it runs an earlier release.
     if let (ScheduleRows::Count(count), _) = read(api, ScheduleQuery::Count, ReadMode::Default, None).await? {
         check_room(count, &changes).map_err(HttpError::Invalid)?;
     }
@@ -56,6 +56,7 @@ pub(super) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiRespons
         identity.listeners.get("serf_lan").map(|bound| SocketAddr::new(identity.advertise, bound.port()));
     report.metadata =
         identity.node_meta.clone().into_iter().chain(std::mem::take(&mut report.metadata)).collect();
+    bound_report(report)?;
     if !is_supported(api) {
         // An empty change raises the protocol version, or names the servers that prevent it.
         propose(api, ScheduleCommand::Change(Vec::new())).await?;
@@ -99,7 +100,7 @@ async fn respond(api: &Api, request: &Request, query: ScheduleQuery) -> Result<A
     let blocking = (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait });
     let (rows, meta) = read(api, query, options.mode, blocking).await?;
     let response = match rows {
-        ScheduleRows::Overview(overview) => ApiResponse::value(&overview),
+        ScheduleRows::Overview(overview) => compute(true, || ApiResponse::value(&overview)).await,
         ScheduleRows::Units(units) => ApiResponse::value(&units),
         ScheduleRows::Count(count) => ApiResponse::value(&count),
     };

@@ -102,6 +102,17 @@ pub struct ServerAnswer {
 }
 
 impl ServerQuery {
+    /// If the result can take long to compute, returns a cheap query with the same index, on which to wait.
+    pub fn cheap_substitute(&self) -> Option<Self> {
+        match self {
+            Self::Schedule(ScheduleQuery::Overview) => Some(Self::Schedule(ScheduleQuery::Count)),
+            Self::Authorized(tokens, query) => {
+                query.cheap_substitute().map(|query| Self::Authorized(tokens.clone(), Box::new(query)))
+            }
+            _ => None,
+        }
+    }
+
     /// The data that the result depends on.
     pub fn awaited(&self) -> Awaited<'_> {
         match self {

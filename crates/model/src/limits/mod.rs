@@ -3,13 +3,18 @@
 //! The limits are checked before a command is proposed or a response is encoded. Data that is already stored
 //! may exceed them.
 
+mod quota;
 mod registration;
 mod response;
+mod scheduler;
 
+pub use self::quota::Addition;
 pub use self::registration::{
     CHECKS_MAX, check_definition, check_operation, check_registration, check_session, service_definition,
 };
 pub use self::response::Repeats;
+pub(crate) use self::scheduler::short_line;
+pub use self::scheduler::{bound_report, prepare_changes};
 
 /// Overhead of a string in bytes: its header in memory, or its quotes and indentation in JSON.
 const STRING_COST: usize = 24;

@@ -10,6 +10,7 @@ use super::liveness::is_outage;
 use super::messages::{Health, UnitState};
 use super::rows::{Drain, Machine, Move, Phase, Presence, Role, SignedUnit, Unit};
 use super::{Metadata, Schedule};
+use crate::limits::short_line;
 
 /// The number of unit files that one request may read.
 pub const NAMES_MAX: usize = 64;
@@ -149,7 +150,7 @@ impl Schedule {
                     is_running
                         .then(|| "it does not suit a unit that moves too (MachineOf or Conflicts)".to_owned())
                 };
-                Some((node.clone(), board.objection(name, rules, node).or_else(follower)?))
+                Some((node.clone(), short_line(board.objection(name, rules, node).or_else(follower)?)))
             };
             explained += 1;
             view.excluded =

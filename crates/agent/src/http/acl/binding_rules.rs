@@ -59,7 +59,10 @@ pub(in crate::http) async fn create_binding_rule(
             "an auth method is limited to {RULES_MAX} binding rules; combine rules with a variable in BindName"
         )));
     }
-    set(api, BindingRule { id: new_id(), ..rule }, AclAuthMethodCommand::CreateRule).await
+    match set(api, BindingRule { id: new_id(), ..rule }, AclAuthMethodCommand::CreateRule).await {
+        Err(HttpError::Propose(error)) if error.is_over_limit() => Err(invalid(&error.to_string())),
+        result => result,
+    }
 }
 
 pub(in crate::http) async fn update_binding_rule(

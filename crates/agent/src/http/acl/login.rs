@@ -1,6 +1,6 @@
 //! `/v1/acl/login` and `/v1/acl/logout`: exchange a JWT for a token, and delete that token.
 
-use corediscover_model::acl::login::{Bindings, LoginError};
+use corediscover_model::acl::login::{Bindings, Jwt, LoginError};
 use corediscover_model::api::acl::{LoginRequest, TokenRow};
 use corediscover_model::catalog::tables::acl::{
     AclAuthMethodCommand, AclError, AclQuery, AclRow, AclTokenCommand, Token,
@@ -27,7 +27,8 @@ pub(in crate::http) async fn login(api: &Api, request: &Request) -> Result<ApiRe
     for _ in 0..ATTEMPTS_MAX {
         let Bindings { revision, roles, grants } = verify(api, &login).await?;
         let token = Box::new(Token {
-            accessor_id: new_id(),
+            accessor_id: Jwt::parse(login.bearer_token.expose())?
+                .accessor_id(&login.auth_method, rand::random()),
             secret_id: new_id().into(),
             description: description.clone(),
             auth_method: login.auth_method.clone(),
@@ -41,6 +42,9 @@ pub(in crate::http) async fn login(api: &Api, request: &Request) -> Result<ApiRe
             Err(HttpError::Propose(ProposeError::Rejected(CatalogError::Acl(
                 AclError::LoginOutdated | AclError::NoLink { .. },
             )))) => {}
+            Err(HttpError::Propose(error)) if error.is_over_limit() => {
+                return Ok(ApiResponse::text(StatusCode::TOO_MANY_REQUESTS, error.to_string()));
+            }
             written => return ApiResponse::value(&found(&written?).map(|token| TokenRow::new(token, true))),
         }
     }

@@ -2,11 +2,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::LoginError;
+use crate::catalog::key_of;
+use crate::names::uuid_text;
 
 /// A JWT whose signature has not been verified. Does not implement `Debug`, because it is a credential.
 pub struct Jwt {
@@ -51,6 +54,15 @@ impl Jwt {
             signature: decode(signature)?,
             payload: decode(payload)?,
         })
+    }
+
+    /// The accessor id for a new token of an auth method. Its first group is a hash, by which every leader can
+    /// count this JWT's tokens. The hash leaves out the signature, which has several valid forms.
+    pub fn accessor_id(&self, method: &str, random: u128) -> String {
+        let input = [key_of(method).as_bytes(), b" ", &self.signing_input].concat();
+        let mut bytes = random.to_be_bytes();
+        bytes[..4].copy_from_slice(&digest(&SHA256, &input).as_ref()[..4]);
+        uuid_text(u128::from_be_bytes(bytes))
     }
 
     /// Parses the claims. Verify the signature first.

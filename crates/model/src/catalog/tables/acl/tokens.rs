@@ -161,6 +161,16 @@ impl AclTokens {
         self.by_accessor.values().map(Arc::as_ref)
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.by_accessor.len()
+    }
+
+    /// The tokens whose accessor id begins with `prefix`, which must be in lower case.
+    pub(crate) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = &Token> {
+        let rest = self.by_accessor.range(key_of(prefix)..);
+        rest.take_while(move |(id, _)| id.starts_with(prefix)).map(|(_, token)| token.as_ref())
+    }
+
     /// The token with this accessor id, in stored form.
     pub fn get(&self, accessor_id: &str) -> Option<&Token> {
         self.by_accessor.get(&key_of(accessor_id)).map(Arc::as_ref)

@@ -62,19 +62,24 @@ impl PreparedQueries {
                 return Err(LimitError::List(field));
             }
         }
-        if self
-            .is_full(query, QUERIES_MAX, |other| other.ruled_name().is_some() == query.ruled_name().is_some())
-        {
-            return Err(LimitError::Queries);
-        }
+        self.check_room(query, 0)?;
         if has_regexp(query) {
-            if self.is_full(query, REGEXPS_MAX, has_regexp) {
-                return Err(LimitError::Regexps);
-            }
             Budget::default().compile(&query.template.regexp, regexp::COMPILED_BYTES_MAX)?;
         }
         let fits = serde_json::to_vec(query).is_ok_and(|json| json.len() <= DEFINITION_BYTES_MAX);
         if fits { Ok(()) } else { Err(LimitError::Definition) }
+    }
+
+    /// Checks the limits on the number of queries, as if the table had `pending` more of each kind.
+    pub(crate) fn check_room(&self, query: &PreparedQuery, pending: usize) -> Result<(), LimitError> {
+        let is_alike = |other: &PreparedQuery| other.ruled_name().is_some() == query.ruled_name().is_some();
+        if self.is_full(query, QUERIES_MAX.saturating_sub(pending), is_alike) {
+            return Err(LimitError::Queries);
+        }
+        if has_regexp(query) && self.is_full(query, REGEXPS_MAX.saturating_sub(pending), has_regexp) {
+            return Err(LimitError::Regexps);
+        }
+        Ok(())
     }
 
     /// Whether adding `query` would exceed `limit` queries of its kind. Replacing a query of the same kind
