@@ -60,6 +60,8 @@ pub enum Mutant {
     TooManyDisksErased,
     /// The leader moves an exclusive unit before the lease of its machine has expired.
     FenceSkipped,
+    /// The scheduler's planner does not finish while this fault is injected.
+    PlannerStalled,
     /// An executor keeps exclusive units running after its lease has expired.
     LeaseIgnored,
 }

@@ -1,15 +1,16 @@
 //! Runs the scheduler while this server is the leader: receives heartbeats, probes silent machines, and writes
 //! the planner's decisions to the log.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::platform::Platform;
-use corediscover_host::runtime::compute;
 use corediscover_model::catalog::tables::reboot_lock::RebootLock;
-use corediscover_model::catalog::{Command, Listed as _, TableCommand};
+use corediscover_model::catalog::{Catalog, Command, Listed as _, TableCommand};
+use corediscover_model::limits::bound_report;
 use corediscover_model::membership::{MemberList, MemberStatus};
 use corediscover_model::scheduler::liveness::{Assessment, Liveness, Probe};
 use corediscover_model::scheduler::messages::{Heartbeat, Plan};
@@ -19,7 +20,7 @@ use corediscover_model::scheduler::{FENCE, HEARTBEAT_TIMEOUT, SILENCE_MAX, Sched
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::consensus::Server;
@@ -32,14 +33,16 @@ use crate::telemetry::SCHEDULER_MOVES;
 const TICK: Duration = Duration::from_millis(1024);
 /// Debounce delay after a change to the table.
 const SETTLE: Duration = Duration::from_millis(50);
-/// With more units, planning can take long enough to delay Raft's heartbeats.
-const UNITS_MANY: usize = 200;
+/// How long a heartbeat waits for a pending plan before its lease is renewed without one.
+const PLAN_WAIT: Duration = Duration::from_millis(256);
 
 pub(crate) struct Scheduler {
     server: Server,
     replica: Arc<Replica>,
     began: Instant,
     liveness: Mutex<Liveness>,
+    /// For each node, the table's epoch at the beginning of its lease.
+    lease_epochs: Mutex<BTreeMap<String, u64>>,
 }
 
 /// The parts of the agent that only the background task needs.
@@ -55,7 +58,13 @@ fn log_command(command: ScheduleCommand) -> Command {
 
 impl Scheduler {
     pub(crate) fn new(server: Server, replica: Arc<Replica>) -> Arc<Self> {
-        Arc::new(Self { server, replica, began: Instant::now(), liveness: Mutex::default() })
+        Arc::new(Self {
+            server,
+            replica,
+            began: Instant::now(),
+            liveness: Mutex::default(),
+            lease_epochs: Mutex::default(),
+        })
     }
 
     /// Renews a machine's lease, and returns its plan unless it has the current one. The caller has confirmed
@@ -63,10 +72,12 @@ impl Scheduler {
     pub(crate) async fn heartbeat(
         &self,
         node: &str,
-        heartbeat: Heartbeat,
+        mut heartbeat: Heartbeat,
     ) -> Result<Option<Plan>, OrderError> {
+        // An agent of an earlier release forwards a report of any size.
+        bound_report(&mut heartbeat.report).map_err(|error| OrderError::Refused(error.to_string()))?;
         let (term, now) = (self.server.status().await.term, self.began.elapsed());
-        let (catalog, report) = (self.replica.snapshot(), Arc::new(heartbeat.report));
+        let (catalog, report) = (self.replica.snapshot(), Arc::new(heartbeat.report.clone()));
         let table = catalog.table::<Schedule>();
         let known = table.machines.get(node);
         let continues = {
@@ -83,20 +94,45 @@ impl Scheduler {
         };
         if !continues {
             self.write(ScheduleCommand::Attend { node: node.to_owned(), report }).await?;
+            self.record_lease(node);
             self.liveness.lock().confirm(node, now);
         } else if table.is_news(node, &report) {
             self.write(ScheduleCommand::Report { node: node.to_owned(), report }).await?;
         }
-        // Until the planner has seen a new version, it may be assigned to a machine that its rules exclude.
+        self.next_plan(node, &heartbeat, continues).await
+    }
+
+    fn record_lease(&self, node: &str) {
+        let mut epochs = self.lease_epochs.lock();
+        let catalog = self.replica.load();
+        let table = catalog.table::<Schedule>();
+        epochs.retain(|node, _| table.machines.contains_key(node));
+        epochs.insert(node.to_owned(), table.epoch);
+    }
+
+    /// No plan is sent while the planner is behind, because a new version may still be assigned to a machine that
+    /// its rules exclude. The machine then keeps its plan, if that is safe.
+    async fn next_plan(
+        &self,
+        node: &str,
+        heartbeat: &Heartbeat,
+        continues: bool,
+    ) -> Result<Option<Plan>, OrderError> {
         let mut changes = self.replica.watch(Topic::Table(Schedule::NAME));
-        let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+        let begin = Instant::now();
         loop {
             let catalog = self.replica.snapshot();
             let table = catalog.table::<Schedule>();
             if !table.unplanned {
                 return Ok((!continues || table.epoch != heartbeat.epoch).then(|| table.plan_for(node)));
             }
-            tokio::time::timeout_at(deadline, changes.changed()).await.map_err(|_| NoLeader)?;
+            let lease_epoch = self.lease_epochs.lock().get(node).copied();
+            let may_keep = lease_epoch.is_some_and(|epoch| table.may_keep_plan(node, heartbeat, epoch));
+            let deadline = begin + if may_keep { PLAN_WAIT } else { HEARTBEAT_TIMEOUT };
+            if Instant::now() >= deadline {
+                return if may_keep { Ok(None) } else { Err(NoLeader.into()) };
+            }
+            drop(timeout_at(deadline, changes.changed()).await);
         }
     }
 
@@ -144,10 +180,10 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Writes the next decision, if there is one. `settled` holds the last inputs that needed none.
-    async fn plan(&self, context: &Context, settled: &mut Option<([u64; 2], Assessment)>) {
+    /// Classifies the machines. Returns `None` if this server may no longer be the leader.
+    async fn assess(&self) -> Option<(Arc<Catalog>, Assessment)> {
         if !self.server.has_lease().await {
-            return;
+            return None;
         }
         // The table is read before the timers, so a heartbeat that the assessment misses changes the epoch.
         let catalog = self.replica.snapshot();
@@ -159,13 +195,43 @@ impl Scheduler {
             liveness.enter(term);
             liveness.assess(table, rebooting, self.began.elapsed())
         };
+        Some((catalog, assessment))
+    }
+
+    /// Writes the next decision, if there is one. `settled` holds the last inputs that needed none.
+    async fn plan(&self, context: &Context, settled: &mut Option<([u64; 2], Assessment)>) {
+        let Some((catalog, assessment)) = self.assess().await else { return };
+        let table = catalog.table::<Schedule>();
         let inputs = ([catalog.table_index::<Schedule>(), catalog.nodes_index()], assessment);
         if settled.as_ref() == Some(&inputs) {
             return;
         }
-        let time = context.platform.wall_seconds();
-        let planning = || decide(table, &inputs.1, |node| catalog.node(node).is_some(), time);
-        let Some(decision) = compute(table.units.len() > UNITS_MANY, planning).await else {
+        let (time, snapshot, assessment) =
+            (context.platform.wall_seconds(), catalog.clone(), inputs.1.clone());
+        let planning =
+            move || decide(snapshot.table(), &assessment, |node| snapshot.node(node).is_some(), time);
+        let planning = async {
+            #[cfg(test)]
+            while histories::mutants::is(histories::mutants::Mutant::PlannerStalled) {
+                sleep(TICK).await;
+            }
+            context.platform.blocking(planning).await
+        };
+        // A gap between assessments would restart all leases, which in turn would invalidate the decision.
+        let assessing = async {
+            loop {
+                sleep(TICK).await;
+                self.assess().await;
+            }
+        };
+        let planned = tokio::select! {
+            biased;
+            planned = planning => planned,
+            never = assessing => never,
+        };
+        let planned =
+            planned.inspect_err(|error| tracing::error!("cannot plan the placement of units: {error:#}"));
+        let Ok(Some(decision)) = planned else {
             *settled = Some(inputs);
             return;
         };

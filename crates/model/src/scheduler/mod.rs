@@ -12,6 +12,7 @@ pub mod liveness;
 pub mod messages;
 pub mod overview;
 pub mod planner;
+mod renewal;
 pub mod requirements;
 pub mod rows;
 pub mod services;

@@ -1,9 +1,10 @@
 //! Random and scripted runs of the scheduler, and checks that injected faults are detected.
 
+use corediscover_model::scheduler::change::Change;
 use corediscover_model::scheduler::rows::Drain;
 use histories::chance::Chance;
 use histories::explore::{Histories, explore, guards};
-use histories::mutants::Mutant;
+use histories::mutants::{Mutant, plant};
 
 use super::{Event, Run};
 use crate::simulation::plan::{Setup, Step};
@@ -85,6 +86,45 @@ fn exclusive_unit_needs_both_the_lease_and_the_fence_in_a_partition() {
         let failure = guards(&Scheduling, mutant, seed_with_three_servers(), &events);
         assert!(failure.contains("runs twice"), "{failure}");
     }
+}
+
+#[test]
+fn stalled_planner_stops_no_exclusive_unit_even_across_elections() {
+    simulate(None, seed_with_three_servers(), async |world| {
+        let mut run = Run::begin(world).await;
+        let starts = run.starts;
+        plant(Some(Mutant::PlannerStalled));
+        run.insist(vec![Change::Destroy { name: "log.service".to_owned() }]).await;
+        run.wait(60).await;
+        for step in (0..3).flat_map(|machine| [Step::Kill { machine }, Step::Start { machine }]) {
+            run.take(Event::Fault(step)).await;
+            run.wait(3).await;
+        }
+        run.wait(60).await;
+        assert_eq!(run.holders("log.service").len(), 4);
+        plant(None);
+        run.wait(4).await;
+        let copies = ["db@1.service", "db@2.service", "log.service"].map(|name| run.holders(name).len());
+        assert_eq!((run.starts, copies), (starts, [1, 1, 0]));
+    });
+}
+
+#[test]
+fn stalled_planner_does_not_let_a_returning_machine_start_an_exclusive_unit_that_has_moved() {
+    simulate(None, seed_with_three_servers(), async |world| {
+        let mut run = Run::begin(world).await;
+        let machine = run.holders("db@1.service")[0];
+        run.take(Event::Fault(Step::Isolate { machine })).await;
+        run.wait(70).await;
+        let moved = run.holders("db@1.service");
+        assert!(moved.len() == 1 && moved != [machine]);
+        plant(Some(Mutant::PlannerStalled));
+        run.take(Event::Fault(Step::HealNetwork)).await;
+        run.wait(60).await;
+        assert_eq!(run.holders("db@1.service"), moved);
+        plant(None);
+        run.recover().await;
+    });
 }
 
 #[test]
