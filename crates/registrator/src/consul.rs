@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use anyhow::Context as _;
 use async_trait::async_trait;
 use corediscover_client::{Client, ClientError};
+use corediscover_model::acl::{SECURITY_PATH, SecurityMode, SecurityStatus};
+use corediscover_model::registration::confinement::RegistryState;
 use corediscover_model::registration::{Command, Registered, RegisteredCheck, RegisteredService};
 
 use super::registry::{CommandError, Registry};
@@ -21,6 +23,21 @@ pub struct Consul {
 impl Consul {
     pub fn new(client: Client) -> Self {
         Self { client }
+    }
+
+    async fn security_mode(&self) -> Result<SecurityMode, ClientError> {
+        match self.client.get_json::<SecurityStatus>(SECURITY_PATH, &[]).await {
+            Ok(status) => Ok(status.mode),
+            // Consul and releases before 0.3 lack the route.
+            Err(ClientError::Status { code: 404 | 405, .. }) => Ok(SecurityMode::Off),
+            // `block_endpoints` must not lift the restrictions, so an agent that may be secured counts as secured.
+            Err(ClientError::Status { code: 403, .. }) => {
+                let denies =
+                    self.client.get("/v1/agent/services", &[]).await?.accepted()?.denies_by_default();
+                Ok(if denies { SecurityMode::On } else { SecurityMode::Off })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn request(&self, command: &Command) -> Result<(), ClientError> {
@@ -79,8 +96,13 @@ impl Registry for Consul {
     }
 
     async fn registered(&self) -> anyhow::Result<Registered> {
-        let (services, checks) = tokio::try_join!(self.client.agent_services(), self.client.agent_checks())
-            .context("cannot list the agent's services and checks")?;
+        Ok(self.state().await?.registered)
+    }
+
+    async fn state(&self) -> anyhow::Result<RegistryState> {
+        let (services, checks, mode) =
+            tokio::try_join!(self.client.agent_services(), self.client.agent_checks(), self.security_mode())
+                .context("cannot list the agent's services and checks")?;
         let services = services.into_iter().map(|(id, service)| {
             let held = RegisteredService {
                 name: service.name,
@@ -91,10 +113,15 @@ impl Registry for Consul {
             };
             (id, held)
         });
+        let mut state = RegistryState::default();
+        state.mode = mode;
+        state.check_services =
+            checks.iter().map(|(id, check)| (id.clone(), check.service_id.clone())).collect();
         let checks = checks
             .into_iter()
             .map(|(id, check)| (id, RegisteredCheck { status: check.status, notes: check.notes }));
-        Ok(Registered { services: services.collect(), checks: checks.collect() })
+        state.registered = Registered { services: services.collect(), checks: checks.collect() };
+        Ok(state)
     }
 
     fn token_replacements(&self) -> u64 {

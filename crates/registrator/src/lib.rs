@@ -29,6 +29,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_host::hint;
 use corediscover_host::tasks::Spawner;
+use corediscover_model::registration::confinement::Trust;
 use corediscover_model::registration::{Compat, Drain};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -97,6 +98,8 @@ pub struct Settings {
     pub drain: Option<Drain>,
     /// `-compat`: optional behaviour of gliderlabs/registrator.
     pub compat: Compat,
+    /// `-trust`: the restrictions of secure mode that do not apply.
+    pub trust: Trust,
 }
 
 /// Keeps the services in `registry` up to date with the containers of `engine` until it is stopped.

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_model::acl::SecurityMode;
 use corediscover_model::registration::address::is_loopback;
+use corediscover_model::registration::confinement::{self, RegistryState, Trust};
 use corediscover_model::registration::diff::taken;
 use corediscover_model::registration::service::META_OWNER;
 use corediscover_model::registration::{
@@ -18,7 +20,7 @@ use tokio::time::Instant;
 use super::engine::{Engine, Identity, Listing};
 use super::refusals::Refusals;
 use super::registry::{CommandError, Registry};
-use super::rules::{machine_address, rules};
+use super::rules::{machine_address, ownership, rules};
 use super::{Deregister, READ_AFRESH_INTERVAL, Settings, told};
 
 /// Interval for resending the state of a HEALTHCHECK to the agent, where it expires after five minutes.
@@ -28,6 +30,7 @@ pub(super) struct Reconciler {
     engine: Arc<dyn Engine>,
     registry: Arc<dyn Registry>,
     rules: Rules,
+    trust: Trust,
     deregister: Deregister,
     cleanup: bool,
     afresh_interval: Duration,
@@ -49,6 +52,8 @@ pub(super) struct Reconciler {
 #[derive(Default)]
 struct Logged {
     remarks: BTreeSet<(String, Remark)>,
+    /// The remarks that secure mode would add after the audit.
+    audited: BTreeSet<(String, Remark)>,
     failure: Option<String>,
     failures: BTreeMap<String, String>,
     taken: BTreeSet<String>,
@@ -66,6 +71,7 @@ impl Reconciler {
             engine,
             registry,
             rules,
+            trust: settings.trust,
             deregister: settings.deregister,
             cleanup: settings.cleanup,
             afresh_interval: settings.resync.unwrap_or(READ_AFRESH_INTERVAL).min(READ_AFRESH_INTERVAL),
@@ -114,7 +120,7 @@ impl Reconciler {
         }
         // Read the registered services after the containers, so that the service list is at least as recent
         // as the container list.
-        let registered = self.registry.registered().await?;
+        let state = self.registry.state().await?;
         let replacements = self.registry.token_replacements();
         if std::mem::replace(&mut self.token_replacements, replacements) != replacements {
             // The agent syncs a service and its checks with the token of their registration.
@@ -136,14 +142,14 @@ impl Reconciler {
             }
             self.rules.machine_address = found;
         }
-        let (mut wanted, remarks) = naming::wanted(&listing.containers, &self.rules);
+        self.notice_others(&state.registered);
+        let ownership = self.ownership(&listing);
+        let mut wanted = self.wanted(&listing, &state, &ownership);
+        let registered = state.registered;
         if !self.registry.has_checks() {
             let bare = |(id, wanted): (String, DesiredService)| Some((id, wanted.without_checks()?));
             wanted = wanted.into_iter().filter_map(bare).collect();
         }
-        self.say_remarks(remarks);
-        self.notice_others(&registered);
-        let ownership = self.ownership(&listing);
         self.say_taken(&registered, &ownership);
         let commands = diff(&wanted, &registered, &self.sent, &ownership, refresh);
         let mut is_equal = listing.unreadable.is_empty();
@@ -191,6 +197,34 @@ impl Reconciler {
         Ok(is_equal && self.registry.token_replacements() == replacements)
     }
 
+    /// Returns the services that the registry's security mode allows, and logs why others are missing.
+    fn wanted(
+        &mut self,
+        listing: &Listing,
+        state: &RegistryState,
+        ownership: &Ownership,
+    ) -> BTreeMap<String, DesiredService> {
+        let confined = || confinement::wanted(&listing.containers, &self.rules, self.trust, state, ownership);
+        let (wanted, remarks) = if state.mode == SecurityMode::On {
+            // This agent stores metadata, so someone else has replaced a service that lacks ours. It must not be
+            // removed with the container.
+            let services = &state.registered.services;
+            self.sent.retain(|id, _| services.get(id).is_none_or(|held| held.meta.contains_key(META_OWNER)));
+            confined()
+        } else {
+            naming::wanted(&listing.containers, &self.rules)
+        };
+        if state.mode == SecurityMode::Audit {
+            let audited = &confined().1 - &remarks;
+            for (container, remark) in audited.difference(&self.said.audited) {
+                tracing::warn!("after the audit: {container} {remark}");
+            }
+            self.said.audited = audited;
+        }
+        self.say_remarks(remarks);
+        wanted
+    }
+
     fn ownership(&self, listing: &Listing) -> Ownership {
         let failed = listing
             .containers
@@ -198,9 +232,6 @@ impl Reconciler {
             .filter(|facts| self.deregister == Deregister::OnSuccess && facts.state.is_failure());
         let running = listing.containers.iter().filter(|facts| facts.state.offers_services());
         Ownership {
-            owner: self.rules.owner.clone(),
-            hostname: self.rules.hostname.clone(),
-            machine_address: self.rules.forced_address.clone().or_else(|| self.rules.machine_address.clone()),
             others: self.others.clone(),
             // Cleanup removes services without our owner id if no running container has their name. Skip it
             // while a container cannot be inspected or listed, because that name is then unknown.
@@ -211,6 +242,7 @@ impl Reconciler {
                 .chain(listing.unreadable.keys().cloned())
                 .collect(),
             running_names: running.map(|facts| facts.name.clone()).collect(),
+            ..ownership(&self.rules)
         }
     }
 
@@ -259,7 +291,7 @@ impl Reconciler {
 
     fn say_remarks(&mut self, remarks: BTreeSet<(String, Remark)>) {
         for (container, remark) in remarks.difference(&self.said.remarks) {
-            if remark.is_ignored() {
+            if remark.is_ignored() && !matches!(remark, Remark::Confined { .. }) {
                 tracing::info!("ignored: {container} {remark}");
             } else {
                 tracing::warn!("{container} {remark}");

@@ -1,6 +1,7 @@
 //! The interface of a service registry.
 
 use async_trait::async_trait;
+use corediscover_model::registration::confinement::RegistryState;
 use corediscover_model::registration::{Command, Registered};
 
 /// A registry of services.
@@ -15,6 +16,13 @@ pub trait Registry: Send + Sync {
 
     /// Reads all registered services and checks.
     async fn registered(&self) -> anyhow::Result<Registered>;
+
+    /// Like [`Registry::registered`], with the data that secure mode needs. By default, a registry is not secured.
+    async fn state(&self) -> anyhow::Result<RegistryState> {
+        let mut state = RegistryState::default();
+        state.registered = self.registered().await?;
+        Ok(state)
+    }
 
     /// Executes a command; repeating it is harmless.
     async fn carry_out(&self, command: &Command) -> Result<(), CommandError>;

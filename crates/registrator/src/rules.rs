@@ -4,7 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use corediscover_host::names;
-use corediscover_model::registration::{Rules, Survey};
+use corediscover_model::acl::SecurityMode;
+use corediscover_model::registration::{Ownership, Rules, Survey, confinement};
 
 use super::Settings;
 use super::engine::{Engine, Identity};
@@ -29,6 +30,16 @@ pub(super) fn rules(settings: &Settings, identity: &Identity) -> Rules {
         tags: settings.tags.clone(),
         drain: settings.drain,
         compat: settings.compat,
+    }
+}
+
+/// Builds the part of the ownership that does not depend on the containers.
+pub(super) fn ownership(rules: &Rules) -> Ownership {
+    Ownership {
+        owner: rules.owner.clone(),
+        hostname: rules.hostname.clone(),
+        machine_address: rules.forced_address.clone().or_else(|| rules.machine_address.clone()),
+        ..Ownership::default()
     }
 }
 
@@ -70,9 +81,16 @@ pub async fn survey(
     if let Some(why) = listing.unanswered {
         anyhow::bail!(why);
     }
-    let registered = registry.registered().await?;
+    let state = registry.state().await?;
     if rules.forced_address.is_none() {
         rules.machine_address = machine_address(registry, &rules.hostname).await?;
     }
-    Ok(Survey::of(listing.containers, &rules, registered))
+    if state.mode != SecurityMode::On {
+        return Ok(Survey::of(listing.containers, &rules, state.registered));
+    }
+    let ownership =
+        Ownership { kept_containers: listing.unreadable.into_keys().collect(), ..ownership(&rules) };
+    let (wanted, remarks) =
+        confinement::wanted(&listing.containers, &rules, settings.trust, &state, &ownership);
+    Ok(Survey { containers: listing.containers, wanted, remarks, registered: state.registered })
 }

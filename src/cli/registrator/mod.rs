@@ -16,6 +16,7 @@ use super::{EXIT_FINE, Output, Usage, settings_file, signals};
 use crate::hint::WithHint as _;
 use crate::model::provision::in_force::VARIABLE;
 use crate::model::registration::address::bare_address;
+use crate::model::registration::confinement::Trust;
 use crate::model::registration::naming::split_tags;
 use crate::model::registration::{Compat, Drain};
 use crate::registrator::{self, Deregister, RegistryUri, Settings};
@@ -79,6 +80,10 @@ pub(crate) struct Args {
     /// Comma-separated gliderlabs/registrator behaviours to restore: `tags-reversed`, `network-address`
     #[arg(long, value_name = "WHAT", default_value = "", hide_default_value = true)]
     compat: String,
+    /// Comma-separated restrictions of secure mode to lift for all containers: `checks` (any URL, redirect or
+    /// script), `services` (any ID, name or address)
+    #[arg(long, value_name = "WHAT", default_value = "", hide_default_value = true)]
+    trust: String,
     #[command(flatten)]
     etcd: EtcdFlags,
     /// This machine's settings file, which provides the agent's address.
@@ -179,6 +184,14 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
             ),
         }
     }
+    let mut trust = Trust::default();
+    for what in args.trust.split(',').filter(|what| !what.is_empty()) {
+        match what {
+            "checks" => trust.checks = true,
+            "services" => trust.services = true,
+            other => anyhow::bail!("-trust {other}: the possible values are `checks` and `services`"),
+        }
+    }
     Ok(Settings {
         hostname: given(&args.hostname),
         address: given(ip),
@@ -196,6 +209,7 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
         renewal: (args.ttl_refresh > 0).then(|| Duration::from_secs(args.ttl_refresh)),
         drain,
         compat,
+        trust,
     })
 }
 

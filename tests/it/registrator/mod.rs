@@ -10,6 +10,7 @@ mod key_stores;
 mod podman;
 mod proxy;
 mod scenarios;
+mod secure;
 mod stories;
 mod system;
 

@@ -14,6 +14,7 @@ use corediscover_model::catalog::Status;
 use corediscover_model::health::{
     CheckKind, Failure, ProbeTls, Tail, http_answer, http_failure, http_status,
 };
+use corediscover_model::registration::checks::SAME_ORIGIN_HEADER;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -44,6 +45,8 @@ struct Run<'a> {
     first: Url,
     tls: ProbeTls,
     follows_redirects: bool,
+    /// Whether a redirect to another scheme, host or port fails the check.
+    keeps_origin: bool,
     deadline: Instant,
     output_max: usize,
 }
@@ -79,11 +82,13 @@ impl HttpProbes {
             Ok(request) => request,
             Err(reason) => return (Status::Critical, http_failure(method, url, "", &Failure::Other(reason))),
         };
+        let keeps_origin = header.contains_key(SAME_ORIGIN_HEADER);
         let run = Run {
             dialer: &self.dialer,
             first: request.url.clone(),
             tls: ProbeTls { server_name: tls_server_name.clone(), skip_verify: *tls_skip_verify },
-            follows_redirects: !*disable_redirects,
+            follows_redirects: keeps_origin || !*disable_redirects,
+            keeps_origin,
             deadline: Instant::now() + timeout,
             output_max,
         };
@@ -105,6 +110,13 @@ impl Run<'_> {
             let outcome = self.exchange(stream, &request).await?;
             match outcome {
                 Outcome::Final(code, output) => return Ok((code, output)),
+                Outcome::Redirect(_, next) if self.keeps_origin && next.origin() != self.first.origin() => {
+                    return Err(Failure::Other(format!(
+                        "the redirect to {:.300} is not followed, because a container's check stays on its own address \
+                         and port in secure mode; check a path that does not redirect there",
+                        next.origin().ascii_serialization()
+                    )));
+                }
                 Outcome::Redirect(code, next) => {
                     // A redirect to another name of the same server must keep the credentials.
                     if self.host_of(&next) == self.host_of(&request.url) {

@@ -217,6 +217,9 @@ fn reason(remark: &Remark) -> (String, String) {
             format!("`{key}` for port {port} is `{value}`, but a URL cannot name `.` or `..`"),
             format!("start the container with another `{key}`"),
         ),
+        Remark::Confined { port, violation } => {
+            (format!("port {port} is refused in secure mode: {violation}"), violation.remedy())
+        }
         // These do not keep a port from being registered.
         Remark::CheckKey { key, mistake } => (format!("`{key}` is ignored: {mistake}"), mistake.remedy()),
         Remark::Setting { .. } | Remark::Meta { .. } | Remark::NotIgnored(_) => {

@@ -96,7 +96,7 @@ fn machine_address(rules: &Rules) -> Option<&str> {
 }
 
 /// The address in the label named by `-useIpFromLabel`.
-fn labelled_address<'a>(facts: &'a Facts, rules: &Rules) -> Option<&'a str> {
+pub(super) fn labelled_address<'a>(facts: &'a Facts, rules: &Rules) -> Option<&'a str> {
     let value = facts.labels.get(rules.address_label.as_ref()?)?;
     Some(bare_address(value)).filter(|address| !address.is_empty())
 }
@@ -129,7 +129,7 @@ fn container_address<'a>(facts: &'a Facts, wanted: Option<&str>) -> Option<&'a s
         .or_else(|| first(&|_| true))
 }
 
-fn is_unspecified(address: &str) -> bool {
+pub(super) fn is_unspecified(address: &str) -> bool {
     address.is_empty() || address.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
 }
 

@@ -1,5 +1,7 @@
 //! The checks of a container's services: from `SERVICE_CHECK_*` keys, and from Docker's HEALTHCHECK.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::facts::{Health, HealthStatus, Port};
@@ -16,6 +18,10 @@ const A_DURATION: &str = "a duration such as `10s`";
 const HEALTH_TTL: &str = "5m";
 /// Maximum size of the probe output that is sent. The agent keeps 4096 bytes by default.
 const HEALTH_OUTPUT_BYTES_MAX: usize = 4096;
+
+/// With this header, a check that has `DisableRedirects` still follows redirects within its scheme, host and port.
+/// Unlike a new field, a header is accepted by older agents, which then follow no redirect at all.
+pub const SAME_ORIGIN_HEADER: &str = "X-Corediscover-Same-Origin";
 
 /// Status of a check, named as in Consul.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +62,10 @@ pub struct Check {
     http: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     method: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    header: BTreeMap<&'static str, [&'static str; 1]>,
+    #[serde(skip_serializing_if = "is_false")]
+    disable_redirects: bool,
     #[serde(rename = "TCP", skip_serializing_if = "Option::is_none")]
     tcp: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,6 +78,35 @@ pub struct Check {
     grpc_use_tls: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     deregister_critical_service_after: Option<String>,
+}
+
+/// The action that the agent takes to run a check.
+pub(super) enum Reach<'a> {
+    Nothing,
+    /// It connects to this URL or `host:port`.
+    Network(&'a str),
+    Script,
+}
+
+impl Check {
+    pub(super) fn reach(&self) -> Reach<'_> {
+        if !self.args.is_empty() {
+            return Reach::Script;
+        }
+        self.http
+            .as_deref()
+            .or(self.tcp.as_deref())
+            .or(self.grpc.as_deref())
+            .map_or(Reach::Nothing, Reach::Network)
+    }
+
+    /// Keeps the checked server from redirecting the agent to another server.
+    pub(super) fn restrict_redirects(&mut self) {
+        if self.http.is_some() {
+            self.disable_redirects = true;
+            self.header.insert(SAME_ORIGIN_HEADER, ["true"]);
+        }
+    }
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]

@@ -18,6 +18,7 @@
 pub mod address;
 pub mod check_keys;
 pub mod checks;
+pub mod confinement;
 pub mod diff;
 pub mod drain;
 pub mod facts;

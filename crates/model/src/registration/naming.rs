@@ -100,7 +100,7 @@ pub fn read(facts: &Facts, rules: &Rules) -> Reading {
     Reading { services: services.into_iter().map(|(_, wanted)| wanted).collect(), remarks }
 }
 
-fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, DesiredService)>, Vec<Remark>) {
+pub(super) fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, DesiredService)>, Vec<Remark>) {
     let mut remarks = Vec::new();
     if !facts.state.offers_services() {
         return (Vec::new(), remarks);
@@ -186,7 +186,7 @@ fn service(
     })
 }
 
-fn id(facts: &Facts, rules: &Rules, port: Port) -> String {
+pub(super) fn id(facts: &Facts, rules: &Rules, port: Port) -> String {
     let id = format!("{}:{}:{}", rules.hostname, facts.name, port.number);
     match port.protocol {
         Protocol::Tcp => id,

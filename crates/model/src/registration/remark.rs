@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::check_keys::Mistake;
+use super::confinement::Violation;
 use super::facts::Port;
 
 /// A reason why a port or setting is not registered as configured. The first variants use
@@ -64,6 +65,9 @@ pub enum Remark {
         key: &'static str,
         value: String,
     },
+    /// Secure mode does not allow the service or its check. The port is not registered, because without its
+    /// check the service would always pass.
+    Confined { port: Port, violation: Violation },
 }
 
 impl Remark {
@@ -111,6 +115,9 @@ impl fmt::Display for Remark {
                 f,
                 "port {port}: {key} is `{value}`, but a URL cannot name `.` or `..`; choose another value"
             ),
+            Self::Confined { port, violation } => {
+                write!(f, "port {port} is refused in secure mode: {violation}; {}", violation.remedy())
+            }
             Self::Stopping(port) => write!(f, "port {port}: the container is being stopped"),
             Self::Meta { key, reason } => write!(f, "metadata `{key}` is not registered: {reason}"),
             Self::NotIgnored(port) => {

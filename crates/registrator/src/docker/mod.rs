@@ -174,7 +174,7 @@ impl DockerEngine {
         }
         let address = owner.addresses.get("bridge").or_else(|| owner.addresses.values().next());
         facts.network = match owner.network {
-            NetworkMode::None => NetworkMode::None,
+            mode @ (NetworkMode::None | NetworkMode::Host) => mode,
             _ => NetworkMode::Container(address.cloned()),
         };
         Ok(Inspected { facts, role: Role::Standalone, pod_labels })

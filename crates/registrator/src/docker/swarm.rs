@@ -13,17 +13,28 @@ const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 /// Adds the service's labels and ports to a container that belongs to a Swarm service. Only managers have
 /// this information; on other nodes nothing is added.
 pub(super) async fn add_service(docker: &Docker, facts: &mut Facts) -> Result<(), Error> {
-    let Some(id) = facts.labels.get(SERVICE_LABEL) else { return Ok(()) };
+    // An image can set the label too, and its value becomes part of a request's path.
+    let is_id = |id: &&String| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let Some(id) = facts.labels.get(SERVICE_LABEL).filter(is_id) else { return Ok(()) };
     let asked = docker.inspect_service(id, None::<InspectServiceOptions>).await;
     match asked {
         Ok(service) => {
-            add(service, facts);
+            if is_task_of(&service, &facts.name) {
+                add(service, facts);
+            }
             Ok(())
         }
         // The service is gone (404), or this engine is not in a swarm (406) or is a worker (503).
         Err(Error::DockerResponseServerError { status_code: 404 | 406 | 503, .. }) => Ok(()),
         Err(error) => Err(error),
     }
+}
+
+/// Swarm names a task's container `SERVICE.SLOT.TASK`. An image cannot choose its container's name, so it cannot
+/// claim the ports and labels of another service.
+fn is_task_of(service: &Service, container: &str) -> bool {
+    let name = service.spec.as_ref().and_then(|spec| spec.name.as_deref());
+    name.and_then(|name| container.strip_prefix(name)).is_some_and(|rest| rest.starts_with('.'))
 }
 
 pub(super) fn add(service: Service, facts: &mut Facts) {
@@ -53,7 +64,16 @@ fn meshed(config: &EndpointPortConfig) -> Option<(Port, Binding)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Binding, Facts, add};
+    use super::{Binding, Facts, add, is_task_of};
+
+    #[test]
+    fn only_containers_that_swarm_named_belong_to_a_service() {
+        let service = serde_json::from_str(r#"{ "Spec": { "Name": "shop" } }"#).unwrap();
+        assert_eq!(
+            ["shop.1.x7", "shop2.1.x7", "app"].map(|name| is_task_of(&service, name)),
+            [true, false, false]
+        );
+    }
 
     #[test]
     fn adds_service_labels_and_routing_mesh_ports() {

@@ -1,0 +1,155 @@
+//! Tests of the services that containers get in secure mode.
+
+use super::{RegistryState, Trust, wanted};
+use crate::registration::service::{META_CONTAINER, META_OWNER};
+use crate::registration::{Binding, Facts, NetworkMode, Ownership, RegisteredService, Rules, unit};
+
+/// A container that publishes port 80 as 8080. Containers start in the order of their names.
+fn container(name: &str, variable: &str) -> Facts {
+    Facts {
+        id: name.to_owned(),
+        name: name.to_owned(),
+        started_at: name.to_owned(),
+        image: "web".to_owned(),
+        environment: vec![format!("SERVICE_{variable}")],
+        exposed: ["80".parse().unwrap()].into(),
+        published: [("80".parse().unwrap(), vec![Binding { address: String::new(), port: 8080 }])].into(),
+        ..Facts::default()
+    }
+}
+
+#[derive(Default)]
+struct Machine {
+    rules: Rules,
+    trust: Trust,
+    state: RegistryState,
+    ownership: Ownership,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let mut machine = Self::default();
+        machine.rules.hostname = "vm".to_owned();
+        machine.rules.machine_address = Some("10.0.0.1".to_owned());
+        machine.ownership.owner = "me".to_owned();
+        machine
+    }
+
+    fn register(&mut self, id: &str, meta: &[(&str, &str)]) {
+        let meta = meta.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let service = RegisteredService { meta, ..RegisteredService::default() };
+        self.state.registered.services.insert(id.to_owned(), service);
+    }
+
+    /// The containers that get a service. Each of the others must have a remark.
+    fn admitted(&self, containers: &[Facts]) -> String {
+        let (services, remarks) = wanted(containers, &self.rules, self.trust, &self.state, &self.ownership);
+        assert_eq!(services.len() + remarks.len(), containers.len(), "{remarks:?}");
+        services.into_values().map(|service| service.container).collect()
+    }
+}
+
+#[test]
+fn checks_reach_only_the_container_unless_they_are_trusted() {
+    let mut machine = Machine::new();
+    for own in [
+        "CHECK_HTTP=/x?next=http://other.test/",
+        "CHECK_HTTP=@other.test/",
+        "CHECK_HTTP=http://user:secret@10.0.0.1:8080/x",
+        "CHECK_HTTPS=https://127.0.0.1:8080",
+        "CHECK_TCP=other.test:22",
+        "CHECK_GRPC=true",
+        "CHECK_TTL=5s",
+    ] {
+        assert_eq!(machine.admitted(&[container("a", own)]), "a", "{own}");
+    }
+    for foreign in [
+        "CHECK_HTTP=http://127.0.0.1:9000/x",
+        "CHECK_HTTPS=HTTP://10.0.0.1/",
+        "CHECK_HTTP=http://:8080/",
+        "CHECK_HTTP=http://10.0.0.1:8080@other.test/",
+        r"CHECK_HTTP=http://other.test\@10.0.0.1:8080/",
+        "CHECK_HTTP=http://other.test#@10.0.0.1:8080/",
+        "CHECK_HTTP=http://10.0.0.1.other.test:8080/",
+        "CHECK_SCRIPT=true",
+        "CHECK_CMD=true",
+    ] {
+        for (trusts, admitted) in [(false, ""), (true, "a")] {
+            machine.trust.checks = trusts;
+            assert_eq!(machine.admitted(&[container("a", foreign)]), admitted, "{foreign}");
+        }
+    }
+}
+
+#[test]
+fn udp_ports_and_labelled_addresses_do_not_direct_checks_elsewhere() {
+    let mut machine = Machine::new();
+    machine.rules.address_label = Some("ip".to_owned());
+    for (variable, admitted) in
+        [("TAGS=x", "a"), ("CHECK_HTTP=/", ""), ("CHECK_TCP=1", ""), ("CHECK_GRPC=1", "")]
+    {
+        let mut facts = container("a", variable);
+        let labels = [("ip".to_owned(), "10.0.0.2".to_owned())].into();
+        assert_eq!(machine.admitted(&[Facts { labels, ..facts.clone() }]), admitted, "{variable}");
+        facts.exposed.clear();
+        facts.published = [("80/udp".parse().unwrap(), facts.published.pop_first().unwrap().1)].into();
+        assert_eq!(machine.admitted(&[facts]), admitted, "{variable}");
+    }
+}
+
+#[test]
+fn an_exposed_port_is_a_port_of_the_host_only_in_the_hosts_network() {
+    let mut machine = Machine::new();
+    let unpublished = |network, variable| {
+        let addresses = [("lan".to_owned(), "fd00::2".to_owned())].into();
+        [Facts { network, addresses, published: [].into(), ..container("a", variable) }]
+    };
+    assert_eq!(machine.admitted(&unpublished(NetworkMode::Host, "CHECK_HTTP=http://localhost/")), "a");
+    assert_eq!(machine.admitted(&unpublished(NetworkMode::Host, "CHECK_HTTP=http://localhost:9000/")), "");
+    assert_eq!(machine.admitted(&unpublished(NetworkMode::Container(None), "TAGS=x")), "");
+    let in_macvlan = unpublished(NetworkMode::Named("lan".to_owned()), "CHECK_HTTP=/");
+    assert_eq!(machine.admitted(&in_macvlan), "a");
+    machine.rules.forced_address = Some("10.0.0.1".to_owned());
+    assert_eq!(machine.admitted(&in_macvlan), "");
+}
+
+#[test]
+fn containers_cannot_take_reserved_names_or_the_ids_of_others() {
+    let mut machine = Machine::new();
+    machine.register("db", &[]);
+    machine.register("theirs", &[(META_OWNER, "you")]);
+    machine.register("unread", &[(META_OWNER, "me"), (META_CONTAINER, "z")]);
+    machine.ownership.kept_containers.insert("z".to_owned());
+    machine.state.check_services.insert("service:db:1".to_owned(), "db".to_owned());
+    for variable in ["ID=db", "ID=DB", "ID=db:1", "ID=theirs", "ID=unread", "ID=consul", "NAME=Consul"] {
+        for (trusts, admitted) in [(false, ""), (true, "a")] {
+            machine.trust.services = trusts;
+            assert_eq!(machine.admitted(&[container("a", variable)]), admitted, "{variable}");
+        }
+    }
+}
+
+#[test]
+fn an_id_stays_with_its_container_until_that_container_is_gone() {
+    let mut machine = Machine::new();
+    let both = [container("a", "ID=x"), container("b", "ID=x")];
+    assert_eq!(machine.admitted(&both), "a");
+    machine.register("x", &[(META_OWNER, "me"), (META_CONTAINER, "b")]);
+    assert_eq!(machine.admitted(&both), "b");
+    assert_eq!(machine.admitted(&both[..1]), "a");
+}
+
+#[test]
+fn a_container_gets_its_default_id_from_another_container_or_from_gliderlabs_registrator() {
+    let mut machine = Machine::new();
+    for meta in [&[(META_OWNER, "me"), (META_CONTAINER, "a")][..], &[]] {
+        machine.register("vm:b:80", meta);
+        assert_eq!(machine.admitted(&[container("a", "ID=vm:b:80"), container("b", "TAGS=x")]), "b");
+    }
+}
+
+#[test]
+fn units_are_not_restricted() {
+    let (unit, _) = unit::read("db.service", &["[Unit]\nX-Corediscover-Service=db:1 ID=x CHECK_SCRIPT=true"]);
+    assert_eq!(Machine::new().admitted(&[container("a", "ID=x"), unit]), "db.service");
+}
