@@ -67,3 +67,26 @@ fn the_agent_lists_the_routes_and_problems_that_a_token_may_read() {
         assert_eq!(waiting.join().unwrap()["Problems"], json!([]));
     });
 }
+
+#[test]
+fn many_domains_are_refused_for_a_large_catalog_and_the_cached_list_follows_changes() {
+    let machine = Machine::agent("m1", &["-dev"]).started();
+    assert!(machine.put("/v1/catalog/register", r#"{"Node": "n", "Address": "127.0.0.1"}"#));
+    let path = |domains: usize| {
+        let names: Vec<String> = (0..domains).map(|number| format!("d{number}.test")).collect();
+        format!("/v1/catalog/proxy-routes?domain={}", names.join(","))
+    };
+    let routes = |domains| machine.get(&path(domains)).unwrap()["Routes"].as_array().unwrap().len();
+    assert_eq!([1, 16].map(routes), [0, 0]);
+    for batch in 0..20 {
+        let set = |number| {
+            let name = format!("s{batch}x{number}");
+            json!({ "Service": { "Verb": "set", "Node": "n", "Service": { "ID": name, "Service": name, "Port": 80 } } })
+        };
+        assert!(machine.put("/v1/txn", &(0..64).map(set).collect::<Value>().to_string()));
+    }
+    assert_eq!([1, 2, 1].map(routes), [2560, 5120, 2560]);
+    let (status, _, body) = machine.request("GET", &path(16), b"").unwrap();
+    let message = String::from_utf8(body).unwrap();
+    assert!(status == 400 && message.contains("is 20480, and the limit is 20000"), "{message}");
+}

@@ -24,6 +24,7 @@ pub(super) enum Listing {
         only_passing: bool,
     },
     ServiceChecks(Key),
+    ProxyRoutes,
 }
 
 /// The number of recoveries, after which a cluster may use indexes again, and the index of the last change.
@@ -33,7 +34,7 @@ impl Listing {
     /// The service that the listing is restricted to.
     pub(super) fn service(&self) -> Option<&str> {
         match self {
-            Self::Services | Self::Nodes | Self::Checks(_) => None,
+            Self::Services | Self::Nodes | Self::Checks(_) | Self::ProxyRoutes => None,
             Self::Instances(service) | Self::Health { service, .. } | Self::ServiceChecks(service) => {
                 Some(service)
             }
@@ -64,7 +65,9 @@ impl CacheKey {
             Listing::Checks(_) => catalog.checks_index(),
             Listing::Instances(service) => catalog.service_index(service),
             // Before protocol 4, a service's index does not rise when one of its checks moves to another service.
-            Listing::Health { .. } | Listing::ServiceChecks(_) => catalog.discovery_index(),
+            Listing::Health { .. } | Listing::ServiceChecks(_) | Listing::ProxyRoutes => {
+                catalog.discovery_index()
+            }
         };
         (catalog.servers().epoch, index)
     }

@@ -132,6 +132,8 @@ struct Api {
     agent: AgentHandle,
     settings: Settings,
     cache: cache::Listings,
+    /// Held while the proxy's routes are computed, so that only one routing table is in memory.
+    routing_table: tokio::sync::Mutex<()>,
     leaves: cluster_ca::Leaves,
     stop: CancellationToken,
 }
@@ -142,6 +144,7 @@ impl Api {
             agent: checked_consensus::for_handlers(agent),
             settings,
             cache: cache::Listings::default(),
+            routing_table: tokio::sync::Mutex::default(),
             leaves: cluster_ca::Leaves::default(),
             stop,
         }

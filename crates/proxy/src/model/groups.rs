@@ -85,7 +85,7 @@ pub fn groups(services: &Services, settings: &Settings) -> DesiredRouting {
     own_ports.extend(certificate.is_some().then_some(*https_port));
     own_ports.extend(bind.contains(&stats.ip()).then_some(stats.port()));
     let scope = Scope { domains, only_tag: only_tag.as_deref(), own_ports: &own_ports };
-    let Table { open, closed, problems } = Table::new(services, &scope);
+    let Table { open, closed, problems, .. } = Table::new(services, &scope);
     let has_wildcards = open.keys().chain(closed.keys()).any(Route::is_wildcard);
     let mut groups = grouped(open, has_wildcards);
     close(&mut groups, closed.keys().flat_map(|route| route.keys(has_wildcards)));

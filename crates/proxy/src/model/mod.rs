@@ -11,6 +11,7 @@ mod config;
 pub mod fuzz;
 mod grace;
 mod groups;
+mod hiding;
 mod instance;
 mod limits;
 mod lookups;

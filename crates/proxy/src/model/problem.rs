@@ -12,6 +12,8 @@ const NAME_BYTES_MAX: usize = 256;
 pub(super) enum ProblemKind {
     /// A restriction cannot be applied, so no route leads to the service.
     Closed,
+    /// A tag or name takes requests from another service.
+    HidesService,
     IgnoredTag,
     /// An instance has no usable address, or the service has no usable name.
     NotServed,
@@ -45,6 +47,7 @@ impl fmt::Display for Problem<'_> {
                  because that restriction cannot be applied: {reason}"
             ),
             ProblemKind::IgnoredTag => write!(out, "the tag {tag:?} of {service:?} is not used: {reason}"),
+            ProblemKind::HidesService => write!(out, "the service {service:?} hides another: {reason}"),
             ProblemKind::NotServed => out.write_str(reason),
         }
     }

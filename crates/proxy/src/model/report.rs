@@ -2,18 +2,25 @@
 
 use std::collections::BTreeSet;
 
+use corediscover_model::catalog::{CONSUL_SERVICE, Catalog};
+use corediscover_model::limits::LimitError;
 use corediscover_provision::model::spec::Domain;
 use serde::Serialize;
 
 use super::groups::{Kind, Services};
+use super::hiding;
 use super::problem::Problem;
 use super::route::Route;
 use super::rules::{HostHeader, Rewrite};
 use super::table::{Scope, Table, Target};
-use super::tags::Wire;
+use super::tags::{self, Wire};
 
 /// The maximum number of domains in a request. Each domain multiplies the routes.
 const DOMAINS_MAX: usize = 16;
+/// The maximum product of instances and domains in a request with several domains. Each costs about 4 KiB.
+const COPIES_MAX: usize = 20_000;
+/// Every route repeats its service's address lists, so this many bytes of them count as another instance.
+const LIST_BYTES_PER_COPY: usize = 128;
 
 /// The flags of the proxy that a report describes. The ports of the proxy's machine are not considered.
 #[derive(Debug)]
@@ -34,6 +41,39 @@ impl<'a> AssumedFlags<'a> {
             return Err(format!("Invalid ?domain: a request may name at most {DOMAINS_MAX} domains"));
         }
         Ok(Self { domains, only_tag })
+    }
+
+    /// The names of the domains.
+    pub fn domains(&self) -> impl Iterator<Item = &str> {
+        self.domains.iter().map(Domain::as_str)
+    }
+
+    /// Checks that the domains do not multiply the catalog beyond the limit. One domain is always allowed.
+    ///
+    /// # Errors
+    /// If the report would be too large.
+    pub fn check_cost(&self, catalog: &Catalog) -> Result<(), LimitError> {
+        if self.domains.len() < 2 {
+            return Ok(());
+        }
+        let mut found = 0;
+        for instance in catalog
+            .services()
+            .filter(|row| &*row.name != CONSUL_SERVICE)
+            .flat_map(|row| catalog.instances_of(row))
+        {
+            let own = &instance.service.tags;
+            if self.only_tag.is_empty() || own.iter().any(|tag| tag == self.only_tag) {
+                let lists: usize = own.iter().filter(|tag| tags::restricts(tag)).map(String::len).sum();
+                found += (1 + lists / LIST_BYTES_PER_COPY) * self.domains.len();
+            }
+        }
+        if found <= COPIES_MAX {
+            return Ok(());
+        }
+        let (what, fix) =
+            ("The number of instances times the number of domains", "request one domain at a time");
+        Err(LimitError::Request { what, found, limit: COPIES_MAX, fix })
     }
 }
 
@@ -70,7 +110,9 @@ impl<'a> Report<'a> {
     pub fn new(services: &'a Services, AssumedFlags { domains, only_tag }: &'a AssumedFlags<'a>) -> Self {
         let scope =
             Scope { domains, only_tag: Some(*only_tag).filter(|tag| !tag.is_empty()), own_ports: &[] };
-        let Table { open, closed, problems } = Table::new(services, &scope);
+        let mut table = Table::new(services, &scope);
+        table.problems.extend(hiding::problems(&table));
+        let Table { open, closed, problems, .. } = table;
         let mut routes = Vec::new();
         for (targets, closed) in [(open, false), (closed, true)] {
             routes.extend(targets.into_iter().map(|(route, target)| RouteRow {

@@ -49,6 +49,17 @@ pub(super) struct Table<'a> {
     /// The routes that only closed services have. Without them, requests would reach a less specific route.
     pub(super) closed: BTreeMap<Route, Target<'a>>,
     pub(super) problems: BTreeSet<Problem<'a>>,
+    pub(super) claims: Vec<Claim<'a>>,
+}
+
+/// A route that a service asks for, whether or not it gets the route.
+pub(super) struct Claim<'a> {
+    pub(super) route: Route,
+    pub(super) service: &'a str,
+    /// Empty if the route is derived from the service's name.
+    pub(super) tag: &'a str,
+    /// Whether the tag redirects or rejects requests, which affects all services of the route.
+    pub(super) diverts: bool,
 }
 
 /// The served instances of a service.
@@ -161,7 +172,14 @@ impl<'a> Table<'a> {
                 let reason = format!("a URL of the service {:?} is not served: {reason}", service.name);
                 self.report(ProblemKind::NotServed, service, "", reason);
             }
+            self.claims.push(Claim { route, service: service.name, tag: "", diverts: false });
         }
+        self.claims.extend(wishes.into_iter().map(|(tag, wish, _)| Claim {
+            diverts: wish.rewrite.redirect.is_some() || !wish.lists.is_empty(),
+            route: wish.route,
+            service: service.name,
+            tag,
+        }));
     }
 
     /// Adds instances to a route. They have no rules if their service is closed.

@@ -8,7 +8,12 @@ import { filters } from './search.js';
 import { count, hidden, link, name, place, plain, refusal, sentence, share, state, tags } from './words.js';
 
 const PROBLEMS_SHOWN = 3;
-const PROBLEMS = { closed: ['critical', 'closed'], 'ignored-tag': ['warning', 'tag ignored'], 'not-served': ['warning', 'not served'] };
+const PROBLEMS = {
+  closed: ['critical', 'closed'],
+  'hides-service': ['warning', 'hides a service'],
+  'ignored-tag': ['warning', 'tag ignored'],
+  'not-served': ['warning', 'not served'],
+};
 const COLUMNS = [
   ['Route'], ['State', 'status wide'], ['Protocol', 'tiny wide'], ['Services'], ['Instances in use', 'share wide'], ['Options', 'wide'],
 ];
