@@ -97,9 +97,11 @@ impl State {
     /// # Errors
     /// When the machine's settings cannot be changed.
     pub fn read(answer: &str) -> Result<Self, Refusal> {
+        // A marker begins a line, unlike the same characters in a comment such as `# === DNS ===`.
+        let answer = format!("\n{answer}");
         let part = |name: &str| {
-            let after = answer.split_once(&format!("=== {name}\n")).map_or("", |(_, after)| after);
-            after.split("=== ").next().unwrap_or_default()
+            let after = answer.split_once(&format!("\n=== {name}\n")).map_or("", |(_, after)| after);
+            if after.starts_with("=== ") { "" } else { after.split("\n=== ").next().unwrap_or_default() }
         };
         // Drop comments, because they may mention flags.
         let lines = part("unit").lines().filter(|line| !line.trim_start().starts_with(['#', ';']));

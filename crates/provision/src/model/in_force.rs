@@ -163,7 +163,9 @@ fn read<T: std::str::FromStr + Default>(unit: &str, flag: &str) -> Result<T, Str
 
 /// The value of an agent's flag in a unit, in any valid form: with one dash or two, and with `=` or a space before the value.
 pub fn flag_in_unit(unit: &str, flag: &str) -> Option<String> {
-    let joined = unit.replace("\\\n", " ");
+    // Comments in an edited unit may contain earlier flags.
+    let lines: Vec<&str> = unit.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])).collect();
+    let joined = lines.join("\n").replace("\\\n", " ");
     let mut words = joined.lines().flat_map(command_words);
     loop {
         let word = words.next()?;

@@ -38,7 +38,7 @@ data=/var/lib/private/corediscover
 echo 'file /proc/net/fib_trie'; cat /proc/net/fib_trie
 echo 'file /proc/net/route'; cat /proc/net/route
 echo 'file boot'; cat /proc/sys/kernel/random/boot_id
-echo 'file unit'; cat /etc/systemd/system/corediscover-agent.service 2>/dev/null
+echo 'file unit'; cat /etc/systemd/system/corediscover-agent.service 2>/dev/null; echo
 if grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf; then
   echo 'file settings'; cat /etc/corediscover/corediscover.yaml 2>/dev/null; echo
 fi
@@ -48,8 +48,8 @@ echo; echo 'file peers'; cat "$data/peers.json" 2>/dev/null
 echo; echo 'file members'; /opt/bin/corediscover members --json 2>/dev/null
 echo; echo 'file security'; /opt/bin/corediscover operator security --json 2>/dev/null
 echo; echo 'file version'; /opt/bin/corediscover version 2>/dev/null
-echo 'file systemd'; systemctl --version 2>/dev/null
-echo 'file parts'
+echo; echo 'file systemd'; systemctl --version 2>/dev/null
+echo; echo 'file parts'
 engine=
 command -v podman >/dev/null && echo has-podman && engine=podman
 if [ -S /var/run/docker.sock ]; then
@@ -185,7 +185,8 @@ impl Facts {
         let mut files: BTreeMap<&str, String> = BTreeMap::new();
         let mut at = "";
         for line in answer.lines() {
-            if let Some(name) = line.strip_prefix("file ") {
+            // A line of an edited file may begin with the same word as the script's markers.
+            if let Some(name) = line.strip_prefix("file ").filter(|_| SCRIPT.contains(&format!("'{line}'"))) {
                 at = name;
             } else {
                 let file = files.entry(at).or_default();
