@@ -7,10 +7,12 @@
 mod access;
 pub mod cluster_key;
 mod config;
+mod customisation;
 pub mod doctor;
 mod down;
 mod host_key;
 mod identity;
+mod input;
 mod login;
 mod look;
 pub mod model;
@@ -40,6 +42,7 @@ use corediscover_provision::model::units::AGENT;
 
 pub use self::config::Config;
 pub use self::identity::Keys;
+pub use self::input::has_unread_input;
 pub use self::modes::restore_at_signals;
 pub use self::parallel::on_all;
 pub use self::remote::{Answer, Lost, Stream};

@@ -1,7 +1,7 @@
 //! Runs programs on a machine, and copies files to it.
 
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::os::fd::OwnedFd;
+use std::io::{ErrorKind, Read as _};
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::str::FromStr as _;
 use std::time::{Duration, Instant};
 
@@ -13,12 +13,13 @@ use ring::digest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use ssh2::{BlockDirections, Channel, ErrorCode, Session};
 
+use super::input::Input;
 use super::{Connection, Machine};
 
 /// Maximum size of a command's output. Units and journals are much smaller.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Bytes transferred at once; an SSH packet holds 32 KiB.
-const CHUNK_BYTES: usize = 32 << 10;
+pub(super) const CHUNK_BYTES: usize = 32 << 10;
 /// Maximum time to wait on the socket before its state is checked again.
 const POLL_WAIT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 /// A shell reports a process killed by a signal as this exit code plus the signal's number.
@@ -138,7 +139,7 @@ impl Connection {
     ) -> anyhow::Result<Answer> {
         let mut answer = Answer { stdout: Vec::new(), stderr: Vec::new(), code: 0 };
         let mut channel = self.start(&command_line(words))?;
-        answer.code = self.pump(&mut channel, input, limit, &mut |from, bytes| {
+        answer.code = self.pump(&mut channel, Input::of(input), limit, &mut |from, bytes| {
             let kept = if from == Stream::Stdout { &mut answer.stdout } else { &mut answer.stderr };
             if kept.len() + bytes.len() > ANSWER_BYTES_MAX {
                 bail!("the command's output exceeds {ANSWER_BYTES_MAX} bytes");
@@ -159,7 +160,21 @@ impl Connection {
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let mut channel = self.start(command)?;
-        self.pump(&mut channel, &[], None, sink)
+        self.pump(&mut channel, Input::of(&[]), None, sink)
+    }
+
+    /// Like [`Connection::follow`], and streams `input` to the command's standard input.
+    ///
+    /// # Errors
+    /// If the connection is lost, `input` cannot be read, or `sink` fails.
+    pub fn follow_with_input(
+        &self,
+        command: &str,
+        input: BorrowedFd<'_>,
+        sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<i32> {
+        let mut channel = self.start(command)?;
+        self.pump(&mut channel, Input::streamed(input), None, sink)
     }
 
     /// Opens a channel for a program or a shell.
@@ -193,14 +208,13 @@ impl Connection {
     pub(super) fn pump(
         &self,
         channel: &mut Channel,
-        mut input: &[u8],
+        mut input: Input<'_>,
         limit: Option<Duration>,
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let begun = Instant::now();
         let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
-        let mut input_open = true;
         loop {
             let mut moved = false;
             for from in [Stream::Stdout, Stream::Stderr] {
@@ -212,17 +226,7 @@ impl Connection {
                     sink(from, &buffer[..count])?;
                 }
             }
-            if let Some((first, _)) = input.split_at_checked(input.len().min(CHUNK_BYTES))
-                && !first.is_empty()
-            {
-                if let Some(count) = ready(channel.write(first))? {
-                    moved |= count > 0;
-                    input = &input[count..];
-                }
-            } else if input_open {
-                input_open = ready(channel.send_eof().map_err(Into::into))?.is_none();
-                moved |= !input_open;
-            }
+            moved |= input.send(channel)?;
             if channel.eof() && !moved && !still_runs(channel) {
                 break;
             }
@@ -233,7 +237,7 @@ impl Connection {
                 ));
             }
             if !moved {
-                wait(&self.session, &self.transport.socket)?;
+                wait(&self.session, &self.transport.socket, input.awaited())?;
             }
         }
         drop(unblocked);
@@ -297,9 +301,10 @@ pub(super) fn ready<T>(result: std::io::Result<T>) -> anyhow::Result<Option<T>> 
     }
 }
 
-fn wait(session: &Session, socket: &OwnedFd) -> anyhow::Result<()> {
-    let flags = directions(session);
-    match poll(&mut [PollFd::new(socket, flags)], Some(&POLL_WAIT)) {
+fn wait(session: &Session, socket: &OwnedFd, input: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
+    let mut awaited = vec![PollFd::new(socket, directions(session))];
+    awaited.extend(input.map(|input| PollFd::from_borrowed_fd(input, PollFlags::IN)));
+    match poll(&mut awaited, Some(&POLL_WAIT)) {
         Ok(_) | Err(rustix::io::Errno::INTR) => Ok(()),
         Err(error) => Err(error).context("cannot wait for the machine"),
     }

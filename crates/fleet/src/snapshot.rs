@@ -4,6 +4,7 @@ use anyhow::ensure;
 use corediscover_model::shell::command_line;
 
 use super::Machine;
+use super::input::Input;
 use super::look::with_variable;
 use super::remote::Stream;
 
@@ -38,7 +39,7 @@ impl Machine {
         // `Connection::run` has a limit on output that a large snapshot would exceed.
         let mut channel = self.connection.start(&command_line(&self.words_as_root(&words)))?;
         let (mut snapshot, mut errors) = (Vec::new(), Vec::new());
-        let code = self.connection.pump(&mut channel, &input, None, &mut |stream, bytes| {
+        let code = self.connection.pump(&mut channel, Input::of(&input), None, &mut |stream, bytes| {
             let kept = if stream == Stream::Stdout { &mut snapshot } else { &mut errors };
             kept.extend_from_slice(bytes);
             Ok(())

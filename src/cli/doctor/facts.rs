@@ -5,7 +5,7 @@ use super::gaps::{gap, is_root};
 use super::machine::{self, Disk};
 use super::settings::Settings;
 use super::store::{self, Store};
-use super::{names, tokens};
+use super::{names, proxy, tokens};
 use crate::host::modes::Modes;
 use crate::host::program;
 use crate::host::tls::TlsFiles;
@@ -58,7 +58,7 @@ pub(super) struct Facts {
 impl Facts {
     /// Collects the facts, concurrently where possible.
     pub(super) async fn collect(settings: &Settings) -> Self {
-        let (agent, store, listeners, resolver, docker, units, disk) = tokio::join!(
+        let (agent, store, listeners, resolver, docker, units, disk, public) = tokio::join!(
             cluster::ask(settings.client()),
             store::ask(settings),
             machine::listeners(),
@@ -66,6 +66,7 @@ impl Facts {
             machine::docker(settings),
             machine::units(settings),
             machine::disk(settings),
+            proxy::note(settings),
         );
         let agent_error = agent.as_ref().err().map(cluster::unavailable);
         let agent = agent.map_err(|gap| gap.reason.gap(cluster::unavailable(&gap).in_short()));
@@ -89,7 +90,10 @@ impl Facts {
                 gossip: agent.as_ref().ok().map(|agent| agent.gossip.clone()),
                 open_etcd: store.open_with_key(),
                 user_data: machine::may_expose_user_data(&docker),
-            }),
+            })
+            .into_iter()
+            .chain(public)
+            .collect(),
             members: known().and_then(Agent::all_members).into(),
             protection: known().and_then(|agent| agent.protection.clone()).into(),
             scheduler: agent.as_ref().ok().and_then(|agent| agent.scheduler.clone()),

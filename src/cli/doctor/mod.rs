@@ -10,6 +10,7 @@ mod gaps;
 mod machine;
 mod missing;
 mod names;
+pub(super) mod proxy;
 mod settings;
 mod store;
 mod token_files;

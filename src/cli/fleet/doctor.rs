@@ -32,6 +32,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     let clocks: Vec<_> = examined.iter().map(|(number, (_, clock))| (name(*number), *clock)).collect();
     let reports: Vec<_> = examined.into_iter().map(|(number, (report, _))| (name(number), report)).collect();
     let findings = [together(&reports, &clocks), duplicates(&fleet.known())].concat();
+    super::exposure::note_reports(&reports, output);
     let coverage = Coverage::of(&reports, &clocks, &fleet.failed);
     let summary = if findings.is_empty() && coverage.is_complete() {
         let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();

@@ -4,6 +4,7 @@ mod apply;
 mod binaries;
 mod doctor;
 mod down;
+mod exposure;
 mod federation;
 mod formed;
 mod last_copy;
@@ -17,6 +18,7 @@ mod ssh;
 mod ui_token;
 mod units;
 mod up;
+mod up_units;
 mod whole;
 
 use clap::Subcommand;
@@ -94,7 +96,7 @@ enum Command {
     /// Exits with the command's status, or 128 plus the signal number if a signal killed it. Exits with 255
     /// if the status is unknown because the machine was unreachable or the connection closed first. `reboot`
     /// usually closes its own connection, so it gives 255, or 0 if it returns before that. Standard input is
-    /// not forwarded to a command.
+    /// forwarded to a command only with --stdin.
     Ssh(ssh::Args),
 }
 

@@ -1,9 +1,11 @@
 //! `fleet ssh`: runs a command or a shell on one machine.
 
+use std::os::fd::AsFd as _;
+
 use super::machines::{MachineArgs, SelectedMachines};
 use super::{Fleet, report_failure};
 use crate::cli::{EXIT_FAILED, Output, Usage};
-use crate::fleet::{Lost, Machine, Stream};
+use crate::fleet::{Lost, Machine, Stream, has_unread_input};
 use crate::hint::fault;
 use crate::model::fleet::schedule::{holders, whole_name};
 use crate::model::fleet::shell::command_line;
@@ -14,6 +16,9 @@ pub(super) struct Args {
     /// Use the machine that runs this unit, instead of MACHINE.
     #[arg(long, value_name = "UNIT")]
     unit: Option<String>,
+    /// Forward standard input to the command, which otherwise reads an empty input.
+    #[arg(long)]
+    stdin: bool,
     /// Name or address of a machine, or a prefix of its ID.
     #[arg(value_name = "MACHINE")]
     machine: Option<String>,
@@ -68,7 +73,7 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
     if words.first().is_some_and(|word| word == "--") {
         words.remove(0);
     }
-    match run_there(machine, &words, output) {
+    match run_there(machine, &words, args.stdin, output) {
         Ok(code) => Ok(u8::try_from(code).unwrap_or(EXIT_FAILED)),
         Err(error) if error.is::<Lost>() => {
             report_failure(&machine.target.name, &error, output);
@@ -79,7 +84,12 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
 }
 
 /// Runs the command, or a shell if there is none; returns its exit code.
-fn run_there(machine: &Machine, words: &[String], output: &mut Output) -> anyhow::Result<i32> {
+fn run_there(
+    machine: &Machine,
+    words: &[String],
+    forwards_input: bool,
+    output: &mut Output,
+) -> anyhow::Result<i32> {
     if words.is_empty() {
         let terminal = std::env::var("TERM").ok();
         return machine.connection.shell(terminal.as_deref(), &mut |bytes| output.bytes(bytes));
@@ -88,9 +98,15 @@ fn run_there(machine: &Machine, words: &[String], output: &mut Output) -> anyhow
         [line] => line.clone(),
         words => command_line(words),
     };
+    if !forwards_input && has_unread_input() {
+        output.note(
+            "warning: standard input is not forwarded, so the command reads an empty input; use `fleet ssh --stdin` to \
+             forward it",
+        );
+    }
     // Buffer for an incomplete line of standard error.
     let mut begun: Vec<u8> = Vec::new();
-    let code = machine.connection.follow(&command, &mut |from, bytes| {
+    let mut sink = |from: Stream, bytes: &[u8]| {
         if from == Stream::Stdout {
             return output.bytes(bytes);
         }
@@ -100,7 +116,12 @@ fn run_there(machine: &Machine, words: &[String], output: &mut Output) -> anyhow
             begun.drain(..=end);
         }
         Ok(())
-    });
+    };
+    let code = if forwards_input {
+        machine.connection.follow_with_input(&command, std::io::stdin().as_fd(), &mut sink)
+    } else {
+        machine.connection.follow(&command, &mut sink)
+    };
     if !begun.is_empty() {
         output.verbatim_note(&String::from_utf8_lossy(&begun));
     }

@@ -144,6 +144,7 @@ pub(super) fn load(machines: &MachineArgs, args: &StartArgs, output: &mut Output
 pub(super) fn start(machines: &MachineArgs, args: &StartArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (asked, options) = read_startable(args, Phase::Launched)?;
     let mut backend = Backend::open(machines, output)?;
+    super::exposure::note_units(&mut backend, &asked, output)?;
     let fleet = match backend.mode() {
         Mode::Scheduler(cluster) => return deploy::run(&cluster, machines, asked, &options, output),
         Mode::Ssh(fleet) => fleet,

@@ -5,38 +5,30 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Fleet;
 use super::binaries::{Binaries, Binary};
 use super::federation::Federation;
 use super::formed::{tell_members, until_formed, until_units_have_tokens, until_units_run};
 use super::machines::{MachineArgs, SelectedMachines, time};
 use super::protection::{Protection, cluster_key, with_given_key};
 use super::scheduled::setup;
+use super::up_units::{inherit, units};
+use super::{Fleet, exposure};
 use crate::cli::wan_args::WanArgs;
 use crate::cli::{EXIT_FAILED, Output, spec_key};
 use crate::fleet::Machine;
-use crate::fleet::cluster_key::KEY_FILE;
-use crate::fleet::up::{InstallReport, Units};
+use crate::fleet::up::InstallReport;
 use crate::hint::{advise, fault};
 use crate::host::program::own_path;
 use crate::model::acl::SecurityMode;
 use crate::model::fleet::formation::{
-    Expected, Facts, HEAD, NEXT_KEY_FILE, Part, Plan, Refusal, RequestedSettings, Role, Settings, is_newer,
-    keeps_program, plan, smaller_first, token_warning,
+    Expected, Facts, NEXT_KEY_FILE, Part, Plan, Refusal, RequestedSettings, is_newer, keeps_program, plan,
+    smaller_first, token_warning,
 };
 use crate::model::key_ring::KeyRing;
 use crate::model::names::Datacenter;
-use crate::model::provision::Spec;
-use crate::model::provision::binary::BINARY_PATH;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::etcd::Etcd;
-use crate::model::provision::in_force::{FILE, InForce};
-use crate::model::provision::spec::{AddressSource, DnsPort, Domain, Servers};
-use crate::model::provision::system::Systemd;
-use crate::model::provision::tokens;
-use crate::model::provision::units::{
-    AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at,
-};
+use crate::model::provision::in_force::FILE;
+use crate::model::provision::proxy::PROXY;
+use crate::model::provision::spec::{DnsPort, Domain, Servers};
 use crate::model::version::VERSION;
 use anyhow::ensure;
 
@@ -70,6 +62,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "PORT")]
     dns_port: Option<DnsPort>,
     /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
+    /// This makes every service public unless it has the tag `no-proxy`. Machines that are added later get the
+    /// proxy without this flag.
     #[arg(long)]
     proxy: bool,
     /// Encrypt a new cluster's traffic with a generated key, which is copied over SSH (the default).
@@ -97,6 +91,17 @@ pub(super) struct Args {
     wait: String,
 }
 
+impl Args {
+    fn requested_settings(&self) -> RequestedSettings {
+        RequestedSettings {
+            servers: self.servers,
+            datacenter: self.datacenter.clone(),
+            domain: self.domain.clone(),
+            dns_port: self.dns_port,
+        }
+    }
+}
+
 pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let wait = time("--wait", &args.wait, "invalid value of --wait")?;
     let given_key = args.key_file.as_deref().map(spec_key::read_given).transpose()?;
@@ -107,13 +112,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     let (facts, rings) = look(&mut fleet, &all, output)?;
     let has_scheduler = args.scheduler || (fleet.has_scheduler() && !machines.no_scheduler);
     let signers = has_scheduler.then(|| setup::first_signers(&fleet, &machines)).transpose()?;
-    let asked = RequestedSettings {
-        servers: args.servers,
-        datacenter: args.datacenter,
-        domain: args.domain,
-        dns_port: args.dns_port,
-    };
-    let plan = match plan(&facts, &asked) {
+    let plan = match plan(&facts, &args.requested_settings()) {
         Ok(plan) => plan,
         Err(refusal) => {
             bring_next_key(&mut fleet, &refusal, &facts, &rings, output)?;
@@ -121,7 +120,9 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
             return Err(refused(refusal, &machines, &targets));
         }
     };
-    note_omissions(&plan, &facts, args.proxy, output);
+    let inherited = inherit(&mut fleet, &plan, &facts, args.proxy, output)?;
+    let wants_proxy = |number: usize| args.proxy || (inherited.proxy && plan.parts[number].becomes.is_some());
+    note_omissions(&plan, &facts, wants_proxy, output);
     let keeps_own = |(number, machine): (usize, &Machine)| {
         let is_named = binaries.of(machine).is_some_and(|binary| binary.named.is_some());
         keeps_program(&plan, number, &facts[number], is_named, VERSION)
@@ -155,7 +156,14 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
         .iter()
         .enumerate()
         .map(|(number, facts)| {
-            units(&plan, number, facts, reads_file(number), (args.proxy, &protection), output)
+            units(
+                &plan,
+                number,
+                facts,
+                reads_file(number),
+                (wants_proxy(number), &inherited.client, &protection),
+                output,
+            )
         })
         .collect::<anyhow::Result<Vec<_>>>()?;
     let done = fleet.on(
@@ -189,6 +197,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     }
     tell_members(&fleet, &machines.command_for(&args.hosts, &["status"]), output)?;
     federation.report(&fleet, output);
+    exposure::note_proxies(&fleet, |at| wants_proxy(at) || facts[at].enabled.contains(&PROXY), output);
     if let Some(line) = protection.summary(&facts) {
         output.note(&line);
     }
@@ -202,13 +211,15 @@ fn unsupported_settings_file(name: &str) -> anyhow::Error {
     )
 }
 
-fn note_omissions(plan: &Plan, facts: &[Facts], proxy: bool, output: &mut Output) {
+fn note_omissions(plan: &Plan, facts: &[Facts], wants_proxy: impl Fn(usize) -> bool, output: &mut Output) {
     for note in plan.settings.notes.iter().cloned().chain(facts.iter().flat_map(Facts::left_out)) {
         output.note(&note);
     }
-    for facts in facts.iter().filter(|facts| proxy && !facts.can_proxy()) {
+    for (_, facts) in
+        facts.iter().enumerate().filter(|(number, facts)| wants_proxy(*number) && !facts.can_proxy())
+    {
         output.note(&format!(
-            "{}: skipping the proxy because neither HAProxy nor Docker is installed; install haproxy and run this again",
+            "{}: skipping the proxy because neither HAProxy nor Docker is installed; install haproxy and run this again with --proxy",
             facts.name
         ));
     }
@@ -416,76 +427,4 @@ fn upgrade_first(
         "{lone}: its binary is too old for the command below; upgrade it first{}",
         line.unwrap_or_default()
     ));
-}
-
-/// Returns the units to install on a machine. An existing member keeps its units, and gains those for newly
-/// installed software such as Docker and for newly requested features.
-fn units(
-    plan: &Plan,
-    number: usize,
-    facts: &Facts,
-    reads_file: bool,
-    (proxy, protection): (bool, &Protection),
-    output: &mut Output,
-) -> anyhow::Result<Units> {
-    let part = &plan.parts[number];
-    let spec = Spec {
-        fleet: false,
-        proxy: proxy && facts.can_proxy(),
-        binary: format!("path={BINARY_PATH}").parse()?,
-        systemd: Systemd::found(facts.systemd),
-        ..Spec::default()
-    };
-    let (key, secure) = (protection.key.as_ref(), protection.mode == SecurityMode::On);
-    let tokens_unit = (protection.mode != SecurityMode::Off)
-        .then(|| tokens::unit_file(&spec, Manager::Systemd))
-        .transpose()?;
-    let has_use = |unit: &UnitFile| {
-        let can_start = unit.name != REGISTRATOR || facts.group_fix.is_none();
-        can_start && has_use(unit.name, facts.docker, facts.resolved)
-    };
-    let Some(role) = part.becomes else {
-        let shared = facts.in_force();
-        let settings = shared.clone().unwrap_or_default();
-        // Values from the settings file can be left out of the units, unless they change what the units do.
-        let file = Draft { secure: None, ..facts.settings.clone() };
-        let is_in_file = file != Draft::default() && settings.needs_resolver_for_containers();
-        let InForce { domain, dns_port, client, .. } = if is_in_file { InForce::default() } else { settings };
-        let files = unit_files(&Spec { domain, dns_port, client, ..spec }, Manager::Systemd)?;
-        let is_lacking =
-            |unit: &UnitFile| unit.name != AGENT && has_use(unit) && !facts.units.contains(&unit.name);
-        let lacking: Vec<UnitFile> = files.into_iter().chain(tokens_unit).filter(is_lacking).collect();
-        return Ok(Units::Lacking(match shared {
-            Err(strange) if !lacking.is_empty() => {
-                let names: Vec<&str> = lacking.iter().map(|unit| unit.name).collect();
-                output.note(&format!(
-                    "{}: `fleet up` cannot parse `{strange}` in {AGENT}, so it did not install {}. Write these units \
-                     with `corediscover units --only UNIT`",
-                    facts.name,
-                    names.join(", ")
-                ));
-                Vec::new()
-            }
-            _ => lacking,
-        }));
-    };
-    let Settings { datacenter, domain, dns_port, .. } = plan.settings.clone();
-    let settings = InForce { domain, dns_port, secure, ..InForce::default() };
-    let InForce { domain, dns_port, .. } = if reads_file { InForce::default() } else { settings.clone() };
-    let spec = Spec {
-        servers: plan.servers,
-        etcd: Etcd::Absent { join: plan.join.iter().map(|address| (*address).into()).collect() },
-        datacenter,
-        domain,
-        address: AddressSource::Auto,
-        encrypt_file: key.map(|_| KEY_FILE.parse()).transpose()?,
-        dns_port,
-        secure,
-        ..spec
-    };
-    let place = Place { head: HEAD, advertise: part.address, is_server: role == Role::Server };
-    let mut units: Vec<UnitFile> = unit_files_at(&spec, place)?.into_iter().filter(has_use).collect();
-    // A secure spec includes this unit. During an audit, the machine needs the unit but not `-secure`.
-    units.extend(tokens_unit.filter(|_| !secure));
-    Ok(Units::All { units, settings: reads_file.then_some(settings), key: key.cloned() })
 }

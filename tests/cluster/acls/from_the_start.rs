@@ -60,9 +60,11 @@ fn secured_cluster_grows_heals_and_serves_without_a_copied_token() {
     four.run(&["sh", "-ec", STATE_ON_VOLUME]);
     let operator = Operator::new();
     operator.run_ok(&all[..3], &["up", "--secure", "--proxy"]);
-    operator.run_ok(&all, &["up", "--proxy"]);
+    operator.run_ok(&all, &["up"]);
     assert_eq!(four.run(&["stat", "-c%U", "/var/lib/corediscover/tokens"]), "nobody");
     serve_container(four, &all);
+    let report = four.run(&["sh", "-c", "corediscover doctor || true"]);
+    assert!(report.contains("the proxy is public") && report.contains("no-proxy"), "{report}");
     start_optional_units(four);
     assert_template_follows(four, "first");
     all.into_iter().for_each(assert_closed);

@@ -14,6 +14,7 @@ pub mod offers;
 pub mod overview;
 pub mod patterns;
 pub mod placement;
+pub mod proxy_exposure;
 pub mod purge;
 pub mod route;
 pub mod schedule;

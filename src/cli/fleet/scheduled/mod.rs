@@ -133,7 +133,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The signed files of those units that exist.
-    fn files(&self, names: &[String]) -> anyhow::Result<BTreeMap<String, SignedUnit>> {
+    pub(super) fn files(&self, names: &[String]) -> anyhow::Result<BTreeMap<String, SignedUnit>> {
         let mut files = BTreeMap::new();
         for names in names.chunks(NAMES_MAX) {
             let units: Vec<SignedUnit> = self.send(&Request::Units(names.to_vec()))?;

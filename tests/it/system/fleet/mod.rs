@@ -4,6 +4,8 @@ mod apply;
 mod binaries;
 mod down;
 mod ended;
+mod inheritance;
+mod input;
 mod known;
 mod login;
 mod machine;

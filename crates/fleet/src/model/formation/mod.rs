@@ -4,6 +4,7 @@
 //! has formed, new machines in the list join as clients, and existing members keep their role.
 
 mod facts;
+mod inheritance;
 mod program;
 mod refusal;
 mod security;
@@ -23,6 +24,7 @@ use corediscover_provision::model::spec::{SERVERS_DEFAULT, Servers};
 use corediscover_provision::model::units::AGENT;
 
 pub use self::facts::{Facts, HEAD, MemberView, SCRIPT, Seen};
+pub use self::inheritance::{Customisation, Inheritance};
 pub use self::program::{is_newer, keeps_program};
 pub use self::refusal::Refusal;
 pub use self::security::security_mode;

@@ -3,7 +3,11 @@
 use corediscover_model::names::ClusterId;
 use corediscover_provision::model::in_force::InForce;
 
-use super::{Facts, HEAD, Networks, Plan, RequestedSettings, Role, outsiders, plan, smaller_first};
+use super::{
+    Customisation, Facts, HEAD, Inheritance, Networks, Plan, RequestedSettings, Role, outsiders, plan,
+    smaller_first,
+};
+use crate::model::proxy_exposure::ProxyCommand;
 
 fn blank(number: u8) -> Facts {
     let address = Some([10, 0, 0, number].into());
@@ -449,4 +453,21 @@ fn missing_programs_are_reported_unless_their_unit_is_installed() {
     assert_eq!(groupless.systemd, Some(237));
     let there = vec!["corediscover-registrator.service", "corediscover-resolved.service"];
     assert!(Facts { units: there, ..blank(1) }.left_out().is_empty());
+}
+
+#[test]
+fn the_proxy_is_inherited_only_if_all_members_run_it_with_default_settings() {
+    let inherit = |flags: &str, second: Facts| {
+        let first = Facts { enabled: vec!["corediscover-proxy.service"], ..member(1, true, 7) };
+        let facts = [first, second, blank(3)];
+        let unit = format!("[Service]\nExecStart=/bin/corediscover proxy --run-dir /run/p {flags}");
+        let custom = vec![Customisation { proxy: ProxyCommand::of(&[&unit]), ..Customisation::default() }; 3];
+        let plan = plan(&facts, &RequestedSettings::default()).unwrap();
+        let inherited = Inheritance::of(&plan, &facts, &custom, false);
+        assert_eq!(inherited.proxy, inherited.notes.is_empty(), "{inherited:?}");
+        inherited.notes.concat()
+    };
+    assert_eq!(inherit("", member(2, false, 7)), "", "a member without HAProxy and Docker cannot have one");
+    assert!(inherit("", Facts { docker: true, ..member(2, false, 7) }).contains("host-2 has none"));
+    assert!(inherit("--only-tag public", blank(2)).contains("could publish private services"));
 }

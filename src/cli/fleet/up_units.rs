@@ -1,0 +1,122 @@
+//! Chooses the units and settings that `fleet up` installs on each machine.
+
+use std::net::IpAddr;
+
+use anyhow::ensure;
+
+use super::Fleet;
+use super::protection::Protection;
+use crate::cli::Output;
+use crate::fleet::cluster_key::KEY_FILE;
+use crate::fleet::up::Units;
+use crate::model::acl::SecurityMode;
+use crate::model::fleet::formation::{Facts, HEAD, Inheritance, Plan, Role, Settings};
+use crate::model::provision::Spec;
+use crate::model::provision::binary::BINARY_PATH;
+use crate::model::provision::draft::Draft;
+use crate::model::provision::etcd::Etcd;
+use crate::model::provision::in_force::InForce;
+use crate::model::provision::spec::AddressSource;
+use crate::model::provision::system::Systemd;
+use crate::model::provision::tokens;
+use crate::model::provision::units::{
+    AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at,
+};
+
+/// Determines what new machines inherit from the members. `proxy` is the flag `--proxy`.
+pub(super) fn inherit(
+    fleet: &mut Fleet,
+    plan: &Plan,
+    facts: &[Facts],
+    proxy: bool,
+    output: &mut Output,
+) -> anyhow::Result<Inheritance> {
+    let members = plan.parts.iter().filter(|part| part.becomes.is_none()).count();
+    if members == 0 || members == facts.len() {
+        return Ok(Inheritance::default());
+    }
+    let all: Vec<usize> = (0..facts.len()).collect();
+    let read = fleet.on(&all, |_, machine| machine.customisation(), |_| None, output);
+    ensure!(read.len() == all.len(), "nothing was changed: the units of some machines could not be read");
+    let custom: Vec<_> = read.into_iter().map(|(_, custom)| custom).collect();
+    let inherited = Inheritance::of(plan, facts, &custom, proxy);
+    for note in &inherited.notes {
+        output.note(note);
+    }
+    Ok(inherited)
+}
+
+/// Returns the units to install on a machine. An existing member keeps its units, and gains those for newly
+/// installed software such as Docker and for newly requested features.
+pub(super) fn units(
+    plan: &Plan,
+    number: usize,
+    facts: &Facts,
+    reads_file: bool,
+    (proxy, client, protection): (bool, &[IpAddr], &Protection),
+    output: &mut Output,
+) -> anyhow::Result<Units> {
+    let part = &plan.parts[number];
+    let spec = Spec {
+        fleet: false,
+        proxy: proxy && facts.can_proxy(),
+        binary: format!("path={BINARY_PATH}").parse()?,
+        systemd: Systemd::found(facts.systemd),
+        ..Spec::default()
+    };
+    let (key, secure) = (protection.key.as_ref(), protection.mode == SecurityMode::On);
+    let tokens_unit = (protection.mode != SecurityMode::Off)
+        .then(|| tokens::unit_file(&spec, Manager::Systemd))
+        .transpose()?;
+    let has_use = |unit: &UnitFile| {
+        let can_start = unit.name != REGISTRATOR || facts.group_fix.is_none();
+        can_start && has_use(unit.name, facts.docker, facts.resolved)
+    };
+    let Some(role) = part.becomes else {
+        let shared = facts.in_force();
+        let settings = shared.clone().unwrap_or_default();
+        // Values from the settings file can be left out of the units, unless they change what the units do.
+        let file = Draft { secure: None, ..facts.settings.clone() };
+        let is_in_file = file != Draft::default() && settings.needs_resolver_for_containers();
+        let InForce { domain, dns_port, client, .. } = if is_in_file { InForce::default() } else { settings };
+        let files = unit_files(&Spec { domain, dns_port, client, ..spec }, Manager::Systemd)?;
+        let is_lacking =
+            |unit: &UnitFile| unit.name != AGENT && has_use(unit) && !facts.units.contains(&unit.name);
+        let lacking: Vec<UnitFile> = files.into_iter().chain(tokens_unit).filter(is_lacking).collect();
+        return Ok(Units::Lacking(match shared {
+            Err(strange) if !lacking.is_empty() => {
+                let names: Vec<&str> = lacking.iter().map(|unit| unit.name).collect();
+                output.note(&format!(
+                    "{}: `fleet up` cannot parse `{strange}` in {AGENT}, so it did not install {}. Write these units \
+                     with `corediscover units --only UNIT`",
+                    facts.name,
+                    names.join(", ")
+                ));
+                Vec::new()
+            }
+            _ => lacking,
+        }));
+    };
+    let Settings { datacenter, domain, dns_port, .. } = plan.settings.clone();
+    let settings = InForce { domain, dns_port, client: client.to_vec(), secure };
+    let is_in_file = reads_file && (client.is_empty() || settings.needs_resolver_for_containers());
+    let InForce { domain, dns_port, client, .. } =
+        if is_in_file { InForce::default() } else { settings.clone() };
+    let spec = Spec {
+        servers: plan.servers,
+        etcd: Etcd::Absent { join: plan.join.iter().map(|address| (*address).into()).collect() },
+        datacenter,
+        domain,
+        address: AddressSource::Auto,
+        encrypt_file: key.map(|_| KEY_FILE.parse()).transpose()?,
+        dns_port,
+        client,
+        secure,
+        ..spec
+    };
+    let place = Place { head: HEAD, advertise: part.address, is_server: role == Role::Server };
+    let mut units: Vec<UnitFile> = unit_files_at(&spec, place)?.into_iter().filter(has_use).collect();
+    // A secure spec includes this unit. During an audit, the machine needs the unit but not `-secure`.
+    units.extend(tokens_unit.filter(|_| !secure));
+    Ok(Units::All { units, settings: reads_file.then_some(settings), key: key.cloned() })
+}
