@@ -2,7 +2,8 @@
 
 use super::messages::Health;
 use super::overview::{Alarm, Overview};
-use super::rows::Presence;
+use super::pins::PinView;
+use super::rows::{Drain, Phase, Presence};
 use crate::shell::{command_line, quote};
 
 fn alarm(message: String, cause: &str, fix: String) -> Alarm {
@@ -66,11 +67,32 @@ fn of_machines(overview: &Overview, alarms: &mut Vec<Alarm>) {
 
 fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
     for (name, unit) in &overview.units {
-        if let Some(reasons) = unit.exclusions() {
+        let pin = overview.pins.get(name).filter(|_| unit.desired > Phase::Inactive);
+        if let Some(PinView { node, problem: Some(problem) }) =
+            pin.filter(|_| unit.current().next().is_none())
+        {
+            alarms.push(alarm(
+                format!("{name} waits for {node}, to which it is pinned"),
+                &format!(
+                    "{problem}. If the data is gone for good, `{}` starts the unit without it",
+                    fleet("unpin", name)
+                ),
+                format!(
+                    "corediscover fleet list-machines # bring {node} back with its disks, or unpin the unit"
+                ),
+            ));
+        } else if let Some(reasons) = unit.exclusions() {
             let symptom =
                 if unit.current().next().is_some() { "cannot leave its machine" } else { "is not running" };
-            let fix = "corediscover fleet list-machines # add or undrain a machine, or change [X-Fleet]";
-            alarms.push(alarm(format!("{name} {symptom}"), &reasons, fix.to_owned()));
+            let is_drained =
+                |node| overview.machines.get(node).is_some_and(|machine| machine.drain != Drain::Off);
+            let fix = match pin {
+                Some(pin) if is_drained(&pin.node) => fleet("undrain", &pin.node),
+                Some(_) => fleet("cat", name) + " # its rules must allow the machine to which it is pinned",
+                None => "corediscover fleet list-machines # add or undrain a machine, or change [X-Fleet]"
+                    .to_owned(),
+            };
+            alarms.push(alarm(format!("{name} {symptom}"), &reasons, fix));
         }
         if unit.current().any(|(_, copy)| copy.held) {
             let cause = "its rolling update is in progress or was interrupted";

@@ -1,51 +1,111 @@
 //! Indexes the units by machine, and applies the rules of `[X-Fleet]` to them.
 
+use std::cell::OnceCell;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::pins::NO_MARKER;
 use super::requirements::Requirements;
+use super::rivals::Rivals;
 use super::rows::{Drain, Phase, Presence, Role};
 use super::{Schedule, UNITS_PER_MACHINE_MAX};
 
 const DRAINED: &str = "it is drained";
 
-/// The copies on each machine, except the released ones.
+/// The copies on one machine, except the released ones.
+#[derive(Default)]
+struct Host {
+    /// By position in [`Board::units`].
+    copies: BTreeMap<usize, Role>,
+    /// The number of copies that are not global.
+    load: usize,
+}
+
 pub(super) struct Board<'a> {
     table: &'a Schedule,
-    hosts: BTreeMap<&'a str, BTreeMap<&'a str, (&'a Requirements, Role)>>,
+    /// The units that need a machine, sorted by name.
+    units: Vec<(&'a str, &'a Requirements)>,
+    hosts: BTreeMap<&'a str, Host>,
+    /// Computed on first use, because an overview needs it only for units that have no machine.
+    rivals: OnceCell<Rivals>,
+    /// The units that have a pin, or get one with their first machine.
+    pinned: BTreeSet<&'a str>,
+    /// For each unit that a pinned one follows, directly or through others: that follower and its node.
+    anchors: BTreeMap<&'a str, (&'a str, &'a str)>,
 }
 
 impl<'a> Board<'a> {
     pub(super) fn new(table: &'a Schedule) -> Self {
-        let hosts = table.machines.keys().map(|node| (node.as_str(), BTreeMap::new())).collect();
-        let mut board = Self { table, hosts };
+        let wanted = || table.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive);
+        let pinned = wanted().filter(|(name, unit)| table.pin_of(name).is_some() || table.needs_pin(unit));
+        let mut board = Self {
+            table,
+            units: wanted().map(|(name, unit)| (name.as_str(), &unit.parsed.rules)).collect(),
+            hosts: table.machines.keys().map(|node| (node.as_str(), Host::default())).collect(),
+            rivals: OnceCell::new(),
+            pinned: pinned.map(|(name, _)| name.as_str()).collect(),
+            anchors: BTreeMap::new(),
+        };
         for (name, placement) in &table.placements {
             for (node, slot) in &placement.slots {
                 board.set(name, node, slot.role);
             }
         }
+        for (name, unit) in wanted() {
+            let Some(pin) = table.pin_of(name) else { continue };
+            let mut peers = Vec::from_iter(&unit.parsed.rules.machine_of);
+            while let Some(peer) = peers.pop() {
+                if table.pin_of(peer).is_none()
+                    && let Entry::Vacant(entry) = board.anchors.entry(peer)
+                {
+                    entry.insert((name, &pin.node));
+                    peers.extend(
+                        table.units.get(peer).into_iter().flat_map(|unit| &unit.parsed.rules.machine_of),
+                    );
+                }
+            }
+        }
         board
     }
 
-    pub(super) fn set(&mut self, name: &'a str, node: &str, role: Role) {
-        let Some(units) = self.hosts.get_mut(node) else { return };
-        match self
-            .table
-            .units
-            .get(name)
-            .filter(|unit| unit.desired > Phase::Inactive && role != Role::Released)
-        {
-            Some(unit) => units.insert(name, (&unit.parsed.rules, role)),
-            None => units.remove(name),
-        };
+    fn number(&self, name: &str) -> Option<usize> {
+        self.units.binary_search_by_key(&name, |(name, _)| name).ok()
+    }
+
+    fn rivals(&self) -> &Rivals {
+        self.rivals.get_or_init(|| Rivals::new(&self.units))
+    }
+
+    pub(super) fn set(&mut self, name: &str, node: &str, role: Role) {
+        let (Some(number), Some(host)) = (self.number(name), self.hosts.get_mut(node)) else { return };
+        let weight = usize::from(!self.units[number].1.global);
+        if host.copies.remove(&number).is_some() {
+            host.load -= weight;
+        }
+        if role != Role::Released {
+            host.copies.insert(number, role);
+            host.load += weight;
+        }
     }
 
     pub(super) fn role(&self, name: &str, node: &str) -> Option<Role> {
-        Some(self.hosts.get(node)?.get(name)?.1)
+        self.hosts.get(node)?.copies.get(&self.number(name)?).copied()
     }
 
     /// The number of units on a machine that are not global.
     pub(super) fn load(&self, node: &str) -> usize {
-        self.hosts[node].values().filter(|(rules, _)| !rules.global).count()
+        self.hosts[node].load
+    }
+
+    pub(super) fn is_pinned(&self, name: &str) -> bool {
+        self.pinned.contains(name)
+    }
+
+    /// Whether either unit conflicts with the other.
+    pub(super) fn conflict(&self, one: &str, other: &str) -> bool {
+        self.number(one)
+            .zip(self.number(other))
+            .is_some_and(|(one, other)| self.rivals().conflict(one, other))
     }
 
     /// The rule other than `MachineOf=` that excludes the machine.
@@ -55,16 +115,16 @@ impl<'a> Board<'a> {
             let is_other = rules.machine_id.as_ref().is_some_and(|id| !report.machine_id.starts_with(id));
             return Some(format!("{reason} ({})", if is_other { "MachineID" } else { "MachineMetadata" }));
         }
-        self.hosts[node].iter().filter(|(other, _)| **other != name).find_map(|(other, (theirs, _))| {
-            if rules.conflicts_with(other) || theirs.conflicts_with(name) {
-                return Some(format!("it has {other} (Conflicts)"));
-            }
-            theirs
-                .replaces
-                .iter()
-                .any(|replaced| replaced == name)
-                .then(|| format!("it has {other} (Replaces)"))
-        })
+        if let Some(reason) = self.table.pin_of(name).and_then(|pin| pin.objection(node, report)) {
+            return Some(reason);
+        }
+        let (number, rivals) = (self.number(name)?, self.rivals());
+        let is_rival = |other: &usize| {
+            *other != number && (rivals.conflict(number, *other) || rivals.replaces(*other, number))
+        };
+        let other = self.hosts[node].copies.keys().copied().find(is_rival)?;
+        let rule = if rivals.conflict(number, other) { "Conflicts" } else { "Replaces" };
+        Some(format!("it has {} ({rule})", self.units[other].0))
     }
 
     /// The reason why a copy on this machine must stop.
@@ -72,13 +132,13 @@ impl<'a> Board<'a> {
         if self.table.machines[node].drain == Drain::Force {
             return Some(DRAINED.to_owned());
         }
+        if let Some(peer) = rules.machine_of.iter().find(|peer| self.role(peer, node).is_none()) {
+            return Some(format!("it does not have {peer} (MachineOf)"));
+        }
         if let Some(peer) = self.replaced_peer(rules) {
             return Some(format!("the unit would replace {peer}, which it follows (Replaces)"));
         }
-        let missing = rules.machine_of.iter().find(|peer| self.role(peer, node).is_none());
-        missing
-            .map(|peer| format!("it does not have {peer} (MachineOf)"))
-            .or_else(|| self.exclusion(name, rules, node))
+        self.exclusion(name, rules, node)
     }
 
     /// A unit that this one both replaces and follows, directly or through others. They would move forever.
@@ -112,8 +172,16 @@ impl<'a> Board<'a> {
         if machine.presence != Presence::Online {
             return Some(format!("its state is {}", machine.presence.word()));
         }
-        if self.hosts[node].len() >= UNITS_PER_MACHINE_MAX {
+        if self.hosts[node].copies.len() >= UNITS_PER_MACHINE_MAX {
             return Some(format!("it has reached the limit of {UNITS_PER_MACHINE_MAX} units"));
+        }
+        if self.is_pinned(name) && machine.report.markers.system.is_none() {
+            return Some(NO_MARKER.to_owned());
+        }
+        if let Some((follower, home)) =
+            self.anchors.get(name).filter(|(_, home)| *home != node && !rules.global)
+        {
+            return Some(format!("{follower} follows the unit, and is pinned to {home} (MachineOf)"));
         }
         let problem = machine.report.problem.clone();
         problem.or_else(|| self.pressure(rules, node)).or_else(|| self.violation(name, rules, node))

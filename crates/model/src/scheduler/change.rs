@@ -18,6 +18,7 @@ const GRACE_SECONDS: RangeInclusive<u64> = 10..=86_400;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
+#[non_exhaustive]
 pub enum Change {
     Put(Box<Submission>),
     SetState {
@@ -41,6 +42,13 @@ pub enum Change {
     },
     Grace {
         seconds: u64,
+    },
+    /// Makes the table store the machines' markers. Agents that would ignore `Pinned=` reject this change.
+    EnablePins,
+    /// Removes a unit's pin, or pins the unit to the node `to`. No data moves.
+    Unpin {
+        name: String,
+        to: Option<String>,
     },
 }
 
@@ -72,6 +80,13 @@ pub enum ChangeError {
 }
 
 impl Change {
+    pub(crate) fn uses_pins(&self) -> bool {
+        match self {
+            Self::Put(submission) => submission.parsed.rules.pinned,
+            other => matches!(other, Self::EnablePins | Self::Unpin { .. }),
+        }
+    }
+
     /// Validates the change, and parses the unit in it.
     ///
     /// # Errors
@@ -138,7 +153,10 @@ impl Schedule {
                     *drain;
             }
             Change::Grace { seconds } => self.grace_seconds = Some(*seconds),
+            Change::EnablePins => {}
+            Change::Unpin { name, to } => self.unpin(name, to.as_deref())?,
         }
+        self.uses_pins |= change.uses_pins();
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Metadata;
+use super::pins::Markers;
 use super::rows::{Phase, SignedUnit};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +37,8 @@ pub struct Report {
     pub epoch: u64,
     /// Every unit that is installed or assigned.
     pub units: BTreeMap<String, UnitState>,
+    #[serde(skip_serializing_if = "Markers::is_empty")]
+    pub markers: Markers,
 }
 
 /// The state of one copy of a unit.

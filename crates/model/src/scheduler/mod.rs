@@ -11,15 +11,18 @@ pub mod executor;
 pub mod liveness;
 pub mod messages;
 pub mod overview;
+pub mod pins;
 pub mod planner;
 mod renewal;
 pub mod requirements;
+mod rivals;
 pub mod rows;
 pub mod services;
 pub mod signer;
 #[cfg(test)]
 mod tests;
 pub mod validation;
+pub mod volumes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,10 +48,12 @@ pub const LEASE: Duration = Duration::from_secs(10);
 pub const WATCHDOG: Duration = Duration::from_secs(10);
 /// `TimeoutStopSec=` of exclusive units.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that an exclusive unit has for `ExecStop=` and SIGTERM together, before the executor kills it.
+pub const KILL_AFTER: Duration = STOP_TIMEOUT.saturating_mul(2);
 /// The time without a heartbeat after which a machine's exclusive units have stopped. At worst, the executor hangs
 /// when the lease ends, and both `ExecStop=` and SIGTERM time out. Five seconds are added for clock drift.
 pub const FENCE: Duration =
-    Duration::from_secs(LEASE.as_secs() + WATCHDOG.as_secs() + 2 * STOP_TIMEOUT.as_secs() + 5);
+    Duration::from_secs(LEASE.as_secs() + WATCHDOG.as_secs() + KILL_AFTER.as_secs() + 5);
 
 pub const UNIT_BYTES_MAX: usize = 32 << 10;
 pub const UNITS_MAX: usize = 4096;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::board::Board;
 use super::liveness::is_outage;
 use super::messages::{Health, UnitState};
+use super::pins::PinView;
 use super::rows::{Drain, Machine, Move, Phase, Presence, Role, SignedUnit, Unit};
 use super::{Metadata, Schedule};
 use crate::limits::short_line;
@@ -49,6 +50,12 @@ pub struct Overview {
     /// The destroyed units that machines are still stopping.
     pub stopping: BTreeSet<String>,
     pub alarms: Vec<Alarm>,
+    /// By unit name, including destroyed units.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pins: BTreeMap<String, PinView>,
+    /// The nodes that can receive pinned units. It is empty until the cluster uses pins.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinnable: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,14 +141,25 @@ impl Schedule {
         let board = Board::new(self);
         let mut units: BTreeMap<String, UnitView> =
             self.units.iter().map(|(name, unit)| (name.clone(), self.unit_view(name, unit))).collect();
+        let pins: BTreeMap<String, PinView> =
+            self.pins.keys().filter_map(|name| Some((name.clone(), self.pin_of(name)?.view(self)))).collect();
+        let pinnable = self.machines.iter().filter(|(_, machine)| machine.report.markers.system.is_some());
         let mut explained = 0;
         for (name, view) in
             units.iter_mut().filter(|(_, view)| view.desired > Phase::Inactive && !self.unplanned)
         {
             let rules = &self.units[name].parsed.rules;
             let is_placed = view.current().any(|(node, _)| board.pressure(rules, node).is_none());
-            let is_moving = rules.exclusive && view.copies.values().any(|copy| copy.role == Role::Released);
+            let is_moving = (rules.exclusive || board.is_pinned(name))
+                && view.copies.values().any(|copy| copy.role == Role::Released);
             if is_placed || is_moving {
+                continue;
+            }
+            if let Some(PinView { node, problem }) = pins.get(name) {
+                let reason = problem.clone().or_else(|| board.objection(name, rules, node));
+                view.excluded = reason.map(|reason| {
+                    [(node.clone(), format!("the unit is pinned to this machine, but {reason}"))].into()
+                });
                 continue;
             }
             let is_running = view.current().next().is_some();
@@ -174,6 +192,8 @@ impl Schedule {
                 .cloned()
                 .collect(),
             alarms: Vec::new(),
+            pins,
+            pinnable: pinnable.map(|(node, _)| node.clone()).collect(),
         };
         overview.alarms = super::alarms::of(&overview);
         overview

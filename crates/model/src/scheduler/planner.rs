@@ -38,6 +38,8 @@ pub fn decide(
             decision.machines.insert(node.clone(), None);
         }
     }
+    // A running unit that has gained `Pinned=true` is pinned before any rule can move it.
+    decision.pins.extend(table.update_pins());
     for (name, placement) in Planner::new(&table, time).run(&assessment.fenced) {
         let has_history = table.units.contains_key(name) && !placement.moves.is_empty();
         let placement = (has_history || !placement.slots.is_empty()).then_some(placement);
@@ -45,7 +47,13 @@ pub fn decide(
             decision.placements.insert(name.to_owned(), placement);
         }
     }
-    (stored.unplanned || !decision.machines.is_empty() || !decision.placements.is_empty()).then_some(decision)
+    // A unit gets its pin in the same log entry as its first machine.
+    table.placements.extend(
+        decision.placements.iter().map(|(name, row)| (name.clone(), row.clone().unwrap_or_default())),
+    );
+    decision.pins.extend(table.update_pins());
+    let is_empty = decision.machines.is_empty() && decision.placements.is_empty() && decision.pins.is_empty();
+    (stored.unplanned || !is_empty).then_some(decision)
 }
 
 struct Planner<'a> {
@@ -58,6 +66,8 @@ struct Planner<'a> {
     followers: BTreeMap<&'a str, Vec<&'a str>>,
     /// The machines whose copies have to be checked against the rules again.
     touched: BTreeSet<String>,
+    /// The exclusive units that have had a released copy during this decision.
+    in_transit: BTreeSet<&'a str>,
     time: u64,
 }
 
@@ -70,6 +80,7 @@ impl<'a> Planner<'a> {
             wanted: BTreeMap::new(),
             followers: BTreeMap::new(),
             touched: table.machines.keys().cloned().collect(),
+            in_transit: BTreeSet::new(),
             time,
         };
         for (name, unit) in table.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive) {
@@ -77,6 +88,9 @@ impl<'a> Planner<'a> {
             planner.wanted.insert(name, rules);
             if planner.placements.entry(name).or_default().exclusive != rules.exclusive {
                 planner.placement_mut(name).exclusive = rules.exclusive;
+            }
+            if rules.exclusive && planner.placements[name.as_str()].node(Role::Released).is_some() {
+                planner.in_transit.insert(name);
             }
             for peer in &rules.machine_of {
                 planner.followers.entry(peer).or_default().push(name);
@@ -95,11 +109,14 @@ impl<'a> Planner<'a> {
         // Units that are tied to a machine choose first.
         let mut by_need: Vec<&str> = self.wanted.keys().copied().collect();
         by_need.sort_by_cached_key(|name| {
-            (self.wanted[name].machine_id.is_none(), self.wanted[name].metadata.is_empty())
+            let rules = self.wanted[name];
+            (table.pin_of(name).is_none(), rules.machine_id.is_none(), rules.metadata.is_empty())
         });
-        // If two units conflict, the one that changed last has to move.
+        // If two units conflict, the one that changed last has to move, unless only that one is pinned.
         let mut newest_first = by_need.clone();
-        newest_first.sort_by_cached_key(|name| Reverse(table.units[*name].signed.version));
+        newest_first.sort_by_cached_key(|name| {
+            (self.board.is_pinned(name), Reverse(table.units[*name].signed.version))
+        });
         for _ in 0..PASSES_MAX {
             let touched = std::mem::take(&mut self.touched);
             for name in &newest_first {
@@ -178,7 +195,8 @@ impl<'a> Planner<'a> {
         let (rules, placement) = (self.wanted[name], self.placements[name].clone());
         match (placement.node(Role::Current), placement.node(Role::Outgoing)) {
             // The previous copy may still be running.
-            (None, None) if rules.exclusive && !placement.slots.is_empty() => {}
+            (None, None)
+                if (rules.exclusive || self.board.is_pinned(name)) && !placement.slots.is_empty() => {}
             (None, None) => {
                 if let Some(node) = self.choose(name) {
                     self.assign(name, node);
@@ -217,9 +235,8 @@ impl<'a> Planner<'a> {
 
     /// Whether a conflicting exclusive unit is stopping in order to move. It may need the only spare machine.
     fn has_rival_in_transit(&self, name: &str) -> bool {
-        self.wanted.iter().filter(|(_, rules)| rules.exclusive).any(|(other, rules)| {
-            self.placements[other].node(Role::Released).is_some()
-                && (rules.conflicts_with(name) || self.wanted[name].conflicts_with(other))
+        self.in_transit.iter().any(|other| {
+            self.placements[other].node(Role::Released).is_some() && self.board.conflict(name, other)
         })
     }
 
@@ -277,6 +294,9 @@ impl<'a> Planner<'a> {
         let released = if role == Role::Released { self.table.epoch + 1 } else { 0 };
         if let Some(slot) = self.placement_mut(name).slots.get_mut(node) {
             (slot.role, slot.released) = (role, released);
+        }
+        if role == Role::Released && self.placements[name].exclusive {
+            self.in_transit.insert(name);
         }
         self.board.set(name, node, role);
         self.touched.insert(node.to_owned());

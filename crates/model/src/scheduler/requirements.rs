@@ -28,6 +28,9 @@ pub struct Requirements {
     pub replaces: Vec<String>,
     /// Never run twice, even during a partition. Only the scheduler applies this, and fleet does not have it.
     pub exclusive: bool,
+    /// Stay on the first machine, even while it is dead. Only the scheduler applies this, and fleet does not have it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
     /// Unknown keys in the section.
     pub unknown: Vec<String>,
 }
@@ -58,6 +61,7 @@ impl Requirements {
             match option.key.as_str() {
                 "Global" => read.global = is_true(&value),
                 "Exclusive" => read.exclusive = is_true(&value),
+                "Pinned" => read.pinned = is_true(&value),
                 "MachineID" | "X-ConditionMachineID" => read.machine_id = Some(value),
                 "MachineOf" | "X-ConditionMachineOf" => read.machine_of.extend(words(&value)),
                 "Conflicts" | "X-Conflicts" => read.conflicts.extend(words(&value)),
@@ -92,6 +96,7 @@ impl Requirements {
             (self.global && replaces, "Global", "Replaces"),
             (conflicts && replaces, "Conflicts", "Replaces"),
             (self.global && self.exclusive, "Global", "Exclusive"),
+            (self.global && self.pinned, "Global", "Pinned"),
         ];
         if let Some((_, one, other)) = excluded.into_iter().find(|(both, ..)| *both) {
             return Err(RequirementsError::Together(one, other));

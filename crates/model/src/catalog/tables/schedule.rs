@@ -13,6 +13,7 @@ use crate::catalog::{Catalog, CatalogError, Changes, Reply};
 use crate::scheduler::GRACE;
 use crate::scheduler::change::Change;
 use crate::scheduler::messages::{Assignment, Plan, Report};
+use crate::scheduler::pins::{self, Pin};
 use crate::scheduler::rows::{Machine, Placement, Presence, Role, Unit};
 
 /// More epochs than the log entries that a recovery can lose.
@@ -36,6 +37,12 @@ pub struct Schedule {
     /// By unit name.
     #[serde(with = "pairs")]
     pub placements: OrdMap<String, Arc<Placement>>,
+    /// Whether a change has used pins, which proves that all servers support them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub uses_pins: bool,
+    /// By unit name. A row outlives its unit and its machine.
+    #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
+    pub pins: OrdMap<String, Pin>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +73,19 @@ pub struct Decision {
     pub epoch: u64,
     pub machines: BTreeMap<String, Option<Presence>>,
     pub placements: BTreeMap<String, Option<Arc<Placement>>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pins: BTreeMap<String, Option<Pin>>,
+}
+
+impl ScheduleCommand {
+    /// The protocol version that the command needs.
+    pub(crate) fn protocol(&self) -> u32 {
+        match self {
+            Self::Change(changes) if changes.iter().any(Change::uses_pins) => pins::PROTOCOL,
+            Self::Decide(decision) if !decision.pins.is_empty() => pins::PROTOCOL,
+            _ => Schedule::PROTOCOL,
+        }
+    }
 }
 
 impl fmt::Display for ScheduleCommand {
@@ -90,6 +110,12 @@ impl Schedule {
         let assignment = |(name, placement): (&String, &Arc<Placement>)| {
             let slot = placement.slots.get(node).filter(|slot| slot.role != Role::Released)?;
             let Unit { signed, desired, restarts, held, .. } = &**self.units.get(name)?;
+            // A wiped machine can send its first heartbeat before the planner has removed its predecessor's copy.
+            if let Some(pin) = self.pin_of(name)
+                && pin.objection(node, &self.machines.get(node)?.report).is_some()
+            {
+                return None;
+            }
             let held = held.contains(node) || slot.role == Role::Outgoing;
             Some(Assignment {
                 unit: signed.clone(),
@@ -107,7 +133,7 @@ impl Schedule {
     pub fn is_news(&self, node: &str, report: &Report) -> bool {
         let Some(Machine { report: stored, .. }) = self.machines.get(node) else { return true };
         let mut slots = self.placements.values().filter_map(|placement| placement.slots.get(node));
-        Report { epoch: stored.epoch, ..report.clone() } != **stored
+        Report { epoch: stored.epoch, markers: self.storable_markers(report), ..report.clone() } != **stored
             || (report.epoch > stored.epoch
                 && slots.any(|slot| slot.role == Role::Released && slot.released > stored.epoch))
     }
@@ -121,6 +147,8 @@ impl Schedule {
         saved.epoch = saved.epoch.max(self.epoch);
         saved.unplanned = true;
         saved.machines.extend(self.machines.clone());
+        saved.uses_pins |= self.uses_pins;
+        saved.pins.extend(self.pins.clone());
         saved.skip_lost_epochs();
         saved
     }
@@ -151,7 +179,14 @@ impl Schedule {
                 None => self.placements.remove(name),
             };
         }
+        for (name, pin) in &decision.pins {
+            self.set_pin(name, pin.clone());
+        }
         self.unplanned = false;
+    }
+
+    fn storable(&self, report: &Report) -> Arc<Report> {
+        Arc::new(Report { markers: self.storable_markers(report), ..report.clone() })
     }
 }
 
@@ -184,13 +219,21 @@ impl Table for Schedule {
                 }
                 // Global and pinned units must be assigned again before the machine gets a plan, or it would stop them.
                 self.unplanned |= self.machines.get(node).is_none_or(|old| old.presence == Presence::Dead);
+                let report = self.storable(report);
                 let machine = self.machines.entry(node.clone()).or_default();
-                (machine.presence, machine.report) = (Presence::Online, report.clone());
+                (machine.presence, machine.report) = (Presence::Online, report);
             }
             ScheduleCommand::Report { node, report } => {
+                let report = self.storable(report);
+                let Some(machine) = self.machines.get_mut(node).filter(|machine| machine.report != report)
+                else {
+                    return applied(false);
+                };
                 // The epoch stays the same, or frequent reports could keep all decisions from taking effect.
-                let machine = self.machines.get_mut(node).filter(|machine| machine.report != *report);
-                return applied(machine.map(|machine| machine.report = report.clone()).is_some());
+                // New markers are the exception, because they can change the machine's plan.
+                if std::mem::replace(&mut machine.report, report).markers == machine.report.markers {
+                    return applied(true);
+                }
             }
             ScheduleCommand::Leave { node } => {
                 if self.machines.remove(node).is_none() {

@@ -4,6 +4,7 @@
 //! stopped, and its services are deregistered. The last stage keeps the old version's check results from counting
 //! for the new one.
 
+mod fence;
 mod health;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use std::time::Duration;
 use histories::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
+pub use self::fence::Fence;
 use super::messages::Assignment;
 use super::requirements::{Requirements, resolve_specifiers, words};
 use super::rows::Phase;

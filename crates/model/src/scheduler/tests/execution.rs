@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::unit;
-use crate::scheduler::executor::{Executor, Inputs, Observed};
+use crate::scheduler::executor::{Executor, Fence, Inputs, Observed};
 use crate::scheduler::messages::{Assignment, Health, UnitState};
 use crate::scheduler::rows::Phase;
 use crate::scheduler::services::LocalService;
@@ -16,6 +16,11 @@ struct Host {
     assignments: Option<BTreeMap<String, Assignment>>,
     refusals: BTreeMap<String, String>,
     is_cut_off: bool,
+    lease_end: Duration,
+    ignores_stops: bool,
+    fence: Fence,
+    /// The seconds at which a unit was killed.
+    kills: Vec<u64>,
     running: BTreeSet<String>,
     services: Vec<LocalService>,
     states: BTreeMap<String, UnitState>,
@@ -60,11 +65,17 @@ impl Host {
                     .collect(),
                 services: Some(&self.services),
             };
+            if !self.is_cut_off {
+                self.lease_end = self.now;
+            }
+            let killed = self.fence.step(&self.executor, &inputs, Some(self.lease_end));
+            self.kills.extend(killed.iter().map(|_| self.now.as_secs()));
             let actions = self.executor.step(&inputs);
             self.states = self.executor.states(&inputs);
             events.extend(actions.stop.iter().map(|name| format!("stop {name}")));
             events.extend(actions.start.iter().map(|name| format!("start {name}")));
-            self.running = &(&self.running - &actions.stop) | &actions.start;
+            self.running.retain(|name| self.ignores_stops || !actions.stop.contains(name));
+            self.running.extend(actions.start);
             for service in &mut self.services {
                 service.withdrawn = actions.withdrawn.contains(&service.id);
             }
@@ -134,4 +145,33 @@ fn sidekick_starts_again_after_the_unit_that_it_is_bound_to() {
     assert_eq!(host.run(1), "stop web@1");
     host.running.clear();
     assert_eq!(host.run(9), "start web@1, start side@1");
+}
+
+#[test]
+fn exclusive_unit_that_ignores_its_stop_is_killed_if_it_may_start_elsewhere() {
+    for (is_cut_off, is_moved, kills) in
+        [(true, false, &[22, 32][..]), (false, true, &[25, 35]), (false, false, &[])]
+    {
+        let mut host = Host { ignores_stops: true, ..Host::default() };
+        host.assign("web", "");
+        host.assign("db", "Exclusive=true");
+        host.run(2);
+        host.assign("db", "Exclusive=true\n# changed");
+        host.is_cut_off = is_cut_off;
+        if is_moved {
+            host.assignments = Some(BTreeMap::new());
+        }
+        host.run(35);
+        assert_eq!(host.kills, kills);
+    }
+}
+
+#[test]
+fn processes_that_outlive_a_stopped_exclusive_unit_are_killed_once() {
+    let mut host = Host::default();
+    host.assign("db", "Exclusive=true");
+    host.run(2);
+    host.is_cut_off = true;
+    host.run(60);
+    assert_eq!((host.kills, host.fence.deadline()), (vec![4], None));
 }

@@ -3,6 +3,7 @@
 mod execution;
 mod failures;
 mod input;
+mod pinning;
 mod placement;
 mod recorded;
 mod resubmission;

@@ -2,10 +2,11 @@
 
 use histories::chance::Chance;
 
-use super::Cluster;
+use super::{Cluster, unit};
+use crate::scheduler::ScheduleCommand;
 use crate::scheduler::board::Board;
-use crate::scheduler::change::Change;
-use crate::scheduler::rows::{Drain, Role};
+use crate::scheduler::change::{Change, Submission};
+use crate::scheduler::rows::{Drain, Phase, Role};
 
 #[test]
 fn global_units_follow_new_machines_and_their_metadata() {
@@ -173,5 +174,32 @@ fn random_changes_settle_without_a_broken_rule_or_an_idle_fitting_machine() {
                 }
             }
         }
+    }
+}
+
+/// Twenty machines, and units that have yet to be placed. Each unit conflicts with the next one, and has further
+/// patterns of its own that match nothing.
+fn crowded(units: usize, patterns: usize) -> Cluster {
+    let mut cluster = Cluster::of(&[]);
+    (0..20).for_each(|number| cluster.join(&format!("m{number}")));
+    let more: String = (1..patterns).map(|number| format!(" *x%i-{number}*")).collect();
+    let put = |number| {
+        let unit = unit(&format!("web@{number}"), &format!("Conflicts=*@{}.*{more}", number + 1), 1);
+        let mut change =
+            Change::Put(Box::new(Submission { unit, desired: Phase::Launched, ..Submission::default() }));
+        change.prepare().unwrap();
+        change
+    };
+    cluster.apply(ScheduleCommand::Change((0..units).map(put).collect())).unwrap();
+    cluster
+}
+
+#[test]
+fn conflicts_hold_among_many_units_and_patterns() {
+    for (units, patterns) in [(400, 64), (4000, 1)] {
+        let mut cluster = crowded(units, patterns);
+        cluster.plan();
+        let nodes: Vec<String> = (0..units).map(|number| cluster.nodes(&format!("web@{number}"))).collect();
+        assert!(nodes.windows(2).all(|pair| !pair[0].is_empty() && pair[0] != pair[1]));
     }
 }

@@ -15,8 +15,8 @@ use crate::unit_name;
 const NAME_BYTES_MAX: usize = 200;
 /// The number of values in `[X-Fleet]`. The leader compares each of them with the other units.
 const RULES_MAX: usize = 64;
-const RULES: [&str; 7] =
-    ["Global", "MachineID", "MachineOf", "MachineMetadata", "Conflicts", "Replaces", "Exclusive"];
+const RULES: [&str; 8] =
+    ["Global", "MachineID", "MachineOf", "MachineMetadata", "Conflicts", "Replaces", "Exclusive", "Pinned"];
 const SECTIONS: [&str; 12] = [
     "Unit",
     "Install",
@@ -199,7 +199,7 @@ fn read_rules(name: &str, text: &str, options: &Options) -> Result<Requirements,
         let is_false = ["false", "no", "0", "off", "f"].iter().any(|word| value.eq_ignore_ascii_case(word));
         let is_other_unit = |other: &String| other != name && unit_name::fault(other).is_none();
         let reason = match key.as_str() {
-            "Exclusive" | "Global" if !is_true(value) && !is_false => "must be true or false",
+            "Exclusive" | "Global" | "Pinned" if !is_true(value) && !is_false => "must be true or false",
             "MachineID" if !values.concat().bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 "needs a machine-id from `corediscover fleet list-machines --full`, not a host name"
             }

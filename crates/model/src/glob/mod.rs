@@ -1,5 +1,7 @@
 //! Matches names against shell-like patterns, with the rules of Go's `path.Match`.
 
+pub(crate) mod names;
+
 /// An element of a pattern.
 enum Part {
     /// Any number of characters.
