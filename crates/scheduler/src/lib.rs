@@ -4,8 +4,10 @@
 //! against files that only root can change. The decisions are in `corediscover_model::scheduler`.
 
 mod heartbeats;
+mod kill;
 mod local_services;
 mod machine;
+mod markers;
 pub mod signing;
 mod systemd;
 #[cfg(test)]
@@ -88,15 +90,14 @@ fn notify(state: sd_notify::NotifyState<'_>) {
     }
 }
 
-/// Stops the exclusive units after the executor has exited. `BindsTo=` alone would stop their dependents first.
+/// Stops the exclusive units after the executor has exited. `BindsTo=` alone would stop their dependents first,
+/// and would wait for as long as a unit requests.
 ///
 /// # Errors
 /// If the records cannot be read, or systemd rejects the request.
 pub async fn stop_exclusive_units() -> anyhow::Result<()> {
     let units = unit_files::read_records()?.into_iter().map(|record| record.assignment.unit);
-    let names: Vec<String> =
-        units.filter(|unit| unit_files::is_exclusive(unit)).map(|unit| unit.name.clone()).collect();
-    systemd::stop_at_once(&names).await
+    kill::after_stop(units.filter(|unit| unit_files::is_exclusive(unit)).collect()).await
 }
 
 /// Stops and removes all units that the executor has installed, and returns their names. The executor must not
@@ -110,6 +111,7 @@ pub async fn remove_units() -> anyhow::Result<Vec<String>> {
     systemd::stop_and_wait(&names).await?;
     files.sync(&[]).await?;
     unit_files::save_records(&[])?;
+    markers::remove()?;
     Ok(names)
 }
 

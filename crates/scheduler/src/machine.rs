@@ -10,7 +10,7 @@ use corediscover_fleet::model::machines::parse_metadata;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::causes;
 use corediscover_host::machine_id;
-use corediscover_model::scheduler::executor::{Executor, Inputs, Installed};
+use corediscover_model::scheduler::executor::{Executor, Fence, Inputs, Installed};
 use corediscover_model::scheduler::messages::{Assignment, Plan, Report};
 use corediscover_model::scheduler::signer::Signer;
 use corediscover_model::scheduler::{METADATA_FILE, Metadata, SIGNERS_FILE, STATE_DIRECTORY};
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::heartbeats::Contact;
 use crate::trust::{Trust, read_signers};
 use crate::unit_files::{self, UnitFiles};
-use crate::{ErrorLog, local_services, systemd};
+use crate::{ErrorLog, kill, local_services, markers, systemd};
 
 /// Every heartbeat contains the metadata.
 const METADATA_BYTES_MAX: usize = 8 << 10;
@@ -36,18 +36,20 @@ struct CheckedPlan {
 
 pub(crate) struct Machine<'a> {
     client: &'a Client,
-    /// The end of the lease, while an exclusive unit may be running.
+    /// The end of the lease or the time of the next kill, while an exclusive unit may be running.
     deadline: &'a watch::Sender<Option<Instant>>,
     began: Instant,
     trust: Trust,
     files: UnitFiles,
     executor: Executor,
+    fence: Fence,
     /// The records in the file.
     saved: Vec<Installed>,
     checked: Option<CheckedPlan>,
     report: Report,
     read_errors: ErrorLog,
     write_errors: ErrorLog,
+    marker_errors: ErrorLog,
 }
 
 impl<'a> Machine<'a> {
@@ -64,12 +66,14 @@ impl<'a> Machine<'a> {
             trust: Trust::open(Path::new(STATE_DIRECTORY))?,
             files: UnitFiles::open()?,
             executor: Executor::resume(saved.clone()),
+            fence: Fence::default(),
             saved,
             checked: None,
             // Reporting no metadata because of a damaged file would make units move.
             report: Report { machine_id, metadata: read_metadata()?, ..Report::default() },
             read_errors: ErrorLog::default(),
             write_errors: ErrorLog::default(),
+            marker_errors: ErrorLog::default(),
         })
     }
 
@@ -86,6 +90,7 @@ impl<'a> Machine<'a> {
         let metadata = read_metadata().map(|metadata| self.report.metadata = metadata);
         let saved = self.trust.save();
         let applied = self.apply(contact.lease_end.filter(|_| checked.is_ok())).await;
+        self.marker_errors.check("pinned units may not run here", markers::update(&mut self.report.markers));
         self.report.unmanaged = unit_files::unmanaged();
         self.report.problem =
             signers.and(checked).and(metadata).and(saved).and(applied).as_ref().err().map(causes);
@@ -151,8 +156,20 @@ impl<'a> Machine<'a> {
             tracing::info!(has_lease = inputs.has_lease, "stopping {}", stop.join(" "));
         }
         let stopped = systemd::stop(&stop).await;
-        systemd::stop_at_once(&Vec::from_iter(actions.expired)).await?;
-        self.deadline.send_replace(lease_end.filter(|_| !actions.leased.is_empty()));
+        let expired = systemd::stop_at_once(&Vec::from_iter(actions.expired)).await;
+        let overdue =
+            self.fence.step(&self.executor, &inputs, lease_end.map(|end| end.duration_since(self.began)));
+        for unit in
+            overdue.iter().filter(|unit| inputs.systemd.get(&unit.name).is_some_and(|found| !found.is_down()))
+        {
+            tracing::warn!("killing {}, which is exclusive and has not stopped in time", unit.name);
+        }
+        kill::now(&overdue).await;
+        expired?;
+        let next_kill = self.fence.deadline().map(|time| self.began + time);
+        self.deadline.send_replace(
+            lease_end.filter(|_| !actions.leased.is_empty()).into_iter().chain(next_kill).min(),
+        );
         self.files.sync(&executor.installed().cloned().collect::<Vec<_>>()).await?;
         if !start.is_empty() {
             tracing::info!("starting {}", start.join(" "));

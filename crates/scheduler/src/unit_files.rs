@@ -25,6 +25,8 @@ use crate::{create_directory, systemd};
 const DIRECTORY: &str = "/run/systemd/system";
 /// Marks a unit as the scheduler's. It is written before the unit file, and removed after it.
 const DROP_IN: &str = "corediscover-scheduler.conf";
+/// systemd applies drop-ins in the order of their names, so no other drop-in can undo this one and forbid a stop.
+const LAST_DROP_IN: &str = "~corediscover-scheduler.conf";
 /// Has one file for each exclusive unit that may run. systemd removes the directory when the executor exits.
 const LEASES: &str = "/run/corediscover-scheduler";
 const RECORDS: &str = "/run/corediscover-scheduler.json";
@@ -44,7 +46,7 @@ fn names_in(directory: &str) -> std::io::Result<BTreeSet<String>> {
     std::fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-fn remove(path: &Path) -> anyhow::Result<()> {
+pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
     remove_if_there(path).with_context(|| format!("cannot remove {}", path.display()))
 }
 
@@ -84,6 +86,7 @@ impl UnitFiles {
         for name in surplus {
             self.needs_reload = true;
             remove(&Path::new(DIRECTORY).join(&name))?;
+            remove(&drop_ins(&name).join(LAST_DROP_IN))?;
             remove(&drop_ins(&name).join(DROP_IN))?;
             // This fails if the directory has other drop-ins, which are kept.
             drop(std::fs::remove_dir(drop_ins(&name)));
@@ -113,6 +116,7 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
     let SignedUnit { name, text, version, .. } = &*assignment.unit;
     create_directory(&drop_ins(name))?;
     write_atomic(&drop_ins(name).join(DROP_IN), drop_in(assignment).as_bytes(), MODE_PUBLIC)?;
+    write_atomic(&drop_ins(name).join(LAST_DROP_IN), b"[Unit]\nRefuseManualStop=no\n", MODE_PUBLIC)?;
     write_atomic(&Path::new(DIRECTORY).join(name), text.as_bytes(), MODE_PUBLIC)?;
     tracing::info!(version, "installed {name}");
     if Path::new(LOADED).join(name).exists() {
@@ -129,9 +133,7 @@ pub(crate) fn is_exclusive(unit: &SignedUnit) -> bool {
 }
 
 fn drop_in(Assignment { unit, token, .. }: &Assignment) -> String {
-    let head = format!(
-        "# {SCHEDULER} manages this unit. Change it with `corediscover fleet`.\n[Unit]\nRefuseManualStop=no\n"
-    );
+    let head = format!("# {SCHEDULER} manages this unit. Change it with `corediscover fleet`.\n[Unit]\n");
     if !is_exclusive(unit) {
         return head;
     }
@@ -160,6 +162,10 @@ pub(crate) fn set_leases(names: &BTreeSet<String>) -> anyhow::Result<()> {
     names
         .difference(&present)
         .try_for_each(|name| write_atomic(&Path::new(LEASES).join(name), &[], MODE_PRIVATE))
+}
+
+pub(crate) fn has_lease(name: &str) -> bool {
+    Path::new(LEASES).join(name).exists()
 }
 
 /// The units that `fleet` has installed over SSH.
