@@ -32,7 +32,7 @@ pub(super) struct Args {
     #[arg(long, requires = "purge")]
     no_snapshot: bool,
     /// Continue even if an agent does not respond or the remaining servers would lose quorum, and stop
-    /// the scheduler's units that cannot move.
+    /// the scheduler's units that cannot move. Pinned units and units with local volumes move without their data.
     #[arg(long)]
     force: bool,
     /// corediscover binary to run on machines of its architecture that have no binary with `uninstall`; repeat

@@ -25,7 +25,7 @@ use clap::Subcommand;
 
 use self::machines::{MachineArgs, SelectedMachines};
 use self::scheduled::control::Operation;
-use self::scheduled::{adopt, drain, signers};
+use self::scheduled::{adopt, drain, pins, signers};
 use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::fleet::{Machine, on_all, restore_at_signals};
 use crate::hint;
@@ -78,6 +78,8 @@ enum Command {
     Drain(drain::Args),
     /// Let drained machines receive units again.
     Undrain(drain::HostArgs),
+    /// Release a pinned unit from its machine; its data is not copied.
+    Unpin(pins::Args),
     /// Show or set how long a machine may be unreachable before its units move.
     Grace(drain::GraceArgs),
     /// Manage the SSH keys that may sign the scheduler's units.
@@ -121,6 +123,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Adopt(args) => adopt::run(&machines, &args, output),
         Command::Drain(args) => drain::drain(&machines, &args, output),
         Command::Undrain(args) => drain::undrain(&machines, &args, output),
+        Command::Unpin(args) => pins::unpin(&machines, &args, output),
         Command::Grace(args) => drain::grace(&machines, &args, output),
         Command::Signers(command) => signers::run(&machines, &command, output),
         Command::Status(args) => read::status(&machines, args, output),

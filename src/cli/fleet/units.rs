@@ -164,6 +164,13 @@ pub(super) fn start(machines: &MachineArgs, args: &StartArgs, output: &mut Outpu
                 unit.name
             ));
         }
+        if unit.asks.pinned {
+            output.note(&format!(
+                "WARNING: {}: without `corediscover fleet up --scheduler`, Pinned= holds only until the unit is \
+                 destroyed or its machine is left out of the list. MachineID= holds in those cases too",
+                unit.name
+            ));
+        }
         for (machine, why) in misfits(&fleet.known(), unit) {
             let name = &unit.name;
             output.note(&format!(

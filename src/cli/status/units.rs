@@ -68,6 +68,7 @@ pub(in crate::cli) fn table(overview: &Overview) -> Result<String, std::fmt::Err
 /// Everything that is known about one unit.
 pub(in crate::cli) fn details(overview: &Overview, name: &str, unit: &UnitView) -> String {
     let mut lines = vec![format!("Unit {name} (desired state: {})", unit.desired.word())];
+    lines.extend(overview.pins.get(name).map(|pin| format!("  pinned to {}", pin.node)));
     for ((node, state), copy) in copies(overview, unit).into_iter().zip(unit.copies.values()) {
         let detail =
             if copy.state.detail.is_empty() { String::new() } else { format!(": {}", copy.state.detail) };

@@ -1,5 +1,6 @@
 //! The scheduler on whole machines.
 
+mod databases;
 mod documented;
 mod failures;
 mod lifecycle;

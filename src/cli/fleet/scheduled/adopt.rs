@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use super::deploy::next_version;
 use super::drain::find_node;
 use super::progress::finish;
-use super::{Cluster, signers};
+use super::{Cluster, pins, signers};
 use crate::cli::Output;
 use crate::cli::fleet::Fleet;
 use crate::cli::fleet::machines::MachineArgs;
@@ -43,6 +43,8 @@ pub(in crate::cli::fleet) fn run(
         submissions
             .push(submission.with_context(|| format!("nothing was changed: cannot adopt {}", unit.name))?);
     }
+    let files: Vec<&SignedUnit> = submissions.iter().map(|submission| &*submission.unit).collect();
+    pins::before_submission(&cluster, &overview, &files, output)?;
     signers::sign(machines, &overview, submissions.iter_mut(), output)?;
     cluster
         .change(submissions.iter().map(|submission| Change::Put(Box::new(submission.clone()))).collect())?;

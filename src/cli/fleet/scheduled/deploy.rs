@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::progress::finish;
-use super::{Cluster, check_adopted, rollout, signers};
+use super::{Cluster, check_adopted, pins, rollout, signers};
 use crate::cli::fleet::machines::MachineArgs;
 use crate::cli::fleet::report_failure;
 use crate::cli::fleet::units::RequestedUnit;
@@ -85,7 +85,12 @@ pub(in crate::cli::fleet) fn run(
         output.note("nothing was changed");
         return Ok(EXIT_FAILED);
     }
-    let Deployment { overview, mut updates, mut submissions, mut changes, .. } = deployment;
+    let Deployment { overview, stored, mut updates, mut submissions, mut changes, .. } = deployment;
+    let file = |RequestedUnit { name, .. }: &RequestedUnit| {
+        let update = updates.iter().map(|update| &update.next).find(|next| next.unit.name == *name);
+        update.or(submissions.get(name)).map(|next| &*next.unit).or(stored.get(name))
+    };
+    pins::before_submission(cluster, &overview, &units.iter().filter_map(file).collect::<Vec<_>>(), output)?;
     // The fallbacks are signed now, so that a rollback needs no passphrase.
     let all =
         updates.iter_mut().flat_map(|update| std::iter::once(&mut update.next).chain(&mut update.fallback));
@@ -167,7 +172,12 @@ impl Deployment<'_> {
     /// Fails if the new rules exclude every machine, before the leader would stop the running copy.
     fn check_fit(&self, name: &str, rules: &Requirements) -> anyhow::Result<()> {
         let units = &self.overview.units;
+        let current = units.get(name).and_then(|unit| unit.current().next()).filter(|_| rules.pinned);
+        let home = self.overview.pins.get(name).map(|pin| &pin.node).or(current.map(|(node, _)| node));
         let objection = |(node, machine): (&String, &MachineView)| {
+            if let Some(home) = home.filter(|home| *home != node && !rules.global) {
+                return Some(format!("{node}: the unit is pinned to {home}"));
+            }
             let is_there = |other: &&String| {
                 *other != name && units.get(*other).is_some_and(|unit| unit.copies.contains_key(node))
             };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::pins::{Departure, before_departure};
 use super::progress::{Progress, progress};
 use super::{Backend, Cluster};
 use crate::cli::fleet::machines::{MachineArgs, time};
@@ -29,7 +30,8 @@ pub(in crate::cli::fleet) struct HostArgs {
 pub(in crate::cli::fleet) struct Args {
     #[command(flatten)]
     hosts: HostArgs,
-    /// Afterwards, stop the units that remain: global ones, and those that cannot move.
+    /// Also move pinned units and units with local volumes, without their data. Afterwards, stop the units that
+    /// remain: global ones, and those that cannot move.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -52,10 +54,11 @@ pub(in crate::cli::fleet) fn drain(
     let mut backend = Backend::open(&machines.or_listed(&args.hosts.hosts), output)?;
     let cluster = backend.cluster()?;
     let nodes = find_nodes(&cluster, &args.hosts.hosts)?;
+    let unpin = before_departure(&cluster, &nodes, Departure::Drain, args.force, output)?;
     if let Some(wait) = wait {
-        evacuate(&cluster, &nodes, args.force, wait, output)?;
+        evacuate(&cluster, &nodes, &unpin, args.force, wait, output)?;
     } else {
-        set(&cluster, &nodes, if args.force { Drain::Force } else { Drain::Move })?;
+        set(&cluster, &nodes, if args.force { Drain::Force } else { Drain::Move }, &unpin)?;
     }
     let verb = if wait.is_some() { "Drained" } else { "Draining" };
     nodes.iter().try_for_each(|node| output.data(&format!("{verb} {node}\n")))?;
@@ -70,7 +73,7 @@ pub(in crate::cli::fleet) fn undrain(
     let mut backend = Backend::open(&machines.or_listed(&args.hosts), output)?;
     let cluster = backend.cluster()?;
     let nodes = find_nodes(&cluster, &args.hosts)?;
-    set(&cluster, &nodes, Drain::Off)?;
+    set(&cluster, &nodes, Drain::Off, &[])?;
     nodes.iter().try_for_each(|node| output.data(&format!("Undrained {node}\n")))?;
     Ok(EXIT_FINE)
 }
@@ -133,32 +136,38 @@ pub(in crate::cli::fleet) fn find_node(
     ))
 }
 
-fn set(cluster: &Cluster<'_>, nodes: &[String], drain: Drain) -> anyhow::Result<()> {
-    cluster.change(nodes.iter().map(|node| Change::Drain { node: node.clone(), drain }).collect())
+/// The pins are removed together with the drain, or their units could return to the same machines.
+fn set(cluster: &Cluster<'_>, nodes: &[String], drain: Drain, unpin: &[Change]) -> anyhow::Result<()> {
+    let drains = nodes.iter().map(|node| Change::Drain { node: node.clone(), drain });
+    cluster.change(drains.chain(unpin.iter().cloned()).collect())
 }
 
 /// Moves the units away from these machines. With `force`, it then stops those that remain.
 pub(in crate::cli::fleet) fn evacuate(
     cluster: &Cluster<'_>,
     nodes: &[String],
+    unpin: &[Change],
     force: bool,
     wait: Duration,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let mut remaining = until_empty(cluster, nodes, Drain::Move, wait, output)?;
+    let mut remaining = until_empty(cluster, nodes, Drain::Move, unpin, wait, output)?;
     if force {
         for line in &remaining {
             output.note(&format!("WARNING: {line}"));
         }
-        remaining = until_empty(cluster, nodes, Drain::Force, wait, output)?;
+        remaining = until_empty(cluster, nodes, Drain::Force, &[], wait, output)?;
     }
     if remaining.is_empty() {
         return Ok(());
     }
+    let has_pins =
+        cluster.overview().is_ok_and(|found| found.pins.values().any(|pin| nodes.contains(&pin.node)));
+    let danger = if has_pins { " and to move the pinned ones WITHOUT their data" } else { "" };
     Err(fault(
         format!("some units do not run on another machine:\n  {}", remaining.join("\n  ")),
         format!(
-            "the drain stays in effect. Add --force to stop the remaining units, or cancel with `corediscover fleet undrain {}`",
+            "the drain stays in effect. Add --force to stop the remaining units{danger}, or cancel with `corediscover fleet undrain {}`",
             nodes.join(" ")
         ),
     ))
@@ -169,6 +178,7 @@ fn until_empty(
     cluster: &Cluster<'_>,
     nodes: &[String],
     drain: Drain,
+    unpin: &[Change],
     wait: Duration,
     output: &mut Output,
 ) -> anyhow::Result<Vec<String>> {
@@ -178,7 +188,7 @@ fn until_empty(
     };
     let before = cluster.overview()?;
     let mut moving: BTreeSet<&String> = before.units.keys().filter(|name| is_here(&before, name)).collect();
-    set(cluster, nodes, drain)?;
+    set(cluster, nodes, drain, unpin)?;
     if !moving.is_empty() {
         output.note(&format!("waiting for {} to leave {}", counted(moving.len(), "unit"), nodes.join(", ")));
     }

@@ -132,7 +132,11 @@ pub(super) fn finish(
             Progress::Waiting(reason) => format!("not finished after {} ({reason})", duration::format(wait)),
             Progress::Failed(reason) => reason,
         };
-        let advice = if overview.units.get(name).is_some_and(|unit| unit.copies.is_empty()) {
+        let advice = if overview.pins.get(name).is_some_and(|pin| pin.problem.is_some()) {
+            format!(
+                "the unit waits for its machine. If its data is gone for good, run `corediscover fleet unpin {name}`"
+            )
+        } else if overview.units.get(name).is_some_and(|unit| unit.copies.is_empty()) {
             format!(
                 "the scheduler places it as soon as a machine fits; `corediscover fleet destroy {name}` removes it"
             )

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::drain::{evacuate, find_node};
+use super::pins::{Departure, before_departure};
 use super::{Cluster, note_alarms, signers};
 use crate::cli::Output;
 use crate::cli::fleet::machines::MachineArgs;
@@ -115,9 +116,10 @@ pub(in crate::cli::fleet) fn before_removal(
         {
             return Ok(());
         }
-        evacuate(&cluster, &nodes, force, wait, output)?;
+        let unpin = before_departure(&cluster, &nodes, Departure::Removal, force, output)?;
+        evacuate(&cluster, &nodes, &unpin, force, wait, output)?;
         // Only global units are left. This withdraws their services before they stop.
-        evacuate(&cluster, &nodes, true, wait, output)
+        evacuate(&cluster, &nodes, &[], true, wait, output)
     };
     match drain() {
         Err(error) if force => {

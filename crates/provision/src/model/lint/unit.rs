@@ -6,8 +6,8 @@ use super::{Finding, OPEN_DOCKER, OPEN_DOCKER_FIX, Rule, is_temporary, opens_doc
 /// The keys that fleet accepts in `[X-Fleet]`.
 const FLEET_KEYS: [&str; 6] =
     ["MachineID", "MachineOf", "MachineMetadata", "Conflicts", "Global", "Replaces"];
-/// The key that only corediscover's scheduler has.
-const SCHEDULER_KEY: &str = "Exclusive";
+/// The keys that only corediscover's scheduler has.
+const SCHEDULER_KEYS: [&str; 2] = ["Exclusive", "Pinned"];
 /// Names that fleet's keys had in early versions. fleet still reads them.
 const OLD_FLEET_KEYS: [(&str, &str); 4] = [
     ("X-ConditionMachineID", "MachineID"),
@@ -105,7 +105,7 @@ fn check_fleet(entries: &[Entry], findings: &mut Vec<Finding>) {
         if let Some((_, new)) = OLD_FLEET_KEYS.iter().find(|(old, _)| *old == key) {
             let reason = format!("`{key}` is the old name of `{new}`");
             findings.push(entry.finding(Rule::OldSyntax, reason, format!("use `{new}`")));
-        } else if !FLEET_KEYS.contains(&key) && key != SCHEDULER_KEY {
+        } else if !FLEET_KEYS.contains(&key) && !SCHEDULER_KEYS.contains(&key) {
             findings.push(entry.finding(
                 Rule::FleetKey,
                 format!("unrecognized requirement in [X-Fleet] section: \"{key}\""),

@@ -85,6 +85,7 @@ export function unit(main, id) {
       facts([
         ['Desired state', Desired],
         ['Placement', (Global && 'on every machine') || (Exclusive && 'exclusive')],
+        ['Pinned to', Object.hasOwn(overview.Pins ?? {}, id) && link('machine', overview.Pins[id].Node)],
         ['Hash', name(Hash)],
         ['Services', Services.length > 0 && Services.map((service, at) => [at > 0 && ', ', link('service', service)])],
       ]),

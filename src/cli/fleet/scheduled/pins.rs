@@ -1,0 +1,202 @@
+//! `fleet unpin`, and the checks that keep other commands from separating a unit from its data.
+
+use std::time::Duration;
+
+use super::drain::find_node;
+use super::progress::finish;
+use super::{Backend, Cluster};
+use crate::cli::fleet::machines::MachineArgs;
+use crate::cli::fleet::units::WaitArgs;
+use crate::cli::{EXIT_FINE, Output};
+use crate::hint::{causes, fault};
+use crate::model::fleet::schedule::whole_name;
+use crate::model::scheduler::change::Change;
+use crate::model::scheduler::overview::Overview;
+use crate::model::scheduler::requirements::Requirements;
+use crate::model::scheduler::rows::{Phase, Presence, SignedUnit};
+use crate::model::scheduler::volumes::unprotected;
+use crate::model::shell::quote;
+
+/// How long to wait for the machines' first markers. Executors of release 0.3 never report any.
+const MARKERS_WAIT: Duration = Duration::from_secs(10);
+const RULE_ADVICE: &str = "Add Pinned=true to [X-Fleet], or Pinned=false if the data is shared or not needed";
+const MOVE_ADVICE: &str =
+    "To keep it, stop the unit, copy the data, and run `corediscover fleet unpin UNIT --to HOST --force`";
+
+#[derive(clap::Args)]
+pub(in crate::cli::fleet) struct Args {
+    /// Name or file of the unit.
+    unit: String,
+    /// Pin the unit to this machine instead, for example after you have restored its data there.
+    #[arg(long, value_name = "HOST")]
+    to: Option<String>,
+    /// Continue even if the unit's machine still works.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub(in crate::cli::fleet) fn unpin(
+    machines: &MachineArgs,
+    args: &Args,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let (wait, names) = (args.wait.duration()?, [whole_name(&args.unit)]);
+    let [name] = &names;
+    let mut backend = Backend::open(machines, output)?;
+    let cluster = backend.cluster()?;
+    let overview = cluster.overview()?;
+    let to = args.to.as_ref().map(|host| find_node(&cluster, &overview, host)).transpose()?;
+    let pin = overview.pins.get(name).ok_or_else(|| {
+        fault(
+            format!("{name} is not pinned, or the agent is too old to report pins"),
+            "`corediscover explain UNIT` on a member shows a unit's pin",
+        )
+    })?;
+    if let Some(node) = to.as_ref().filter(|node| !overview.pinnable.contains(*node)) {
+        return Err(fault(
+            format!("{node} reports no disk marker, so it cannot run pinned units"),
+            "upgrade it with `corediscover fleet up`",
+        ));
+    }
+    let may_move = match &to {
+        Some(node) => *node != pin.node,
+        None => cluster.files(&names)?.values().any(has_rule),
+    };
+    if may_move && pin.problem.is_none() && !args.force {
+        return Err(fault(
+            format!("nothing was changed: {} still has the data of {name}", pin.node),
+            "add --force to let the unit start on another machine. Its data is not copied",
+        ));
+    }
+    cluster.change(vec![Change::Unpin { name: name.clone(), to: to.clone() }])?;
+    output.data(
+        &to.map_or_else(|| format!("Unpinned {name}\n"), |node| format!("Pinned {name} to {node}\n")),
+    )?;
+    if may_move {
+        output.note(&format!("note: no data was copied from {}", pin.node));
+    }
+    if overview.units.contains_key(name) {
+        finish(&cluster, &names, "unpin", wait, output)
+    } else {
+        Ok(EXIT_FINE)
+    }
+}
+
+fn rules(unit: &SignedUnit) -> Requirements {
+    Requirements::read(&unit.name, &unit.text).unwrap_or_default()
+}
+
+fn has_rule(unit: &SignedUnit) -> bool {
+    rules(unit).pinned
+}
+
+/// Warns about data that these units could leave behind, and makes sure that the cluster honours `Pinned=true`.
+pub(super) fn before_submission(
+    cluster: &Cluster<'_>,
+    overview: &Overview,
+    units: &[&SignedUnit],
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    for SignedUnit { name, text, .. } in units.iter().filter(|unit| !has_rule(unit)) {
+        let volumes = unprotected(name, text).join(", ");
+        if let Some(pin) = overview.pins.get(name) {
+            output.note(&format!(
+                "note: {name} stays pinned to {} until `corediscover fleet unpin {}`",
+                pin.node,
+                quote(name)
+            ));
+        } else if !volumes.is_empty() {
+            output.note(&format!(
+                "WARNING: {name} keeps data on its machine ({volumes}), and starts without that data when it moves. {RULE_ADVICE}"
+            ));
+        }
+    }
+    if overview.pinnable.is_empty() && units.iter().any(|unit| has_rule(unit)) {
+        cluster.change(vec![Change::EnablePins]).map_err(|error| {
+            fault(
+                format!("nothing was changed: cannot turn on Pinned=true: {}", causes(&error)),
+                "the servers and this agent must be newer than release 0.3; `corediscover fleet up` upgrades them",
+            )
+        })?;
+        cluster.poll(MARKERS_WAIT, |overview| {
+            overview.machines.iter().all(|(node, machine)| {
+                machine.presence != Presence::Online || overview.pinnable.contains(node)
+            })
+        })?;
+    }
+    Ok(())
+}
+
+/// What happens to machines whose units are about to leave.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// The machines remain, so their pinned units can stay.
+    Drain,
+    Removal,
+}
+
+/// Fails if units would lose their data on these machines. With `force`, it warns instead, and returns the changes
+/// that let the pinned units move.
+pub(super) fn before_departure(
+    cluster: &Cluster<'_>,
+    nodes: &[String],
+    departure: Departure,
+    force: bool,
+    output: &mut Output,
+) -> anyhow::Result<Vec<Change>> {
+    let overview = cluster.overview()?;
+    let (mut risks, mut changes) = (unpinned_data(cluster, &overview, nodes, force)?, Vec::new());
+    let advice = if risks.is_empty() { MOVE_ADVICE } else { RULE_ADVICE };
+    for (name, pin) in overview.pins.iter().filter(|(_, pin)| nodes.contains(&pin.node)) {
+        let Some(unit) = overview.units.get(name) else { continue };
+        let fact = format!("{name} is pinned to {}", pin.node);
+        if force && unit.desired > Phase::Inactive {
+            changes.push(Change::Unpin { name: name.clone(), to: None });
+            risks.push(fact);
+        } else if !force && departure == Departure::Removal {
+            risks.push(fact);
+        } else {
+            output.note(&format!("note: {fact}, and stays there"));
+        }
+    }
+    if force || risks.is_empty() {
+        for risk in risks {
+            output.note(&format!("WARNING: {risk}; because of --force, it moves without its data"));
+        }
+        return Ok(changes);
+    }
+    Err(fault(
+        format!(
+            "nothing was changed, because units would leave their data behind:\n  {}",
+            risks.join("\n  ")
+        ),
+        format!("--force moves them without their data. {advice}"),
+    ))
+}
+
+/// Describes the units on these machines that have local data and no pin.
+fn unpinned_data(
+    cluster: &Cluster<'_>,
+    overview: &Overview,
+    nodes: &[String],
+    force: bool,
+) -> anyhow::Result<Vec<String>> {
+    let home = |name: &String| {
+        overview.units.get(name)?.current().map(|(node, _)| node).find(|node| nodes.contains(node))
+    };
+    let names =
+        overview.units.keys().filter(|name| home(name).is_some() && !overview.pins.contains_key(*name));
+    let describe = |(name, unit): (&String, &SignedUnit)| {
+        let (node, rules, volumes) = (home(name)?, rules(unit), unprotected(name, &unit.text).join(", "));
+        if rules.pinned {
+            return Some(format!(
+                "{name} on {node} has Pinned=true, but the agent reports no pin (upgrade all machines, and start the unit again)"
+            ));
+        }
+        let stays = !force && rules.machine_of.iter().any(|peer| overview.pins.contains_key(peer));
+        (!stays && !volumes.is_empty()).then(|| format!("{name} keeps data on {node} ({volumes})"))
+    };
+    Ok(cluster.files(&names.cloned().collect::<Vec<_>>())?.iter().filter_map(describe).collect())
+}

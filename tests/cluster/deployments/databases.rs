@@ -1,0 +1,143 @@
+//! The rules that protect databases: `Pinned=true` and `Exclusive=true`.
+
+use super::{Workstation, assert_has, boot, holder, main_pid, others};
+use crate::machines::{Machine, Network, TIMEOUT};
+use crate::story::import_busybox;
+use crate::wait::eventually;
+
+const COUNTER: &str = "[Unit]\nAfter=docker.service\n[Service]\nExecStartPre=-docker rm -f db\n\
+    ExecStart=docker run --rm --name db -v dbdata:/data db\nExecStop=docker kill db\n[X-Fleet]\n";
+/// As the first process of its container, it ignores SIGTERM.
+const SLEEPER: &str = r#"CMD ["/bin/sleep","9999"]"#;
+/// Requests more time to stop, as MariaDB does.
+const EXTENDER: &str = "trap '' TERM; systemd-notify --ready; while sleep 2; do systemd-notify EXTEND_TIMEOUT_USEC=900000000; done";
+
+/// Increments the counter in the volume, and returns its new value.
+fn increment(machine: &Machine) -> String {
+    let script = "read count </data/count; echo $((count + 1)) >/data/count; echo $((count + 1))";
+    machine.until(&["docker", "exec", "db", "sh", "-c", script], |_| true)
+}
+
+#[test]
+fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine() {
+    let network = Network::new(22);
+    let machines = boot(&network, [1, 3, 4, 5]);
+    let mut operator = Workstation::new(&machines);
+    for machine in &machines {
+        import_busybox(machine, "db", &[SLEEPER]);
+    }
+    operator.write("db.service", COUNTER);
+    let output = operator.run("fleetctl up --scheduler; fleetctl grace 10s; fleetctl start db 2>&1");
+    assert_has(&output, "WARNING: db.service keeps data on its machine (dbdata)");
+    let home = holder(&machines, "db");
+    let [witness, spare, removed] = others(&machines, home)[..] else { panic!("there are four machines") };
+    let name = &home.name;
+    operator.machines = format!("{},{name}", witness.name);
+    assert_eq!(increment(home), "1");
+    assert_has(&operator.expect(1, &format!("fleetctl drain --no-block {name}")), "nothing was changed");
+
+    operator.run("echo Pinned=true >>db.service; fleetctl start --replace db");
+    for command in ["down", "drain"] {
+        assert_has(
+            &operator.expect(1, &format!("fleetctl {command} {name}")),
+            &format!("db.service is pinned to {name}"),
+        );
+    }
+    assert_has(&operator.expect(1, "fleetctl unpin db"), "still has the data");
+    assert_eq!(increment(home), "2");
+    operator.run(&format!("fleetctl undrain {name}; fleetctl --machines {0} down {0}", removed.name));
+    assert_eq!(increment(home), "3");
+
+    let until_status = |part: &str| {
+        witness.until(&["sh", "-c", "corediscover status 2>&1 || true"], |text| text.contains(part))
+    };
+    witness.until(&["corediscover", "operator", "raft", "list-peers"], |text| {
+        text.matches(" true ").count() == 3 && !text.contains(&removed.name)
+    });
+    home.power_off();
+    assert_has(&until_status(&format!("db.service waits for {name}")), "corediscover fleet unpin db.service");
+    home.power_on();
+    assert_eq!(increment(home), "4");
+
+    // The machine keeps its name and machine-id, but Docker's disk is blank until it is mounted again.
+    home.run(&["mount", "-t", "tmpfs", "blank", "/var/lib/docker/volumes"]);
+    until_status("was wiped or is not mounted");
+    home.until(&["docker", "ps", "-q"], str::is_empty);
+    home.until(&["umount", "/var/lib/docker/volumes"], |_| true);
+    assert_eq!(increment(home), "5");
+    assert_eq!([witness, spare, removed].map(|other| other.run(&["docker", "volume", "ls", "-q"])), [""; 3]);
+
+    assert_has(&operator.run(&format!("fleetctl drain --force {name} 2>&1")), "it moves without its data");
+    assert_eq!(increment(holder([witness, spare], "db")), "1");
+    operator.run(&format!("fleetctl undrain {name}; fleetctl unpin db --to {name} --force"));
+    assert_eq!(increment(home), "6");
+}
+
+/// The ids of the processes of the units below, including the one in the container.
+fn processes(machine: &Machine) -> Vec<String> {
+    let ids =
+        machine.try_output(&["pgrep", "-f", "^/bin/(sleep 9999|sh /run/extender)$"]).unwrap_or_default();
+    ids.lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn exclusive_units_are_killed_in_time_whatever_they_or_their_drop_ins_say() {
+    let stubborn = "ExecStart=/bin/sh -c \"trap '' TERM ABRT; exec /bin/sleep 9999\"";
+    let units = [
+        ("db", "Type=notify\nNotifyAccess=all\nExecStart=/bin/sh /run/extender", ""),
+        ("aborting", stubborn, "TimeoutStopFailureMode=abort\nTimeoutAbortSec=1h"),
+        ("surviving", stubborn, "KillMode=none"),
+        ("refusing", stubborn, "Restart=always\nTimeoutStopSec=1h\n[Unit]\nRefuseManualStop=yes"),
+        ("contained", "ExecStart=docker run --rm --name db db", "ExecStopPost=\nTimeoutStopSec=1h"),
+    ];
+    let network = Network::new(23);
+    let machines = boot(&network, [1, 2, 3]);
+    let operator = Workstation::new(&machines);
+    let write = |path: &str, text: &str| {
+        for machine in &machines {
+            machine.run(&["sh", "-ec", r#"mkdir -p "${0%/*}"; echo "$1" >"$0""#, path, text]);
+        }
+    };
+    write("/run/extender", EXTENDER);
+    for (name, service, drop_in) in units {
+        let peer = if name == "db" { "" } else { "MachineOf=db.service" };
+        operator.write(
+            &format!("{name}.service"),
+            &format!("[Service]\n{service}\n[X-Fleet]\nExclusive=true\n{peer}"),
+        );
+        write(
+            &format!("/etc/systemd/system/{name}.service.d/override.conf"),
+            &format!("[Service]\n{drop_in}"),
+        );
+    }
+    for machine in &machines {
+        import_busybox(machine, "db", &[SLEEPER]);
+    }
+    operator.run("fleetctl up --scheduler; fleetctl start *.service");
+    let until_all_run = |machine| {
+        eventually(TIMEOUT, "all units run", || {
+            Some(processes(machine)).filter(|ids| ids.len() == units.len())
+        })
+    };
+
+    let cut_off = holder(&machines, "db");
+    until_all_run(cut_off);
+    for other in others(&machines, cut_off) {
+        cut_off.run(&["ip", "route", "add", "blackhole", &other.address]);
+    }
+    let next = holder(others(&machines, cut_off), "db");
+    assert_eq!((processes(cut_off), main_pid(cut_off, "db")), (Vec::new(), None));
+    // The machines are containers, so they share one monotonic clock.
+    let time = |machine: &Machine, name| -> u64 {
+        machine.run(&["systemctl", "show", "--value", "--property", name, "db"]).parse().unwrap()
+    };
+    assert!(time(cut_off, "ExecMainExitTimestampMonotonic") < time(next, "ExecMainStartTimestampMonotonic"));
+
+    // The units must also end if their executor crashes and never returns.
+    until_all_run(next);
+    write("/etc/systemd/system/corediscover-scheduler.service.d/override.conf", "[Service]\nRestart=no");
+    next.run(&["systemctl", "daemon-reload"]);
+    next.run(&["kill", "-KILL", &main_pid(next, "corediscover-scheduler").unwrap()]);
+    next.until(&["systemctl", "is-failed", "corediscover-scheduler"], |_| true);
+    eventually(TIMEOUT, "all units end", || processes(next).is_empty().then_some(()));
+}
