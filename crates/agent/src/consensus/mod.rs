@@ -3,6 +3,8 @@
 //! Only this module uses openraft. Other agents reach it over RPC, and this agent through
 //! [`crate::handle::Consensus`]. Which machines should be servers is decided elsewhere.
 
+#[cfg(test)]
+mod backlog_tests;
 mod clock;
 mod commit_notices;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::follow;
 use super::network::{SnapshotAnswer, SnapshotPiece};
 use super::state::ServerState;
-use super::types::{TypeConfig, Vote};
+use super::types::{Raft, SnapshotMeta, TypeConfig, Vote};
 use super::write::Write;
 use crate::handle::ServerRead;
 use crate::rpc::messages::{
@@ -142,12 +142,7 @@ impl Service {
             incoming.take()
         };
         let Some((vote, bytes)) = whole else { return Ok(None) };
-        let snapshot = openraft::type_config::alias::SnapshotOf::<TypeConfig, Bytes> {
-            meta: piece.meta,
-            snapshot: bytes.freeze(),
-        };
-        let installed = self.state.raft.install_full_snapshot(vote, snapshot).await;
-        Ok(Some(installed.map_err(|error| RemoteError::Failed(error.to_string()))?))
+        install_snapshot(&self.state.raft, vote, piece.meta, bytes.freeze()).await
     }
 
     fn follow(&self, speaks: u32, body: &Bytes) -> Result<mpsc::Receiver<Bytes>, RemoteError> {
@@ -161,6 +156,28 @@ impl Service {
         });
         Ok(stream)
     }
+}
+
+/// Installs a leader's snapshot once Raft has completed all earlier requests.
+///
+/// openraft forgets the log ids that a snapshot covers as soon as it accepts the snapshot. If the installation then
+/// waits behind an earlier request, openraft tries to apply those entries, and panics (databendlabs/openraft#2116).
+/// The response to an empty append shows that no earlier request is waiting.
+pub(super) async fn install_snapshot(
+    follower: &Raft,
+    vote: Vote,
+    meta: SnapshotMeta,
+    snapshot: Bytes,
+) -> Result<SnapshotAnswer, RemoteError> {
+    let barrier = openraft::raft::AppendEntriesRequest {
+        vote,
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    raft(follower.append_entries(barrier).await)?;
+    let snapshot = openraft::type_config::alias::SnapshotOf::<TypeConfig, Bytes> { meta, snapshot };
+    raft(follower.install_full_snapshot(vote, snapshot).await).map(Some)
 }
 
 fn raft<T: Serialize, E: std::fmt::Display>(result: Result<T, E>) -> Result<T, RemoteError> {

@@ -6,6 +6,7 @@
 
 mod crowd;
 mod deaths;
+mod paused_follower;
 mod starvation;
 
 use std::io::Write as _;
