@@ -22,6 +22,7 @@ use crate::model::protection::{self, Protection};
 use crate::model::protocol;
 use crate::model::scheduler::overview::Overview;
 use crate::model::scheduler::{STATE_DIRECTORY, STATE_PATH};
+use crate::model::sync::servers::TAG_OBSTACLE;
 use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 
 /// Milliseconds without contact to the leader after which a voter counts as unavailable. A healthy voter
@@ -100,6 +101,9 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
                 status
                     .disagreements
                     .extend(unheard(&report, false).filter(is_alive).map(Disagreement::StuckLearner));
+                status
+                    .disagreements
+                    .extend(rejected_servers(&report, &members).map(Disagreement::StuckLearner));
             }
             Err(error) => {
                 gaps.push(reason_of(&error).gap("the health of the servers"));
@@ -148,6 +152,19 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
     status.not_checked = gaps.iter().map(|gap| gap.detail.clone()).collect();
     status.gaps = gaps;
     Ok(status)
+}
+
+/// The names of the agents that started as servers with an unusable certificate, and are not part of Raft.
+fn rejected_servers(report: &Value, members: &[Member]) -> impl Iterator<Item = String> {
+    let is_in_raft =
+        |name: &str| report["Servers"].as_array().into_iter().flatten().any(|server| server["Node"] == name);
+    members
+        .iter()
+        .filter(|member| {
+            member.status == ALIVE && member.is_server() && member.tags.contains_key(TAG_OBSTACLE)
+        })
+        .filter(move |member| !is_in_raft(&member.name))
+        .map(|member| member.name.clone())
 }
 
 /// Reads the scheduler's state; `None` if the cluster does not use it. A refusal is an error only on a machine that

@@ -357,7 +357,7 @@ fn detects_injected_cluster_faults() {
         (Mutant::AcknowledgedEntryDropped, 1, &lost),
         (Mutant::SyncSkipped, 1, &lost),
         (Mutant::UncommittedShown, 5, &["differs from the committed state"]),
-        (Mutant::ReadWithoutLease, 55, &["stale or unknown value"]),
+        (Mutant::ReadWithoutLease, 91, &["stale or unknown value"]),
         (Mutant::ReadsForgetTheUntold, 6, &["stale or unknown value"]),
         (Mutant::WatcherNotWoken, 1, &["missed a change"]),
         (Mutant::RetiredTakenIn, 1, &["which was retired, votes again", "s without faults: "]),

@@ -216,7 +216,8 @@ fn finding(disagreement: &Disagreement, view: &AgentView, facts: &Facts) -> Find
         ),
         Disagreement::StuckLearner(name) => Finding::warning(
             symptom,
-            "the machine has no valid server certificate, or a firewall blocks its port 8300",
+            "the machine has no valid server certificate, or a firewall blocks its port 8300. It may reject all tokens \
+             meanwhile, so restart its agent to load a new certificate",
             format!("{} doctor # on {name}", place.program),
         ),
         Disagreement::Acls(problem) => problem.finding(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::eligibility::{ServerRequirements, ServerSettings, summarize};
+use super::eligibility::{Obstacle, ServerRequirements, ServerSettings, summarize};
 use super::failed_nominees::{FailedNominees, Failure};
 use super::{ConfiguredServer, ROLE_CLIENT, TAG_CLUSTER, TAG_DATACENTER, TAG_NODE_ID, TAG_ROLE};
 use crate::catalog::{Catalog, SERF_HEALTH, Status};
@@ -25,7 +25,7 @@ pub(super) struct Candidate {
 #[derive(Debug)]
 pub(super) struct NoCandidate {
     pub(super) why: String,
-    /// Whether a suitable machine exists, which is still joining or has just failed.
+    /// Whether a machine is expected to become a server, but is still joining, has just failed, or needs a repair.
     pub(super) is_temporary: bool,
 }
 
@@ -78,24 +78,30 @@ pub(super) fn choose(
     let requirements = ServerRequirements::new(facts.members, facts.catalog.protocol());
     let (mut eligible, mut reasons, mut is_temporary) = (Vec::new(), Vec::new(), false);
     for member in facts.members {
-        if only.is_some_and(|name| name != member.name) || tag(member, TAG_ROLE) != ROLE_CLIENT {
-            continue;
-        }
-        if matches!(member.status, MemberStatus::Left | MemberStatus::Leaving) {
+        let has_left = matches!(member.status, MemberStatus::Left | MemberStatus::Leaving);
+        if has_left || only.is_some_and(|name| name != member.name) {
             continue;
         }
         // An operator who names a client may have repaired it.
         let failure = facts.failed.get(tag(member, TAG_NODE_ID)).filter(|_| only.is_none());
-        match (judge(now, facts, &requirements, member, proof), failure) {
-            (Err(why), _) => reasons.push(format!("{}: {why}", member.name)),
-            (Ok(_), Some(failure)) if failure.is_recent(now) => {
-                is_temporary = true;
-                reasons.insert(
-                    0,
-                    format!("{}: its last nomination failed, because {}", member.name, failure.why),
-                );
-            }
-            (Ok(age), _) => {
+        // This comes before the check of the role, because a failed nominee appears as a server for a moment longer.
+        if let Some(failure) = failure.filter(|failure| failure.is_recent(now)) {
+            is_temporary = true;
+            reasons
+                .insert(0, format!("{}: its last nomination failed, because {}", member.name, failure.why));
+            continue;
+        }
+        if let Some(obstacle) = obstacle_of_intended_server(facts, member) {
+            is_temporary = true;
+            reasons.insert(0, format!("{}: {obstacle}", member.name));
+            continue;
+        }
+        if tag(member, TAG_ROLE) != ROLE_CLIENT {
+            continue;
+        }
+        match judge(now, facts, &requirements, member, proof) {
+            Err(why) => reasons.push(format!("{}: {why}", member.name)),
+            Ok(age) => {
                 let is_older = protocol::of_tags(&member.tags) < protocol::CURRENT;
                 let rank = (failure.map(Failure::at), !is_preferred(member), is_older, age, &member.name);
                 eligible.push((rank, member));
@@ -120,6 +126,15 @@ pub(super) fn choose(
 
 fn is_preferred(member: &Member) -> bool {
     ServerSettings::of(member).is_preferred
+}
+
+/// Returns the obstacle of a live member that has `server = true` but no vote. The operator is counting on it.
+fn obstacle_of_intended_server(facts: &Inputs<'_>, member: &Member) -> Option<Obstacle> {
+    Obstacle::of(member).filter(|_| {
+        member.status == MemberStatus::Alive
+            && is_preferred(member)
+            && !facts.configured.iter().any(|server| server.voter && server.name == member.name)
+    })
 }
 
 /// Whether the member has `server = true`, and has appeared so recently that it may not be eligible yet. Such an
@@ -384,6 +399,15 @@ mod tests {
         assert_eq!(world.choose(None, Requirement::Alive).as_deref(), Ok("b"), "c has had time to join");
         world.alive.insert("c".to_owned(), NOW);
         assert!(world.choose(None, Requirement::Alive).unwrap_err().contains("waiting for c"));
+    }
+
+    #[test]
+    fn configured_server_with_a_wrong_certificate_is_named() {
+        let mut world = TestCluster::new();
+        world.members.truncate(1);
+        world.tag(0, "role", "consul");
+        world.tag(0, "no_spare", "certificate");
+        assert!(world.choose(None, Requirement::Alive).unwrap_err().contains("a: it has no valid server"));
     }
 
     #[test]
