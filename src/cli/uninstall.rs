@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use super::connection::{ConnectionArgs, USUAL_ADDRESS, explain};
 use super::{EXIT_FINE, Output, block_on, leave, settings_file, status};
 use crate::agent::consensus::FOLDER as RAFT_FOLDER;
-use crate::agent::reset_data;
+use crate::agent::{PEERS_FILE, reset_data};
 use crate::client::{Address, Client};
 use crate::fleet::cluster_key::KEY_FILE;
 use crate::hint::{WithHint as _, causes, fault};
@@ -56,8 +56,8 @@ pub(crate) struct Args {
     /// cluster as a new member.
     #[arg(long)]
     purge: bool,
-    /// Continue even if the agent does not respond, this server cannot be replaced, or the remaining servers would
-    /// lose quorum.
+    /// Continue even if the agent does not respond, this server cannot be replaced, the remaining servers would
+    /// lose quorum, or the scheduler's units keep data here.
     #[arg(long)]
     force: bool,
 }
@@ -86,8 +86,8 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         args.connection.http_addr = agent_address().unwrap_or(args.connection.http_addr);
     }
     let leaving = prepare(&args, output)?;
-    if let Some(Leaving { client, .. }) = leaving.as_ref().filter(|_| !args.force) {
-        leave::prepare(client).context("nothing was uninstalled")?;
+    if !args.force {
+        check_data(leaving.as_ref()).context("nothing was uninstalled")?;
     }
     let (changes, is_given) = withdraw()
         .context("nothing was uninstalled: cannot undo the DNS settings that containers may rely on")?;
@@ -113,7 +113,10 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         match leave::request(&client, args.force, output) {
             Ok(()) => output.data("left the cluster\n")?,
             Err(error) if args.force => output.note(&causes(&error)),
-            Err(error) => return Err(error),
+            Err(error) => {
+                output.note("the DNS settings were removed, and the registrator and the scheduler were stopped; a reboot restores them");
+                return Err(error);
+            }
         }
         if purge && is_only {
             purge = false;
@@ -121,6 +124,13 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 "the data was kept, because this was the cluster's only server. Delete the data once `corediscover \
                  status` on another member shows a new leader",
             );
+        }
+    }
+    // These files are kept until the machine has left, so that pinned units can return after a refusal.
+    if Path::new(STATE_DIRECTORY).exists() {
+        crate::scheduler::remove_markers()?;
+        for path in [SIGNERS_FILE, METADATA_FILE, STATE_DIRECTORY] {
+            remove(Path::new(path), output)?;
         }
     }
     let data = data_dir();
@@ -147,6 +157,28 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(EXIT_FINE)
 }
 
+/// Fails if the machine has data that the rest of the cluster needs. A running server is replaced.
+fn check_data(leaving: Option<&Leaving>) -> anyhow::Result<()> {
+    let units = crate::scheduler::units_with_local_data()?;
+    if !units.is_empty() {
+        return Err(fault(
+            format!("these units keep data on this machine: {}", units.join(", ")),
+            "move or destroy them first (see docs/scheduler.md); with --force, they wait if they are pinned, and \
+             otherwise start elsewhere without their data",
+        ));
+    }
+    match leaving {
+        Some(leaving) => leave::prepare(&leaving.client),
+        // Only an agent that has seen other members has a file of peers.
+        None if [RAFT_FOLDER, PEERS_FILE].iter().all(|name| data_dir().join(name).exists()) => Err(fault(
+            "this server's agent is not running, so it is unknown whether other servers have its data",
+            "run `systemctl start corediscover-agent` first, or add --force if `corediscover status` on another \
+             member shows a leader",
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Stops the scheduler's units here, so that they can start elsewhere without a grace period.
 fn leave_scheduler(client: Option<&Client>, units: &[&str], output: &mut Output) -> anyhow::Result<()> {
     if units.contains(&SCHEDULER) {
@@ -163,7 +195,7 @@ fn leave_scheduler(client: Option<&Client>, units: &[&str], output: &mut Output)
             quote(&node_name())
         ));
     }
-    [SIGNERS_FILE, METADATA_FILE, STATE_DIRECTORY].iter().try_for_each(|path| remove(Path::new(path), output))
+    Ok(())
 }
 
 /// An agent that can leave its cluster.

@@ -23,7 +23,9 @@ use anyhow::Context as _;
 use corediscover_client::Client;
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_host::hint::causes;
+use corediscover_model::scheduler::requirements::Requirements;
 use corediscover_model::scheduler::signer::Signer;
+use corediscover_model::scheduler::volumes;
 use corediscover_model::scheduler::{HEARTBEAT_INTERVAL, SIGNERS_FILE};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -111,8 +113,28 @@ pub async fn remove_units() -> anyhow::Result<Vec<String>> {
     systemd::stop_and_wait(&names).await?;
     files.sync(&[]).await?;
     unit_files::save_records(&[])?;
-    markers::remove()?;
     Ok(names)
+}
+
+/// Removes the markers, after which pins treat this machine as another one.
+///
+/// # Errors
+/// If a file cannot be removed.
+pub fn remove_markers() -> anyhow::Result<()> {
+    markers::remove()
+}
+
+/// The names of the installed units that have `Pinned=true` or an unprotected local volume.
+///
+/// # Errors
+/// If the records cannot be read.
+pub fn units_with_local_data() -> anyhow::Result<Vec<String>> {
+    let units = unit_files::read_records()?.into_iter().map(|record| record.assignment.unit);
+    let with_data = units.filter(|unit| {
+        Requirements::read(&unit.name, &unit.text).is_ok_and(|rules| rules.pinned)
+            || !volumes::unprotected(&unit.name, &unit.text).is_empty()
+    });
+    Ok(with_data.map(|unit| unit.name.clone()).collect())
 }
 
 fn create_directory(path: &Path) -> anyhow::Result<()> {

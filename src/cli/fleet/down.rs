@@ -77,10 +77,13 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     if args.purge && !args.no_snapshot {
         last_copy::save(&fleet.machines, &leaving, &args.snapshot_dir, output)?;
     }
-    if fleet.has_scheduler() {
-        setup::before_removal(&fleet, args.force, wait, output)?;
-    }
     let order = order(&leaving);
+    if fleet.has_scheduler() {
+        // A machine that is already uninstalled has no status.
+        let ends_cluster = order.iter().any(|(_, is_whole)| *is_whole)
+            && order.iter().all(|(number, is_whole)| *is_whole || statuses[*number].is_null());
+        setup::before_removal(&fleet, ends_cluster, args.force, wait, output)?;
+    }
     for (at, (number, is_whole)) in order.iter().enumerate() {
         let machine = &fleet.machines[*number];
         let name = &machine.target.name;

@@ -119,7 +119,18 @@ async fn restore(args: &Args, bytes: Bytes, output: &mut Output) -> anyhow::Resu
     };
     warn_about_tokens(&before, &saved, output);
     if snapshot_file::units::are_restored_into(&before.schedule) {
-        return Ok(EXIT_FINE);
+        let names = saved.schedule.units.keys().map(String::as_str);
+        let restored = list("note: the restore has brought back these units:", names, NAMES_MAX);
+        if !restored.is_empty() {
+            output.note(restored.trim_end());
+        }
+        let at_risk = snapshot_file::units::without_their_data(&before.schedule, &saved.schedule);
+        for (name, reason) in &at_risk {
+            output.note(&format!(
+                "warning: {name} was restored, and may start on an empty volume: {reason}; stop it with `corediscover fleet unload`"
+            ));
+        }
+        return Ok(if args.units && !at_risk.is_empty() { EXIT_FAILED } else { EXIT_FINE });
     }
     if args.units {
         return units::submit(&client, &before.schedule, &saved.schedule, output).await;

@@ -9,7 +9,7 @@ const COUNTER: &str = "[Unit]\nAfter=docker.service\n[Service]\nExecStartPre=-do
     ExecStart=docker run --rm --name db -v dbdata:/data db\nExecStop=docker kill db\n[X-Fleet]\n";
 /// As the first process of its container, it ignores SIGTERM.
 const SLEEPER: &str = r#"CMD ["/bin/sleep","9999"]"#;
-/// Requests more time to stop, as MariaDB does.
+/// Requests more time to stop, as some databases do.
 const EXTENDER: &str = "trap '' TERM; systemd-notify --ready; while sleep 2; do systemd-notify EXTEND_TIMEOUT_USEC=900000000; done";
 
 /// Increments the counter in the volume, and returns its new value.
@@ -43,6 +43,10 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
             &format!("db.service is pinned to {name}"),
         );
     }
+    assert_has(
+        &home.run(&["sh", "-c", "! corediscover uninstall 2>&1"]),
+        "keep data on this machine: db.service",
+    );
     assert_has(&operator.expect(1, "fleetctl unpin db"), "still has the data");
     assert_eq!(increment(home), "2");
     operator.run(&format!("fleetctl undrain {name}; fleetctl --machines {0} down {0}", removed.name));

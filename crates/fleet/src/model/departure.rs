@@ -84,7 +84,13 @@ pub fn order(machines: &[Leaving<'_>]) -> Vec<(usize, bool)> {
     };
     let mut order: Vec<usize> = (0..machines.len()).collect();
     order.sort_by_key(|number| rank(&machines[*number]));
-    order.into_iter().map(|number| (number, is_whole(&machines[number]))).collect()
+    // The other members of an ending cluster also report those whose agents are stopped.
+    let whole = machines.iter().filter(|machine| is_whole(machine));
+    let ending: BTreeSet<&str> = whole.flat_map(Leaving::members).map(|(name, _)| name).collect();
+    let ends = |machine: &Leaving<'_>| {
+        is_whole(machine) || (machine.status.is_null() && ending.contains(machine.name))
+    };
+    order.into_iter().map(|number| (number, ends(&machines[number]))).collect()
 }
 
 #[cfg(test)]
@@ -146,6 +152,8 @@ mod tests {
         let status =
             json!({"members": [member("a", "leader"), {"name": "c", "role": "client", "status": "failed"}]});
         assert_eq!(order(&[Leaving { name: "a", status: &status }]), [(0, false)], "c may come back");
+        let both = [Leaving { name: "a", status: &status }, Leaving { name: "c", status: &Value::Null }];
+        assert_eq!(order(&both), [(1, true), (0, true)]);
         let silent = Leaving { name: "x", status: &Value::Null };
         assert_eq!(order(&[silent]), [(0, false)]);
     }

@@ -19,11 +19,13 @@ struct Host {
     copies: BTreeMap<usize, Role>,
     /// The number of copies that are not global.
     load: usize,
+    /// The units that are pinned to the machine, whether or not they have a copy.
+    pinned: Vec<usize>,
 }
 
 pub(super) struct Board<'a> {
     table: &'a Schedule,
-    /// The units that need a machine, sorted by name.
+    /// The units that need a machine or have a pin, sorted by name.
     units: Vec<(&'a str, &'a Requirements)>,
     hosts: BTreeMap<&'a str, Host>,
     /// Computed on first use, because an overview needs it only for units that have no machine.
@@ -40,7 +42,12 @@ impl<'a> Board<'a> {
         let pinned = wanted().filter(|(name, unit)| table.pin_of(name).is_some() || table.needs_pin(unit));
         let mut board = Self {
             table,
-            units: wanted().map(|(name, unit)| (name.as_str(), &unit.parsed.rules)).collect(),
+            units: table
+                .units
+                .iter()
+                .filter(|(name, unit)| unit.desired > Phase::Inactive || table.pin_of(name).is_some())
+                .map(|(name, unit)| (name.as_str(), &unit.parsed.rules))
+                .collect(),
             hosts: table.machines.keys().map(|node| (node.as_str(), Host::default())).collect(),
             rivals: OnceCell::new(),
             pinned: pinned.map(|(name, _)| name.as_str()).collect(),
@@ -49,6 +56,11 @@ impl<'a> Board<'a> {
         for (name, placement) in &table.placements {
             for (node, slot) in &placement.slots {
                 board.set(name, node, slot.role);
+            }
+        }
+        for (number, (name, _)) in board.units.iter().enumerate() {
+            if let Some(host) = table.pin_of(name).and_then(|pin| board.hosts.get_mut(pin.node.as_str())) {
+                host.pinned.push(number);
             }
         }
         for (name, unit) in wanted() {
@@ -82,7 +94,7 @@ impl<'a> Board<'a> {
         if host.copies.remove(&number).is_some() {
             host.load -= weight;
         }
-        if role != Role::Released {
+        if role != Role::Released && self.table.units[name].desired > Phase::Inactive {
             host.copies.insert(number, role);
             host.load += weight;
         }
@@ -177,6 +189,13 @@ impl<'a> Board<'a> {
         }
         if self.is_pinned(name) && machine.report.markers.system.is_none() {
             return Some(NO_MARKER.to_owned());
+        }
+        // A rival could open the volume of an unloaded unit, and would keep that unit from starting again.
+        if let Some(number) = self.number(name).filter(|_| self.table.pin_of(name).is_none())
+            && let Some(other) =
+                self.hosts[node].pinned.iter().find(|other| self.rivals().conflict(number, **other))
+        {
+            return Some(format!("{} is pinned to it (Conflicts)", self.units[*other].0));
         }
         if let Some((follower, home)) =
             self.anchors.get(name).filter(|(_, home)| *home != node && !rules.global)

@@ -158,7 +158,8 @@ impl Schedule {
             if let Some(PinView { node, problem }) = pins.get(name) {
                 let reason = problem.clone().or_else(|| board.objection(name, rules, node));
                 view.excluded = reason.map(|reason| {
-                    [(node.clone(), format!("the unit is pinned to this machine, but {reason}"))].into()
+                    [(node.clone(), short_line(format!("the unit is pinned to this machine, but {reason}")))]
+                        .into()
                 });
                 continue;
             }

@@ -10,10 +10,22 @@ use crate::scheduler::change::{Change, Submission};
 use crate::scheduler::liveness::Assessment;
 use crate::scheduler::planner::decide;
 use crate::scheduler::rows::{Drain, Phase, Placement, Presence, Role, Unit};
+use crate::scheduler::volumes::unprotected;
 
 /// Whether a restore itself brings a snapshot's units into a cluster with this table.
 pub fn are_restored_into(current: &Schedule) -> bool {
     current.units.is_empty() && current.placements.is_empty()
+}
+
+/// The units with a local volume and no pin whose machine is unavailable, each with the reason. If a restore brings
+/// them back, they start elsewhere.
+pub fn without_their_data<'a>(current: &Schedule, saved: &'a Schedule) -> Vec<(&'a str, String)> {
+    let problem = |name: &str, unit: &Unit| {
+        let node = saved.placements.get(name)?.node(Role::Current)?;
+        let is_at_risk = saved.pin_of(name).is_none() && !unprotected(name, &unit.signed.text).is_empty();
+        check_machine(current, saved, node).err().filter(|_| is_at_risk)
+    };
+    saved.units.iter().filter_map(|(name, unit)| Some((name.as_str(), problem(name, unit)?))).collect()
 }
 
 /// The units of a snapshot that the cluster does not have with the same text.

@@ -129,7 +129,7 @@ pub(super) fn before_submission(
     Ok(())
 }
 
-/// What happens to machines whose units are about to leave.
+/// The reason why units are about to leave their machines.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Departure {
     /// The machines remain, so their pinned units can stay.

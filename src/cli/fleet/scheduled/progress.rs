@@ -12,7 +12,7 @@ use crate::model::fleet::scheduled::{is_online, place};
 use crate::model::fleet::tables::{self, View};
 use crate::model::scheduler::messages::Health;
 use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::Phase;
+use crate::model::scheduler::rows::{Drain, Phase};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// A command explains its delay after this time.
@@ -134,8 +134,15 @@ pub(super) fn finish(
         };
         let advice = if overview.pins.get(name).is_some_and(|pin| pin.problem.is_some()) {
             format!(
-                "the unit waits for its machine. If its data is gone for good, run `corediscover fleet unpin {name}`"
+                "the unit waits for its machine. If a machine has its data, run `corediscover fleet unpin {name} --to \
+                 HOST`; omit --to if the data is gone for good"
             )
+        } else if let Some(pin) = overview
+            .pins
+            .get(name)
+            .filter(|pin| overview.machines.get(&pin.node).is_some_and(|home| home.drain != Drain::Off))
+        {
+            format!("run `corediscover fleet undrain {}`", pin.node)
         } else if overview.units.get(name).is_some_and(|unit| unit.copies.is_empty()) {
             format!(
                 "the scheduler places it as soon as a machine fits; `corediscover fleet destroy {name}` removes it"

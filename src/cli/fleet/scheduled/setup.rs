@@ -12,8 +12,9 @@ use crate::fleet::Machine;
 use crate::hint::{causes, fault};
 use crate::model::fleet::formation::Facts;
 use crate::model::provision::scheduler::SCHEDULER;
+use crate::model::scheduler::change::Change;
 use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::Presence;
+use crate::model::scheduler::rows::{Drain, Presence};
 use crate::model::scheduler::signer::Signer;
 
 /// The signers for machines that have none yet: the operator's key in a new cluster, and otherwise the keys that
@@ -94,33 +95,44 @@ pub(in crate::cli::fleet) fn start(
     Ok(())
 }
 
-/// Moves the units away from the machines that `fleet down` removes, unless no other machine remains.
+/// Moves the units away from the machines that `fleet down` removes, unless no other machine remains. The units
+/// and their data are given up without a check only if the whole cluster ends.
 pub(in crate::cli::fleet) fn before_removal(
     fleet: &Fleet,
+    ends_cluster: bool,
     force: bool,
     wait: Duration,
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let cluster = Cluster::through(fleet);
-    let mut drain = || {
-        let overview: Overview = cluster.send(&crate::cli::scheduler::Request::State)?;
-        let nodes: Vec<String> = fleet
-            .machines
-            .iter()
-            .filter_map(|machine| find_node(&cluster, &overview, &machine.target.name).ok())
-            .collect();
-        if overview
-            .machines
-            .iter()
-            .all(|(node, machine)| nodes.contains(node) || machine.presence == Presence::Dead)
-        {
-            return Ok(());
-        }
-        let unpin = before_departure(&cluster, &nodes, Departure::Removal, force, output)?;
-        evacuate(&cluster, &nodes, &unpin, force, wait, output)?;
-        // Only global units are left. This withdraws their services before they stop.
-        evacuate(&cluster, &nodes, &[], true, wait, output)
-    };
+    let mut drain =
+        || {
+            let overview: Overview = cluster.send(&crate::cli::scheduler::Request::State)?;
+            let nodes: Vec<String> = fleet
+                .machines
+                .iter()
+                .filter_map(|machine| find_node(&cluster, &overview, &machine.target.name).ok())
+                .collect();
+            if overview
+                .machines
+                .iter()
+                .all(|(node, machine)| nodes.contains(node) || machine.presence == Presence::Dead)
+            {
+                if !ends_cluster && !force {
+                    before_departure(&cluster, &nodes, Departure::Removal, false, output)?;
+                }
+                // Otherwise the units of each removed machine would start on the next one, without their data. A cluster
+                // without a leader refuses this change, but cannot move units either.
+                drop(cluster.change(
+                    nodes.into_iter().map(|node| Change::Drain { node, drain: Drain::Move }).collect(),
+                ));
+                return Ok(());
+            }
+            let unpin = before_departure(&cluster, &nodes, Departure::Removal, force, output)?;
+            evacuate(&cluster, &nodes, &unpin, force, wait, output)?;
+            // Only global units are left. This withdraws their services before they stop.
+            evacuate(&cluster, &nodes, &[], true, wait, output)
+        };
     match drain() {
         Err(error) if force => {
             output.note(&format!("continuing without a complete drain: {}", causes(&error)));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Executor, Inputs, Observed, WITHDRAWAL};
+use super::{Executor, Inputs, Observed};
 use crate::scheduler::rows::SignedUnit;
 use crate::scheduler::{KILL_AFTER, STOP_TIMEOUT};
 
@@ -28,15 +28,15 @@ impl Fence {
     ) -> Vec<Arc<SignedUnit>> {
         let (earlier, mut units) = (std::mem::take(&mut self.due), Vec::new());
         for (name, entry) in executor.entries.iter().filter(|(_, entry)| entry.rules.exclusive) {
-            let first = if !inputs.has_lease {
-                lease_end.map_or(inputs.now, |end| end + KILL_AFTER)
-            } else if inputs.assignments.is_some_and(|assignments| !assignments.contains_key(name)) {
-                inputs.now + WITHDRAWAL + KILL_AFTER
-            } else {
+            let is_down = inputs.systemd.get(name).is_some_and(Observed::is_down);
+            let is_released = inputs.assignments.is_some_and(|assignments| !assignments.contains_key(name));
+            // While the lease holds, the leader waits for a released unit to stop, so a database can shut down cleanly.
+            if inputs.has_lease && !(is_released && is_down) {
                 continue;
-            };
+            }
+            let first = lease_end.map_or(inputs.now, |end| end + KILL_AFTER);
             let due = earlier.get(name).copied().flatten().unwrap_or(first);
-            let (kills, next) = if inputs.systemd.get(name).is_some_and(Observed::is_down) {
+            let (kills, next) = if is_down {
                 (earlier.get(name) != Some(&None), None)
             } else if inputs.now >= due {
                 // The delay before the next attempt lets `ExecStopPost=` clean up.

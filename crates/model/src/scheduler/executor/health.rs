@@ -12,6 +12,9 @@ use crate::scheduler::services::LocalService;
 const STABLE_AFTER: Duration = Duration::from_secs(3);
 /// Keeps the report of a full machine within the size limit of a request.
 const DETAIL_BYTES_MAX: usize = 400;
+/// The total length of a unit's service names in the report. An image chooses those names, and a report over the size
+/// limit would end the machine's lease.
+const SERVICE_NAMES_BYTES_MAX: usize = 1024;
 
 impl Entry {
     pub(super) fn observe(&mut self, observed: &Observed, inputs: &Inputs<'_>) {
@@ -121,7 +124,12 @@ impl Executor {
                 (assignment.token, assignment.unit.version, assignment.restarts);
             (state.health, state.detail) = (Health::Refused, reason.clone());
         }
-        for UnitState { detail, .. } in states.values_mut() {
+        for UnitState { detail, services, .. } in states.values_mut() {
+            let mut bytes = 0;
+            services.retain(|name| {
+                bytes += serde_json::Value::from(name.as_str()).to_string().len();
+                bytes <= SERVICE_NAMES_BYTES_MAX
+            });
             detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         }
         states

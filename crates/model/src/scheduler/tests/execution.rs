@@ -150,7 +150,7 @@ fn sidekick_starts_again_after_the_unit_that_it_is_bound_to() {
 #[test]
 fn exclusive_unit_that_ignores_its_stop_is_killed_if_it_may_start_elsewhere() {
     for (is_cut_off, is_moved, kills) in
-        [(true, false, &[22, 32][..]), (false, true, &[25, 35]), (false, false, &[])]
+        [(true, false, &[22, 32][..]), (false, true, &[]), (false, false, &[])]
     {
         let mut host = Host { ignores_stops: true, ..Host::default() };
         host.assign("web", "");

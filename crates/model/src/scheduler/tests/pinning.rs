@@ -162,3 +162,15 @@ fn log_and_snapshot_keep_the_format_of_protocol_9() {
     assert_eq!(cluster.table().overview().pins[DB].node, "b");
     assert_eq!(Catalog::from_bytes(snapshot).unwrap().table::<Schedule>(), cluster.table());
 }
+
+#[test]
+fn rival_does_not_take_the_machine_of_an_unloaded_unit() {
+    let mut cluster = Cluster::with_pinned_unit();
+    cluster.drain("a", Drain::Move);
+    cluster.change(Change::SetState { name: DB.into(), desired: Phase::Inactive });
+    cluster.confirm("b");
+    cluster.start("rival", "Conflicts=db*");
+    assert_eq!(cluster.nodes("rival"), "");
+    cluster.change(Change::Destroy { name: DB.into() });
+    assert_eq!(cluster.nodes("rival"), "b");
+}
