@@ -108,7 +108,8 @@ fn roots_services_survive_containers_with_their_ids() {
     let blocked = r#"http_config { block_endpoints = ["/v1/operator"] }"#;
     let (machine, engine) = (secured(&["-hcl", blocked]), Engine::start());
     sudo(&machine, "corediscover services register -name db -port 5432");
-    let containers = [("db", "TAGS=a"), ("servers", "NAME=consul"), ("later", "TAGS=a"), ("last", "TAGS=a")];
+    let containers =
+        [("db", "TAGS=a"), ("servers", "NAME=consul"), ("later", "CHECK_TTL=1h"), ("last", "TAGS=a")];
     for (name, variable) in containers {
         run(&engine, name, machine.socket(8080), variable);
     }
@@ -125,4 +126,5 @@ fn roots_services_survive_containers_with_their_ids() {
     let services = machine.get("/v1/agent/services").unwrap();
     let ports: Vec<&Value> = services.as_object().unwrap().values().map(|service| &service["Port"]).collect();
     assert_eq!(ports, [5432, 5433]);
+    assert_eq!(machine.get("/v1/agent/checks"), Some(json!({})), "the container's check is left behind");
 }

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use corediscover_model::acl::Secret;
-use corediscover_model::catalog::Check;
+use corediscover_model::catalog::{Check, Service};
 use corediscover_model::health::maintenance_id;
+use corediscover_model::registration::service::META_OWNER;
 use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 
 use super::state::{Source, State};
@@ -58,9 +59,15 @@ impl Shared {
             let before = state.capture(&service_id, &listed);
             let record_before = state.present_service_record(&service_id);
             let mut surplus = state.checks_of(&service_id);
+            // A container's checks must not judge a service that has taken over its id. Nobody would remove them.
+            let is_of_registrator = |service: &Service| service.meta.contains_key(META_OWNER);
+            let is_takeover = !is_of_registrator(&service)
+                && state.owned.services.get(&service_id).is_some_and(|old| is_of_registrator(old));
             // Keep the maintenance check: maintenance ends only when it is explicitly disabled.
             surplus.retain(|id| {
-                replace_existing_checks && !listed.contains(id.as_str()) && *id != maintenance_id(&service_id)
+                (replace_existing_checks || is_takeover)
+                    && !listed.contains(id.as_str())
+                    && *id != maintenance_id(&service_id)
             });
             for check_id in surplus.iter().chain(moved.iter().map(|row| &row.check_id)) {
                 state.remove_check(check_id);

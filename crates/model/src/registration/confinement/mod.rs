@@ -14,6 +14,7 @@ use self::endpoints::Endpoints;
 pub use self::violation::Violation;
 use super::address::labelled_address;
 use super::checks::{Reach, health_check_id, user_check_id};
+use super::ownership::parts_of;
 use super::service::{META_CONTAINER, META_OWNER};
 use super::{DesiredService, Facts, Ownership, Port, Registered, Remark, Rules, Service, naming};
 use crate::acl::SecurityMode;
@@ -99,6 +100,12 @@ fn check_service(facts: &Facts, rules: &Rules, port: Port, service: &Service) ->
     if [&service.id, &service.name].iter().any(|name| name.eq_ignore_ascii_case(CONSUL_SERVICE)) {
         return Err(Violation::ReservedName);
     }
+    // The executor attributes a service with such an ID to the unit of the container that it names.
+    if service.id != naming::id(facts, rules, port)
+        && parts_of(&service.id).is_some_and(|(_, container)| container != facts.name)
+    {
+        return Err(Violation::ContainerId(service.id.clone()));
+    }
     // With `-useIpFromLabel`, the operator has decided to take addresses from labels.
     let is_labelled = labelled_address(facts, rules) == Some(&service.address);
     let registered = Port { number: service.port, ..port };
@@ -113,7 +120,8 @@ fn confine_check(facts: &Facts, rules: &Rules, service: &mut Service) -> Result<
     match check.reach() {
         Reach::Script => return Err(Violation::Script),
         Reach::Network(target) if !(Endpoints { facts, rules, service }).contain_target(target) => {
-            return Err(Violation::CheckTarget);
+            let is_labelled = labelled_address(facts, rules) == Some(&service.address);
+            return Err(if is_labelled { Violation::LabelledAddress } else { Violation::CheckTarget });
         }
         Reach::Network(_) | Reach::Nothing => check.restrict_redirects(),
     }

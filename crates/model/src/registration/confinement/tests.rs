@@ -121,7 +121,9 @@ fn containers_cannot_take_reserved_names_or_the_ids_of_others() {
     machine.register("unread", &[(META_OWNER, "me"), (META_CONTAINER, "z")]);
     machine.ownership.kept_containers.insert("z".to_owned());
     machine.state.check_services.insert("service:db:1".to_owned(), "db".to_owned());
-    for variable in ["ID=db", "ID=DB", "ID=db:1", "ID=theirs", "ID=unread", "ID=consul", "NAME=Consul"] {
+    for variable in
+        ["ID=db", "ID=DB", "ID=db:1", "ID=theirs", "ID=unread", "ID=consul", "ID=x:db:1", "NAME=Consul"]
+    {
         for (trusts, admitted) in [(false, ""), (true, "a")] {
             machine.trust.services = trusts;
             assert_eq!(machine.admitted(&[container("a", variable)]), admitted, "{variable}");
