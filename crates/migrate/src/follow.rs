@@ -45,6 +45,7 @@ pub async fn follow(
         migration,
         state,
         problems,
+        lasting_problems: BTreeSet::new(),
         left_out,
         external,
         indexes: vec![None; INDEXED.len()],
@@ -58,13 +59,15 @@ pub async fn follow(
             "Consul could no longer be read while it still had {left} machines; the log has the cause"
         ));
     }
-    follower.problems.into_iter().collect()
+    follower.problems.union(&follower.lasting_problems).cloned().collect()
 }
 
 struct Follower<'a> {
     migration: &'a Migration,
     state: StateFile,
     problems: BTreeSet<Problem>,
+    /// The problems that a later comparison may miss, such as a token that a leader has not created again yet.
+    lasting_problems: BTreeSet<Problem>,
     /// Sorted, as in the report.
     left_out: Vec<LeftOut>,
     /// Consul's external nodes. The catalog's index cannot show their changes, because every agent raises it.
@@ -190,6 +193,7 @@ impl Follower<'_> {
             );
         }
         let remaining = plan.steps.iter().filter_map(Step::remaining_problem);
+        self.lasting_problems.extend(remaining.clone());
         let problems: BTreeSet<Problem> =
             plan.problems.into_iter().chain(rejected).chain(remaining).collect();
         for Problem { reason, label } in problems.difference(&self.problems) {

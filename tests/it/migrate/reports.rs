@@ -23,7 +23,7 @@ fn restore_names_the_units_that_it_skips_and_restores_them_on_request() {
     let change = |change| {
         assert!(
             machine.put(&format!("/v1/scheduler/changes?token={MANAGEMENT}"), &json!([change]).to_string())
-        )
+        );
     };
     let submit = |name, program| {
         change(

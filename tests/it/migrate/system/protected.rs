@@ -149,7 +149,7 @@ fn consul_with_acls_tls_and_dnsmasq_moves_without_a_failed_lookup_or_a_lost_writ
     });
     resolvers[0].lock().restart(&documented(addresses[0], new.address)[2..]);
     written.extend(write_during("last", &addresses[1..], || {
-        move_machine(&mut hosts[0], new, [&hold, &leave, &start])
+        move_machine(&mut hosts[0], new, [&hold, &leave, &start]);
     }));
     assert_eq!(following.exit_code(TIMEOUT), Some(0), "{}", follow_log(new));
     assert_no_failures("the last server");
