@@ -44,7 +44,12 @@ pub fn read_bulk_from(file: File) -> io::Result<Vec<u8>> {
     let size = file.metadata()?.len();
     let mut bytes = Vec::new();
     bytes.try_reserve_exact(usize::try_from(size).unwrap_or(usize::MAX))?;
-    fill(bytes, file, size.max(STREAM_BYTES_MAX))
+    fill(bytes, file, size.max(STREAM_BYTES_MAX)).map_err(|error| match error.kind() {
+        kind @ ErrorKind::FileTooLarge => {
+            io::Error::new(kind, format!("{error}; a regular file may be larger"))
+        }
+        _ => error,
+    })
 }
 
 /// Reads `input` to its end.

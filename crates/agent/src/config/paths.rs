@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use corediscover_host::files;
 use corediscover_model::installation::TEMPLATES_FOLDER;
 
@@ -79,6 +79,11 @@ fn reason_to_skip(path: &Path, dialect: Option<Dialect>) -> Option<&'static str>
 }
 
 fn read_file(path: &Path, dialect: Option<Dialect>) -> anyhow::Result<Fragment> {
+    let size = std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?.len();
+    if size > FILE_BYTES_MAX {
+        bail!("{} is too large: {size} bytes, but the limit is {FILE_BYTES_MAX}", path.display());
+    }
+    // A pipe or a device reports no size.
     let text = files::read_text_at_most(path, FILE_BYTES_MAX)?;
     let dialect = dialect.or(Dialect::of(path)).unwrap_or(Dialect::Json);
     parse_file(&path.display().to_string(), dialect, &text)

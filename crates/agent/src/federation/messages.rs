@@ -208,8 +208,8 @@ impl Call {
     /// The token whose share of a budget the call uses.
     pub(super) fn token(&self) -> Option<SecretHash> {
         match self {
-            Self::Api(request) => Some(request.token.hash()),
-            Self::Lookup(lookup) => Some(lookup.token.hash()),
+            Self::Api(request) => Some(crate::acl::or_anonymous(request.token.clone()).hash()),
+            Self::Lookup(lookup) => Some(crate::acl::or_anonymous(lookup.token.clone()).hash()),
             Self::WhoIs(request) => Some(request.secret),
             Self::Ping(_) | Self::Acls { .. } | Self::Local(_) => None,
         }

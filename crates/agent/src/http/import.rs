@@ -52,6 +52,9 @@ pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
                 Err(ProposeError::Rejected(error)) => {
                     rejections.push(Rejection { position, reason: error.to_string() });
                 }
+                Err(error) if error.is_over_limit() => {
+                    rejections.push(Rejection { position, reason: error.to_string() });
+                }
                 result => _ = result?,
             },
         }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use corediscover_model::acl::{Access, Resource, SecurityMode};
 use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
-use corediscover_model::catalog::{Catalog, Command, Reply, TableCommand};
+use corediscover_model::catalog::{Catalog, CatalogError, Command, Reply, TableCommand};
 use corediscover_model::reboot::{Denial, alarm, decide, is_over};
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -17,7 +17,7 @@ use super::request::Request;
 use super::response::ApiResponse;
 use super::{Api, operator};
 use crate::acl::TokenKind;
-use crate::handle::ReadMode;
+use crate::handle::{ProposeError, ReadMode};
 
 /// Maximum number of attempts to acquire the lock when another machine changes it concurrently.
 const ATTEMPTS: usize = 3;
@@ -101,7 +101,11 @@ async fn give_back(api: &Api, request: &Request) -> Result<Result<(), Denial>, H
     let over = is_over(&catalog, grant);
     if over.is_ok() {
         let free = Command::Table(TableCommand::RebootLock(RebootLockCommand::Free { id }));
-        api.agent.consensus.propose(request.caller.guard(&catalog, free)).await?;
+        match api.agent.consensus.propose(request.caller.guard(&catalog, free)).await {
+            // The lock has been released meanwhile, so this machine no longer holds it.
+            Ok(_) | Err(ProposeError::Rejected(CatalogError::OwnerChanged)) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
     Ok(over)
 }

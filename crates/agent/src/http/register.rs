@@ -1,6 +1,6 @@
 //! `/v1/agent/service` and `/v1/agent/check`: registrations at this agent, TTL updates, maintenance mode.
 
-use corediscover_model::acl::SecurityMode;
+use corediscover_model::acl::{Access, Resource, SecurityMode};
 use corediscover_model::api::{agent as rows, decode_check, decode_service};
 use corediscover_model::catalog::{Service, Status};
 use corediscover_model::sync::CheckRegistration;
@@ -118,6 +118,10 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, 
 
 pub(super) async fn service_maintenance(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let service_id = request.name("Missing service ID")?.to_owned();
+    // A caller without permission gets 403, even if its parameters are wrong too.
+    if let Some(service) = api.agent.local.service(&service_id) {
+        request.caller.without_auditor().check_stored(Resource::Service(&service.name), Access::Write)?;
+    }
     maintain(api, request, Some(service_id)).await
 }
 

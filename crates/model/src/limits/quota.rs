@@ -29,7 +29,7 @@ impl Addition {
     /// Returns `None` if no limit on rows applies to the command.
     pub fn of(command: &Command) -> Option<Self> {
         let command = match command {
-            Command::Authorized(_, command) => return Self::of(command),
+            Command::Authorized(_, command) | Command::Guarded(_, command) => return Self::of(command),
             Command::Table(command) => command,
             _ => return None,
         };
