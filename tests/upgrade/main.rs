@@ -11,7 +11,7 @@ mod load;
 mod new_feature;
 mod requests;
 mod rolling;
-mod same_protocol;
+mod secure_cluster;
 #[allow(dead_code, unused_imports, reason = "the other tests use the rest of it")]
 #[path = "../it/support/mod.rs"]
 mod support;

@@ -1,5 +1,5 @@
-//! Tests an upgrade from a release with the same protocol version. No feature has to wait for the upgrade, so
-//! secure mode, tokens, units, logins and the CA must work on every machine at every stage, also after a rollback.
+//! Tests an upgrade of a secured cluster from release 0.3. Secure mode, tokens, units, logins and the CA must work on
+//! every machine at every stage, also after a rollback. Pinned units must wait for the last old server.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Release};
 use crate::load::Load;
-use crate::new_feature::transfer_leadership;
+use crate::new_feature::{assert_data_is_refused, transfer_leadership};
 use crate::requests::{CHANGING, EVERYWHERE, KEYS, OUTSIDE_NODE};
 use crate::rolling::{assert_keys, exchange};
 use crate::support::machine::{self, Machine, TIMEOUT};
@@ -24,6 +24,7 @@ const FLAGS: [&str; 4] = [
 ];
 const ANONYMOUS: &str = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
 const SECURITY: &str = "/v1/operator/security";
+const CHANGES: &str = "/v1/scheduler/changes";
 const CLIENT: usize = 3;
 
 /// The scenario of [`crate::new_feature`] for an upgrade from release 0.3.
@@ -37,6 +38,7 @@ pub(crate) fn features_work_throughout_upgrade_and_rollback() {
     for (leader, stage) in [(0, "new-leader"), (1, "old-leader")] {
         transfer_leadership(&cluster, leader, &operator.root);
         operator.use_features(&cluster, stage);
+        operator.assert_pins_are_refused(&cluster.machines[0]);
     }
     let stages: [(&[usize], Release, &str); 4] = [
         (&[2, 1], Release::New, "old-client"),
@@ -50,6 +52,13 @@ pub(crate) fn features_work_throughout_upgrade_and_rollback() {
         }
         operator.use_features(&cluster, stage);
     }
+
+    for number in [0, 1, 2] {
+        exchange(&mut cluster, &load, number, Release::New);
+    }
+    call(&cluster.machines[0], &operator.root, "PUT", CHANGES, &json!(["EnablePins"]));
+    operator.use_features(&cluster, "switched");
+    assert_data_is_refused(&mut cluster, &load, 1);
     let acknowledged = load.end();
     assert_keys(&cluster, &acknowledged);
 }
@@ -122,6 +131,16 @@ impl Operator {
         for machine in &cluster.machines {
             self.assert_nothing_is_lost(machine, stage);
         }
+    }
+
+    fn assert_pins_are_refused(&self, machine: &Machine) {
+        let path = format!("{CHANGES}?token={}", self.root);
+        eventually(TIMEOUT, "pins are refused because of an old server", || {
+            let (status, _, body) = machine.request("PUT", &path, br#"["EnablePins"]"#)?;
+            let body = String::from_utf8_lossy(&body);
+            assert!(status >= 500, "{status}: {body}");
+            body.contains("an earlier version").then_some(())
+        });
     }
 
     fn log_in(&mut self, machine: &Machine) {
