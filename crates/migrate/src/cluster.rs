@@ -139,7 +139,8 @@ impl Cluster {
 
     /// Returns when the nodes have changed since `index`, when the request fails, or after `wait`.
     pub(crate) async fn wait_for_nodes(&self, index: u64, wait: Duration) {
-        let query = [("index", &*index.to_string())];
+        // Consul keeps the connection of a dropped request until the query's own `wait` has passed.
+        let query = [("index", &*index.to_string()), ("wait", &*format!("{}ms", (wait * 2).as_millis()))];
         // Dropping the request saves the transfer of an unchanged listing. The next read reports any error.
         drop(tokio::time::timeout(wait, self.client.get_blocking(NODES, &query, wait)).await);
     }

@@ -98,9 +98,11 @@ impl Follower<'_> {
     /// Waits in blocking queries, so that a write is noticed even if Consul stops before the next round.
     async fn watch_for(&mut self, delay: Duration) {
         let (client, copied) = (&self.migration.consul.client, self.copied_index);
+        // Consul does not notice an abandoned query. Without `wait`, such queries would fill its limit of connections.
+        let (index, wait) = (copied.to_string(), format!("{}ms", delay.as_millis()));
         let has_changed = async |(route, _): (&&str, &Option<u64>)| {
-            let (path, query) = (format!("/v1/{route}"), [("index", &*copied.to_string())]);
-            let reply = tokio::time::timeout(delay, client.get_blocking(&path, &query, delay * 2)).await;
+            let (path, query) = (format!("/v1/{route}"), [("index", &*index), ("wait", &*wait)]);
+            let reply = tokio::time::timeout(delay * 2, client.get_blocking(&path, &query, delay)).await;
             matches!(reply, Ok(Ok(reply)) if reply.index() > Some(copied))
         };
         let routes = INDEXED.iter().zip(&self.indexes).filter(|(_, index)| index.is_some());

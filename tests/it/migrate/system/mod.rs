@@ -147,6 +147,10 @@ fn three_consul_servers_and_two_clients_move_without_a_failed_dns_query_after_go
     for host in &mut hosts[3..] {
         replace_agent(host, &new, &probes, [&hold_back, &leave_back, &start_back]);
     }
+    // Consul accepts 200 connections from one address, and counts those of abandoned blocking queries too.
+    hosts[0].run(&format!(
+        "ss -Htn state close-wait src {last}:8500 >abandoned && test $(wc -l <abandoned) -lt 16"
+    ));
     drop(following);
     run(&new, &here(finish), 0);
     assert_eq!(
