@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 
 /// The cache is emptied when it has grown to this size, so it exceeds the size by at most one body.
 const BYTES_MAX: usize = 16 << 20;
+/// Outdated bodies are not removed from a cache that is smaller than this.
+const SWEEP_BYTES_MIN: usize = 1 << 20;
 /// Estimated memory overhead per cached body and per selector.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -81,6 +83,20 @@ pub(super) struct Listings(Mutex<Bodies>);
 struct Bodies {
     by_listing: HashMap<CacheKey, (Version, Bytes)>,
     bytes: usize,
+    bytes_after_sweep: usize,
+}
+
+impl Bodies {
+    /// Removes outdated bodies, such as those of deleted services, which no request would replace. This happens
+    /// only when the cache has doubled in size, so that the average cost of an insertion is constant.
+    fn sweep(&mut self, catalog: &Catalog) {
+        if self.bytes < SWEEP_BYTES_MIN.max(2 * self.bytes_after_sweep) {
+            return;
+        }
+        self.by_listing.retain(|key, (version, _)| *version == key.version(catalog));
+        self.bytes = self.by_listing.iter().map(|(key, (_, body))| key.bytes(body)).sum();
+        self.bytes_after_sweep = self.bytes;
+    }
 }
 
 impl Listings {
@@ -103,6 +119,7 @@ impl Listings {
         if let Some((_, old)) = bodies.by_listing.remove(&key) {
             bodies.bytes -= key.bytes(&old);
         }
+        bodies.sweep(catalog);
         if bodies.bytes >= BYTES_MAX {
             *bodies = Bodies::default();
         }
@@ -116,7 +133,7 @@ impl Listings {
 mod tests {
     use corediscover_model::catalog::{Catalog, Command};
 
-    use super::{BYTES_MAX, CacheKey, Listing, Listings};
+    use super::{BYTES_MAX, CacheKey, Listing, Listings, SWEEP_BYTES_MIN};
 
     #[test]
     fn a_body_is_kept_until_its_table_changes_or_the_cache_is_full() {
@@ -130,5 +147,18 @@ mod tests {
         listings.insert(key(Listing::Nodes), &catalog, vec![0; BYTES_MAX]);
         listings.insert(key(Listing::Checks(None)), &catalog, Vec::new());
         assert_eq!(listings.get(&key(Listing::Nodes), &catalog), None);
+    }
+
+    #[test]
+    fn an_outdated_body_is_freed_before_the_cache_is_full() {
+        let key = |listing| CacheKey { listing, selectors: Vec::new() };
+        let (listings, mut catalog) = (Listings::default(), Catalog::default());
+        listings.insert(key(Listing::Services), &catalog, b"services".to_vec());
+        let outdated = listings.insert(key(Listing::Nodes), &catalog, vec![0; SWEEP_BYTES_MIN]);
+        assert!(!outdated.is_unique());
+        catalog.apply(5, &Command::Register(Box::default()));
+        listings.insert(key(Listing::Checks(None)), &catalog, Vec::new());
+        assert!(outdated.is_unique());
+        assert_eq!(listings.get(&key(Listing::Services), &catalog).unwrap(), "services");
     }
 }
