@@ -137,7 +137,7 @@ pub(super) async fn gateway(api: &Api, request: &Request) -> Result<ApiResponse,
     request.name("Missing service name")?;
     let subject = Subject::new(Topic::Services, Selection::Nothing);
     let read = api.read_cached(request, subject, |_| 1).await?;
-    Ok(read.json(|out, _| json::raw(out, "[]")))
+    Ok(read.answer("[]"))
 }
 
 pub(super) async fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {

@@ -76,7 +76,9 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         let text = format!("Config entry not found for {kind:?} / {name:?}");
         return Ok(ApiResponse::text(StatusCode::NOT_FOUND, text).meta(read.meta));
     };
-    Ok(read.json(|out, _| config_entry(out, entry)))
+    let mut body = Vec::new();
+    config_entry(&mut body, entry);
+    Ok(read.answer(body))
 }
 
 pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {

@@ -1,6 +1,5 @@
 //! The responses to requests for the parts of a service mesh that do not exist: intentions and discovery chains.
 
-use corediscover_model::api::json;
 use corediscover_model::catalog::Catalog;
 use hyper::StatusCode;
 
@@ -32,5 +31,5 @@ pub(super) fn no_intentions(status: StatusCode) -> ApiResponse {
 /// Lists intentions. The list is always empty.
 pub(super) async fn intentions(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Services, Catalog::services_index).await?;
-    Ok(read.json(|out, _| json::raw(out, "[]")))
+    Ok(read.answer("[]"))
 }
