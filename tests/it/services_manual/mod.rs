@@ -31,9 +31,9 @@ const HOST_CHECKS: [(&str, &str); 9] = [
 /// Stands in for `systemctl is-active -- UNIT`. A unit is active while a file with its name is beside the script.
 const SYSTEMCTL: &[u8] = b"#!/bin/sh\ntest -e \"${0%/*}/$3\" && echo active && exit\necho failed\nexit 3\n";
 
-/// A way to define a service, in the order of the code blocks in a section.
+/// The source of a service definition, in the order of the code blocks in a section.
 #[derive(Clone, Copy)]
-enum Way {
+enum Source {
     File,
     Api,
     Labels,
@@ -69,10 +69,10 @@ fn start_agent(flags: &[&str]) -> Machine {
 }
 
 /// Starts an agent with only the setting that the page requires for commands that are defined in this way.
-fn agent_for(way: Way) -> Machine {
-    start_agent(&[match way {
-        Way::File => "-enable-local-script-checks",
-        Way::Api | Way::Labels => "-enable-script-checks",
+fn agent_for(source: Source) -> Machine {
+    start_agent(&[match source {
+        Source::File => "-enable-local-script-checks",
+        Source::Api | Source::Labels => "-enable-script-checks",
     }])
 }
 
@@ -81,8 +81,8 @@ fn save(machine: &Machine, id: &str, definition: &str) {
         .unwrap();
 }
 
-fn define(machine: &Machine, way: Way, id: &str, definition: &str) {
-    if matches!(way, Way::File) {
+fn define(machine: &Machine, source: Source, id: &str, definition: &str) {
+    if matches!(source, Source::File) {
         save(machine, id, definition);
         run(machine, "corediscover reload");
     } else {
@@ -115,8 +115,8 @@ fn report_success_then_failure(machine: &Machine, service: &str) {
     await_status(machine, service, "critical");
 }
 
-fn host_checks_pass_and_fail(way: Way) {
-    let machine = agent_for(way);
+fn host_checks_pass_and_fail(source: Source) {
+    let machine = agent_for(source);
     write_atomic(&machine.home().join("systemctl"), SYSTEMCTL, 0o755).unwrap();
     run(&machine, "mkdir uploads; touch health postfix.service");
     let runtime = Runtime::new().unwrap();
@@ -129,10 +129,10 @@ fn host_checks_pass_and_fail(way: Way) {
         UdpSocket::bind(machine.socket(8125)).unwrap(),
     );
     for (heading, id) in HOST_CHECKS {
-        let definition = example(&machine, heading, way as usize)
+        let definition = example(&machine, heading, source as usize)
             .replace("50051", &http2_port.to_string())
             .replace("/srv", machine.home().to_str().unwrap());
-        define(&machine, way, id, &definition);
+        define(&machine, source, id, &definition);
         if heading == "TTL" {
             report_success_then_failure(&machine, id);
         } else {
@@ -148,12 +148,12 @@ fn host_checks_pass_and_fail(way: Way) {
 
 #[test]
 fn checks_from_files_pass_and_fail() {
-    host_checks_pass_and_fail(Way::File);
+    host_checks_pass_and_fail(Source::File);
 }
 
 #[test]
 fn checks_from_the_api_pass_and_fail() {
-    host_checks_pass_and_fail(Way::Api);
+    host_checks_pass_and_fail(Source::Api);
 }
 
 #[test]
@@ -183,10 +183,10 @@ fn the_first_service_resolves_except_during_maintenance() {
 fn secure_mode_needs_a_token_for_the_api_but_not_in_files() {
     let machine = start_agent(&["-secure", "-encrypt", KEY]);
     sudo(&machine, "test -e data/tokens/registrator");
-    let (code, _, errors) = machine.types(&example(&machine, "HTTP", Way::Api as usize));
+    let (code, _, errors) = machine.types(&example(&machine, "HTTP", Source::Api as usize));
     assert!(code != 0 && errors.contains("403"), "{errors}");
     run(&machine, &example(&machine, "Secure mode", 0).replace("sudo ", "COREDISCOVER_DATA_DIR=data "));
-    save(&machine, "shop", &example(&machine, "Alias", Way::File as usize));
+    save(&machine, "shop", &example(&machine, "Alias", Source::File as usize));
     sudo(&machine, "corediscover reload");
     // The alias passes only if the token has registered `web`.
     await_status(&machine, "shop", "passing");

@@ -2,7 +2,7 @@
 
 use tokio::runtime::Runtime;
 
-use super::{Way, agent_for, await_status, define, example, report_success_then_failure, run};
+use super::{Source, agent_for, await_status, define, example, report_success_then_failure, run};
 use crate::checks::http2_server;
 use crate::support::Running;
 use crate::support::docker::{Container, image, unique_name};
@@ -20,11 +20,11 @@ pub(super) const LABEL_CHECKS: [(&str, &str); 6] = [
 #[test]
 fn docker_checks_from_a_file_and_the_api_pass_and_fail() {
     let container = Container::run("queue", &[]);
-    for way in [Way::File, Way::Api] {
-        let machine = agent_for(way);
+    for source in [Source::File, Source::Api] {
+        let machine = agent_for(source);
         container.execute(&["touch", "/ready"]);
-        let definition = example(&machine, "Docker", way as usize).replace("queue-1", &container.name);
-        define(&machine, way, "queue", &definition);
+        let definition = example(&machine, "Docker", source as usize).replace("queue-1", &container.name);
+        define(&machine, source, "queue", &definition);
         await_status(&machine, "queue", "passing");
         container.execute(&["rm", "/ready"]);
         await_status(&machine, "queue", "critical");
@@ -33,7 +33,7 @@ fn docker_checks_from_a_file_and_the_api_pass_and_fail() {
 
 #[test]
 fn checks_from_labels_pass_and_fail() {
-    let machine = agent_for(Way::Labels);
+    let machine = agent_for(Source::Labels);
     // At the agent's loopback address, Docker's proxy would accept the TCP check's connections itself.
     let bridge = Container::run("bridge", &[]).tell(&[
         "inspect",
@@ -56,7 +56,7 @@ fn checks_from_labels_pass_and_fail() {
         // The registrators of other tests see this container too, so its service gets a unique name.
         let name = unique_name(service);
         let interval = if heading == "Docker" { "" } else { "-l SERVICE_CHECK_INTERVAL=1s" };
-        let command = example(&machine, heading, Way::Labels as usize)
+        let command = example(&machine, heading, Source::Labels as usize)
             .replace(
                 &format!("SERVICE_NAME={service}"),
                 &format!("SERVICE_NAME={name} --name {name} {interval}"),

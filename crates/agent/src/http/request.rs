@@ -179,7 +179,7 @@ impl Request {
     }
 
     /// Whether this request has no token, and lists members, nodes or services, all of which it may read. Such a
-    /// caller is never told about filtering, so commands would otherwise have to assume it.
+    /// response never has the header that reports filtering, so commands would otherwise assume that rows are hidden.
     pub(super) fn is_complete_without_token(&self, route_path: &str) -> bool {
         matches!(route_path, "/v1/agent/members" | "/v1/catalog/nodes" | "/v1/catalog/services")
             && self.caller.secret().is_empty()

@@ -30,7 +30,7 @@ impl Settings {
     /// If the agent would not start.
     pub fn preflight(&self) -> anyhow::Result<Vec<String>> {
         let mut warnings = Vec::new();
-        // This is no error, because operators validate Consul's own files before a migration.
+        // This is only a warning, because operators validate Consul's own files before a migration.
         if let Some(Err(error)) = self.data_dir.as_deref().map(refuse_consul_server) {
             warnings.push(format!(
                 "data_dir: an agent would not start on this machine: {}",
