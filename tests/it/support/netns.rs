@@ -11,12 +11,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use nix::sched::{CloneFlags, setns};
+use nix::sched::{CloneFlags, setns, unshare};
 
 use super::wire::{INTERFACE, Links, Wire, tunnel};
 
 /// The directory in which `ip netns` keeps named namespaces.
 const FOLDER: &str = "/run/netns";
+const OF_THIS_THREAD: &str = "/proc/thread-self/ns/net";
 /// Prefix of our namespaces' names, before the process id.
 const PREFIX: &str = "cdtest";
 
@@ -136,7 +137,7 @@ impl Namespace {
     }
 
     fn enter(&self) -> Inside {
-        let back = File::open("/proc/thread-self/ns/net").unwrap();
+        let back = File::open(OF_THIS_THREAD).unwrap();
         let there = File::open(self.path()).unwrap();
         setns(there, CloneFlags::CLONE_NEWNET).expect("the namespace can be entered");
         Inside { back, _this_thread_only: PhantomData }
@@ -161,6 +162,17 @@ impl Drop for Inside {
     fn drop(&mut self) {
         setns(&self.back, CloneFlags::CLONE_NEWNET).expect("the original namespace can be re-entered");
     }
+}
+
+/// Moves this thread into a new namespace that has only loopback, until the guard is dropped. Threads and processes
+/// that it starts inherit the namespace.
+#[must_use]
+pub(crate) fn isolate() -> Inside {
+    super::assert_system_test("network namespaces");
+    let back = File::open(OF_THIS_THREAD).unwrap();
+    unshare(CloneFlags::CLONE_NEWNET).expect("this test creates a network namespace: run the tests as root");
+    ip(&["link", "set", "lo", "up"]);
+    Inside { back, _this_thread_only: PhantomData }
 }
 
 static TURN: RwLock<()> = RwLock::new(());

@@ -8,6 +8,7 @@ use crate::acl::{MANAGEMENT, ask, manage};
 use crate::acl_explain::{ACCESSOR, SECRET, server};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT};
+use crate::support::netns::isolate;
 
 /// Makes blocking queries hang, so that the page does not notice a concurrent change before it saves.
 const NO_UPDATES: &str = "{
@@ -62,6 +63,7 @@ fn call(machine: &Machine, method: &str, path: &str, body: &Value) -> Value {
 
 #[test]
 fn operator_creates_clones_and_deletes_a_policy_a_role_and_a_token() {
+    let _network = isolate();
     let machine = server(&["-dev"]);
     let mut page = page_with_token(&machine, MANAGEMENT);
     page.click("Policies");
@@ -131,6 +133,7 @@ fn operator_creates_clones_and_deletes_a_policy_a_role_and_a_token() {
 
 #[test]
 fn edit_keeps_hidden_fields_and_a_concurrent_change() {
+    let _network = isolate();
     let machine = server(&["-dev"]);
     let path = format!("token/{ACCESSOR}");
     let stored = || call(&machine, "GET", &path, &Value::Null);
@@ -158,6 +161,7 @@ fn edit_keeps_hidden_fields_and_a_concurrent_change() {
 
 #[test]
 fn acl_views_show_markup_as_text_and_hide_secrets() {
+    let _network = isolate();
     let machine = server(&["-dev"]);
     let rules = format!("key {} {{ policy = \"read\" }}", json!(SHOWN));
     let policy =
@@ -192,6 +196,7 @@ fn acl_views_show_markup_as_text_and_hide_secrets() {
 
 #[test]
 fn acl_views_follow_the_rights_of_the_token() {
+    let _network = isolate();
     let machine = server(&["-dev"]);
     let mut page = page_with_token(&machine, SECRET);
     page.click("Check your permissions");
@@ -227,6 +232,7 @@ fn acl_views_follow_the_rights_of_the_token() {
 
 #[test]
 fn cluster_without_acls_shows_how_to_secure_it() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "overview");
     page.shows(&["Security mode off"]);
@@ -237,6 +243,7 @@ fn cluster_without_acls_shows_how_to_secure_it() {
 #[test]
 fn secured_cluster_shows_services_without_a_token_and_lists_machine_tokens_separately() {
     const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+    let _network = isolate();
     let machine = Machine::agent("m1", &["-server", "-bootstrap", "-secure", "-encrypt", KEY]).started();
     eventually(TIMEOUT, "the machine has its tokens", || {
         machine.get("/v1/operator/security").filter(|status| status["TokensReady"] == true)

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{MAIN, page_of, started};
 use crate::replacement::{SOON, cluster, follower};
 use crate::support::machine::{Machine, TIMEOUT};
+use crate::support::netns::isolate;
 use crate::support::{eventually, loopback};
 
 /// Builds the registration of an instance with one check. The ID `web-1` belongs to the service `web`.
@@ -17,6 +18,7 @@ fn registration(node: &str, id: &str, status: &str, output: &str) -> String {
 
 #[test]
 fn counts_agree_and_failing_checks_have_their_output_in_every_view() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let register = |body: &str| assert!(machine.put("/v1/catalog/register", body));
     register(&registration("a", "web-1", "passing", ""));
@@ -95,6 +97,7 @@ fn counts_agree_and_failing_checks_have_their_output_in_every_view() {
 fn views_do_not_call_a_cluster_healthy_or_empty_if_acls_hide_it() {
     const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
     const PARTIAL: &str = "22222222-2222-4222-8222-222222222222";
+    let _network = isolate();
     let acl = format!(
         "acl {{\n enabled = true\n default_policy = \"deny\"\n tokens {{ initial_management = \"{MANAGEMENT}\" }}\n}}"
     );
@@ -133,6 +136,7 @@ fn views_do_not_call_a_cluster_healthy_or_empty_if_acls_hide_it() {
 
 #[test]
 fn shows_a_dead_server_and_its_replacement_and_then_the_loss_of_the_leader() {
+    let _network = isolate();
     let mut machines = cluster(3, 1, &SOON);
     let mut dead = machines.remove(follower(&machines, 3));
     let mut page = page_of(&machines[0], "");
@@ -156,6 +160,7 @@ fn shows_a_dead_server_and_its_replacement_and_then_the_loss_of_the_leader() {
 
 #[test]
 fn overview_of_an_agent_that_has_not_joined_names_the_cause() {
+    let _network = isolate();
     let machine = Machine::agent("m1", &["-retry-join", &loopback().to_string()]).started();
     let mut page = page_of(&machine, "");
     page.shows(&["Services – none known", "1 not in catalog", "this agent has not reached a leader yet"]);

@@ -6,6 +6,7 @@ use super::chromium::Page;
 use super::{MAIN, page_of};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, formed};
+use crate::support::netns::isolate;
 
 const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
@@ -27,6 +28,7 @@ fn switch_to(page: &mut Page, datacenter: &str) {
 
 #[test]
 fn reads_and_writes_go_to_the_selected_datacenter() {
+    let _network = isolate();
     let near = server("near-1", "dc1", &[]);
     let mut page = page_of(&near, "machines");
     page.shows(&["near-1"]);

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::chromium::Page;
 use super::started;
 use crate::support::machine::{Machine, TIMEOUT, formed};
+use crate::support::netns::isolate;
 use crate::support::{Running, bare_command, eventually};
 
 /// The ports of [`front`], on the agent's address.
@@ -64,6 +65,7 @@ fn queries(machine: &Machine) -> usize {
 
 #[test]
 fn cross_origin_writes_are_rejected_unless_the_origin_is_allowed() {
+    let _network = isolate();
     let names = r#"http_config { allowed_hosts = ["agent.test"] }"#;
     let mut machine = started(&["-server", "-bootstrap", "-hcl", names]);
     let _front = front(&machine);
@@ -100,6 +102,7 @@ fn cross_origin_writes_are_rejected_unless_the_origin_is_allowed() {
 
 #[test]
 fn rejects_dns_rebinding_but_allows_proxies_tunnels_and_allowed_hosts() {
+    let _network = isolate();
     let machine =
         started(&["-server", "-bootstrap", "-hcl", r#"http_config { allowed_hosts = ["agent.test"] }"#]);
     let _front = front(&machine);

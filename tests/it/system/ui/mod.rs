@@ -1,4 +1,7 @@
 //! Tests the web UI in a real browser.
+//!
+//! Each test with a browser has its own network namespace. Chromium aborts its requests with `ERR_NETWORK_CHANGED` when an
+//! interface gains or loses an address, which happens whenever another test starts a container.
 
 mod acl;
 mod chromium;
@@ -6,6 +9,7 @@ mod cluster;
 mod datacenters;
 mod foreign_pages;
 mod routes;
+mod scripts;
 mod units;
 
 use std::time::{Duration, Instant};
@@ -13,8 +17,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use self::chromium::Page;
+use self::scripts::{DROP_WRITE_RESPONSES, FAULTS, HANG_REQUESTS, NO_POLL_TIMEOUT, PROXY, SCROLLED};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, formed};
+use crate::support::netns::isolate;
 use crate::support::soak::at_most;
 
 /// An injection payload that is used for every name and string that users control.
@@ -22,62 +28,6 @@ const HOSTILE: &str =
     "\"'><img src=x onerror=window.hacked=1><script>window.hacked=1</script>\n\u{202e}{{7*7}}javascript:0";
 /// The part of [`HOSTILE`] that the page must display verbatim.
 const SHOWN: &str = "<img src=x onerror=window.hacked=1>";
-/// A script that returns the page's contrast, layout and structure problems.
-const FAULTS: &str = include_str!("faults.js");
-/// Makes the page's blocking queries outlast the test, so that only a change can update the page.
-const NO_POLL_TIMEOUT: &str = "{
-    const ask = window.fetch;
-    window.fetch = (url, options) => ask(url.replace('wait=20s', 'wait=600s'), options);
-    AbortSignal.timeout = () => new AbortController().signal;
-} 0";
-/// Simulates a reverse proxy that serves the agent at `/consul/` and something else at `/`. Like Apache, it
-/// rejects encoded slashes.
-const PROXY: &str = "{
-    const ask = window.fetch;
-    const start = '/consul';
-    history.replaceState(null, '', `${start}/ui/`);
-    window.fetch = async (url, options) => {
-        const { pathname, search } = new URL(url, location);
-        const isAgent = pathname.startsWith(`${start}/`) && !pathname.includes('%2F');
-        if (!isAgent) return new Response('<html>something else</html>', { status: 404 });
-        if (window.isAway) return new Response('<html>Bad Gateway</html>', { status: 502 });
-        return ask(pathname.slice(start.length) + search, options);
-    };
-} 0";
-/// Makes every request hang, and shortens the page's request timeout to 100 ms.
-const HANG_REQUESTS: &str = "{
-    const limit = AbortSignal.timeout.bind(AbortSignal);
-    AbortSignal.timeout = () => limit(100);
-    window.fetch = (url, { signal }) => new Promise((done, fail) => {
-        signal.addEventListener('abort', () => fail(signal.reason));
-    });
-} 0";
-/// Drops the responses to writes.
-const DROP_WRITE_RESPONSES: &str = "{
-    const ask = window.fetch;
-    window.fetch = async (url, options) => {
-        const answer = await ask(url, options);
-        if (options.method !== 'PUT') return answer;
-        window.isLost = true;
-        throw new TypeError('lost');
-    };
-} 0";
-/// Scrolls down one screen at a time. Returns how often visible rows were missing, and the median frame time
-/// in milliseconds.
-const SCROLLED: &str = "(async () => {
-    const frame = () => new Promise(requestAnimationFrame);
-    const times = [];
-    let gaps = 0;
-    for (let step = 0; step < 40; step += 1) {
-        scrollBy(0, innerHeight);
-        const start = await frame();
-        await frame();
-        times.push((await frame() - start) / 2);
-        const links = [...document.querySelectorAll('tbody a')].map(link => link.getBoundingClientRect());
-        if (links.length === 0 || links[0].top > 0 || links.at(-1).bottom < innerHeight) gaps += 1;
-    }
-    return [gaps, times.sort((a, b) => a - b)[times.length / 2]];
-})()";
 /// The element that contains the current view, without the page header.
 const MAIN: &str = "document.querySelector('main')";
 
@@ -167,6 +117,7 @@ fn register_hostile(machine: &Machine) {
 
 #[test]
 fn every_view_escapes_hostile_names_and_is_accessible() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     register_hostile(&machine);
     let mut page = page_of(&machine, "services");
@@ -205,6 +156,7 @@ fn every_view_escapes_hostile_names_and_is_accessible() {
 #[test]
 fn prompts_for_an_acl_token_and_then_shows_everything() {
     const SECRET: &str = "11111111-1111-4111-8111-111111111111";
+    let _network = isolate();
     let acl = format!(
         "acl {{\n enabled = true\n default_policy = \"deny\"\n tokens {{ initial_management = \"{SECRET}\" }}\n}}"
     );
@@ -257,6 +209,7 @@ fn prompts_for_an_acl_token_and_then_shows_everything() {
 
 #[test]
 fn new_sessions_without_locks_and_services_without_checks_appear_immediately() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
@@ -271,6 +224,7 @@ fn new_sessions_without_locks_and_services_without_checks_appear_immediately() {
 
 #[test]
 fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
+    let _network = isolate();
     let mut machine = started(&["-server", "-bootstrap"]);
     let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h2')?.textContent === 'Nothing is registered yet'");
@@ -304,6 +258,7 @@ fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
 
 #[test]
 fn works_behind_a_path_prefix_proxy_and_recovers_from_502() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
@@ -322,6 +277,7 @@ fn works_behind_a_path_prefix_proxy_and_recovers_from_502() {
 
 #[test]
 fn polling_view_detects_an_unresponsive_agent() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
@@ -332,6 +288,7 @@ fn polling_view_detects_an_unresponsive_agent() {
 
 #[test]
 fn key_editor_saves_values_and_detects_concurrent_changes() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     assert!(machine.put("/v1/kv/app/mode?flags=3304740253564472344", "blue"));
     let entry = || machine.get("/v1/kv/app/mode").unwrap()[0].clone();
@@ -401,6 +358,7 @@ fn key_editor_saves_values_and_detects_concurrent_changes() {
 
 #[test]
 fn user_can_diagnose_a_service_create_a_key_and_end_a_session() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let web = json!({ "Name": "web", "Port": 80, "Check": { "Name": "beat", "TTL": "10m" } });
     assert!(machine.put("/v1/agent/service/register", &web.to_string()));
@@ -456,6 +414,7 @@ fn renders_only_the_visible_rows_of_thousands_of_services() {
     // The target is one second and no long frames. These bounds leave room for a slow test machine.
     const VIEW_MAX: Duration = Duration::from_secs(5);
     const FRAME_MAX: Duration = Duration::from_millis(250);
+    let _network = isolate();
     let machine = started(&["-dev"]);
     assert!(machine.put("/v1/catalog/register", r#"{"Node": "other", "Address": "10.0.0.1"}"#));
     for first in (0..SERVICES).step_by(AT_ONCE) {

@@ -3,9 +3,11 @@
 use serde_json::json;
 
 use super::{HOSTILE, SHOWN, page_of, started};
+use crate::support::netns::isolate;
 
 #[test]
 fn lists_routes_with_their_health_and_the_tags_that_the_proxy_ignores() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "routes");
     page.shows(&["There are no routes", "with default flags"]);

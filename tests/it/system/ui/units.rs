@@ -5,9 +5,11 @@ use serde_json::{Value, json};
 use super::{page_of, started};
 use crate::support::eventually;
 use crate::support::machine::TIMEOUT;
+use crate::support::netns::isolate;
 
 #[test]
 fn shows_the_machine_of_a_unit_and_why_the_unit_left_it() {
+    let _network = isolate();
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "units");
     page.shows(&["fleet up --scheduler"]);
