@@ -5,25 +5,16 @@ use crate::cli::table::visible;
 use crate::cli::{EXIT_FINE, Output};
 use crate::hint::causes;
 use crate::migrate::model::{HOLD_MAX, Side};
-use crate::migrate::{self, Migration};
+use crate::migrate::{self, Cluster, Migration};
 
 pub(super) async fn run(migration: &Migration, machine: &str, output: &mut Output) -> anyhow::Result<u8> {
     let destination = migrate::hold(&migration.consul, &migration.ours, machine).await?;
     let leaves_consul = matches!(destination, Side::New);
     let source = if leaves_consul { &migration.consul } else { &migration.ours };
-    let sessions = source.sessions_of(machine).await?;
-    if !sessions.is_empty() {
-        let heading = format!(
-            "warning: programs on {machine} hold or wait for locks in {}. Locks are not copied, so each cluster could \
-             have its own holder; see \"Programs that hold locks\" in docs/migrate.md. Their sessions are:",
-            source.side
-        );
-        output
-            .note(report::list(&heading, sessions.iter().map(String::as_str), report::NAMES_MAX).trim_end());
-    }
+    let has_no_sessions = check_sessions(source, machine, output).await;
     let has_dns = dns::check(&migration.ours, output).await;
     let has_datacenters = !leaves_consul || check_datacenters(migration, output).await;
-    let when = match (sessions.is_empty(), has_dns, has_datacenters) {
+    let when = match (has_no_sessions, has_dns, has_datacenters) {
         (false, _, _) => "only after you have stopped all instances of the programs that use locks",
         (true, false, false) => "once DNS and federation work, or now if it needs neither",
         (true, false, true) => "once DNS works, or now if it needs no DNS",
@@ -35,6 +26,26 @@ pub(super) async fn run(migration: &Migration, machine: &str, output: &mut Outpu
         "Holding the services of {machine} for up to {minutes} minutes. Move it to {destination} {when}.\n"
     ))?;
     Ok(EXIT_FINE)
+}
+
+/// Returns whether the machine is known to have no sessions, and prints a warning otherwise. A failed request is only a
+/// warning, because the hold is already in effect.
+async fn check_sessions(source: &Cluster, machine: &str, output: &mut Output) -> bool {
+    const RISK: &str = "Locks are not copied, so each cluster could have its own holder; see \"Programs that hold \
+        locks\" in docs/migrate.md";
+    let warning = match source.sessions_of(machine).await {
+        Ok(sessions) if sessions.is_empty() => return true,
+        Ok(sessions) => {
+            let heading = format!(
+                "programs on {machine} hold or wait for locks in {}. {RISK}. Their sessions are:",
+                source.side
+            );
+            report::list(&heading, sessions.iter().map(String::as_str), report::NAMES_MAX)
+        }
+        Err(error) => format!("programs on {machine} may hold locks: {}. {RISK}", visible(&causes(&error))),
+    };
+    output.note(&format!("warning: {}", warning.trim_end()));
+    false
 }
 
 /// Returns whether the new cluster is federated with all of Consul's datacenters, and prints a warning otherwise.

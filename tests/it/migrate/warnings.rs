@@ -48,3 +48,16 @@ fn hold_warns_about_sessions_and_the_last_move_logs_no_failure() {
         "{log}"
     );
 }
+
+#[test]
+fn hold_succeeds_with_a_warning_if_the_sessions_cannot_be_listed() {
+    let old = server("old", &["-hcl", r#"http_config { block_endpoints = ["/v1/session"] }"#]);
+    let new = server("new", &[]);
+    let copy = format!("corediscover migrate --from {} --from-token-file consul.token", old.address);
+    run(&new, &copy, 0);
+    let _following = start_following(&new, &format!("{copy} --follow"));
+    assert_contains(
+        &run(&new, &format!("{copy} --hold old"), 0),
+        &["cannot list the sessions", "Holding the services of old", "only after you have stopped"],
+    );
+}
