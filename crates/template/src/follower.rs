@@ -2,7 +2,7 @@
 //! file, or by maintaining a lease in Vault.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::query_name::QueryName;
 use super::reachability;
 use super::settings::QuerySettings;
-use super::vault::{SecretWatch, Vault};
+use super::vault::{Destinations, SecretWatch, Vault};
 use crate::model::{Answer, Question};
 
 /// Polling interval for files.
@@ -86,7 +86,7 @@ impl Follower {
     }
 
     /// Sets the source for a query to Vault, and the files in which `pkiCert` looks for its last certificate.
-    pub(super) fn with_vault(mut self, vault: &Arc<Vault>, destinations: Vec<PathBuf>) -> Self {
+    pub(super) fn with_vault(mut self, vault: &Arc<Vault>, destinations: Destinations) -> Self {
         if let Question::Vault(query) = &self.question {
             self.secret =
                 Some(SecretWatch::new(vault.clone(), query.clone(), self.name.clone(), destinations));

@@ -191,6 +191,12 @@ impl Job {
         self.asked.contains(question)
     }
 
+    /// Whether the template's text mentions both `pkiCert` and a field with the issuer's certificate.
+    pub(super) fn may_render_issuer(&self) -> bool {
+        let mut words = self.source.split(|letter: char| !letter.is_ascii_alphanumeric());
+        self.source.contains("pkiCert") && words.any(|word| matches!(word, "CA" | "CAChain"))
+    }
+
     /// The name of one of the template's queries in logs and errors.
     pub(super) fn name_of(&self, question: &Question) -> QueryName {
         if self.has_secrets {

@@ -2,7 +2,6 @@
 //! use it.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use corediscover_client::Client;
@@ -14,7 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::follower::{Follower, Update};
 use super::query_name::QueryName;
 use super::settings::QuerySettings;
-use super::vault::Vault;
+use super::vault::{Destinations, Vault};
 use crate::model::Question;
 
 /// Maximum number of updates queued for the renderer. When the queue is full, followers block.
@@ -54,7 +53,7 @@ impl Questions {
         question: &Question,
         name: QueryName,
         gives_up: bool,
-        destinations: Vec<PathBuf>,
+        destinations: Destinations,
     ) {
         if self.followed.contains_key(question) {
             return;

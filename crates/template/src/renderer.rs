@@ -17,7 +17,7 @@ use super::follower::Update;
 use super::job::{Job, Run};
 use super::questions::Questions;
 use super::settings::Settings;
-use super::vault::{Vault, renew_token};
+use super::vault::{Destinations, Vault, renew_token};
 use super::world::World;
 use crate::model::{Operation, Question, Rendered, VaultQuery};
 
@@ -189,14 +189,18 @@ impl Renderer {
     }
 
     /// The files in which an earlier run may have left the result of a call of `pkiCert`.
-    fn certificate_files(&self, question: &Question) -> Vec<PathBuf> {
+    fn certificate_files(&self, question: &Question) -> Destinations {
         let Question::Vault(VaultQuery { operation: Operation::Issue { destination }, .. }) = question else {
-            return Vec::new();
+            return Destinations::default();
         };
         // A new call in a template that is already rendered has other arguments than the certificate in its file.
         let jobs = self.jobs.iter().filter(|job| job.asks(question) && !job.is_complete);
         let additional = (!destination.is_empty()).then(|| PathBuf::from(destination));
-        jobs.filter_map(|job| job.settings.destination.clone()).chain(additional).collect()
+        Destinations {
+            paths: jobs.filter_map(|job| job.settings.destination.clone()).chain(additional).collect(),
+            // A template that is still waiting for another query may make the same call later.
+            needs_issuer: self.jobs.iter().any(Job::may_render_issuer),
+        }
     }
 
     /// Renders a template and writes the output if it is complete. Returns whether the file changed.

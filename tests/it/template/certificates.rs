@@ -97,3 +97,19 @@ fn denied_list_of_issuers_is_not_treated_as_an_outage() {
     assert_eq!(fixture.run(&ONCE), (0, String::new(), String::new()));
     assert_eq!(vault.received("PUT /v1/pki").len(), 1);
 }
+
+#[test]
+fn ca_file_is_not_emptied_while_vault_is_sealed() {
+    const BODY: &str = r#"{{ .Cert }}{{ .Key }}{{ .CA | writeToFile "ca" "" "" "0644" }}"#;
+    // The template renders without Vault only if its destination also has the issuer's certificate.
+    for (suffix, status) in [("", 14), ("{{ .CA }}", 0)] {
+        let fixture = Fixture::without_agent();
+        let vault = start_vault(&fixture, &[BODY, suffix].concat());
+        assert_eq!(fixture.run(&ONCE).0, 0);
+        for request in [ISSUERS, "PUT /v1/pki/issue/web"] {
+            vault.on(request, 503, r#"{"errors": ["Vault is sealed"]}"#);
+        }
+        let (code, _, errors) = fixture.run(&ONCE);
+        assert_eq!((code, fixture.read("ca")), (status, Some(issued("issuing_ca"))), "{errors}");
+    }
+}

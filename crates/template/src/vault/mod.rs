@@ -13,6 +13,7 @@ use corediscover_model::acl::Secret;
 
 pub(crate) use self::client::{Refusal, Vault};
 pub(crate) use self::lease::renew_token;
+pub(crate) use self::pki::Destinations;
 pub(crate) use self::watch::{MissingSecret, SecretWatch};
 use crate::settings::Retry;
 

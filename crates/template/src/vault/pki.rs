@@ -18,6 +18,21 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The number of a mount's issuers that are checked. A certificate from any further issuer is replaced.
 const ISSUERS_MAX: usize = 32;
 
+/// The files in which an earlier run may have left the result of a call of `pkiCert`.
+#[derive(Default)]
+pub(crate) struct Destinations {
+    pub(crate) paths: Vec<PathBuf>,
+    /// Whether a template may render the issuer's certificate.
+    pub(crate) needs_issuer: bool,
+}
+
+impl Destinations {
+    /// Whether the templates can be rendered from `pair` alone. A missing file may need data that only Vault has.
+    pub(super) fn can_render_without_vault(&self, pair: &RenderedPair) -> bool {
+        (pair.issuer.is_some() || !self.needs_issuer) && self.paths.iter().all(|path| path.exists())
+    }
+}
+
 /// A certificate and its private key from an earlier run, in PEM format.
 pub(super) struct RenderedPair {
     certificate: String,
@@ -54,7 +69,8 @@ impl RenderedPair {
         if !inspect(leaf, has_name)? || is_signed_by(leaf, leaf) || !is_key_of(key, leaf) {
             return None;
         }
-        Some(Self { certificate: leaf.clone(), key: key.clone(), issuer: chain.first().cloned(), chain })
+        let issuer = chain.iter().find(|issuer| is_signed_by(leaf, issuer)).cloned();
+        Some(Self { certificate: leaf.clone(), key: key.clone(), issuer, chain })
     }
 
     /// The time for which the certificate can still be used; `None` if it is due.

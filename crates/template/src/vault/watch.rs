@@ -1,6 +1,5 @@
 //! Fetches the result of one Vault query, and waits until it must be fetched again.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{Refusal, Response, Vault, redact};
 use super::lease::Lease;
-use super::pki::RenderedPair;
+use super::pki::{Destinations, RenderedPair};
 use crate::model::{Operation, VaultQuery};
 use crate::query_name::QueryName;
 
@@ -28,7 +27,7 @@ pub(crate) struct SecretWatch {
     query: VaultQuery,
     name: QueryName,
     /// The files that may have a certificate to reuse. The list is cleared once that is decided.
-    destinations: Vec<PathBuf>,
+    destinations: Destinations,
     /// The lease of the last result.
     lease: Option<Lease>,
 }
@@ -38,7 +37,7 @@ impl SecretWatch {
         vault: Arc<Vault>,
         query: VaultQuery,
         name: QueryName,
-        destinations: Vec<PathBuf>,
+        destinations: Destinations,
     ) -> Self {
         Self { vault, query, name, destinations, lease: None }
     }
@@ -79,16 +78,14 @@ impl SecretWatch {
     /// The certificate in the destinations if it is still good, and the delay until the next fetch.
     async fn reusable_certificate(&mut self, now: u64) -> Option<(RenderedPair, Duration)> {
         let destinations = std::mem::take(&mut self.destinations);
-        let mut pair = RenderedPair::find(&destinations, &self.query)?;
+        let mut pair = RenderedPair::find(&destinations.paths, &self.query)?;
         let left = pair.time_left(&self.vault.settings, now)?;
         let confirmation =
             tokio::time::timeout(CONFIRMATION_TIMEOUT, pair.fetch_issuer(&self.vault, &self.query)).await;
         match confirmation.unwrap_or_else(|_| Err(anyhow::anyhow!("Vault does not respond"))) {
             Ok(is_from_vault) => is_from_vault.then_some((pair, left)),
-            // A denial is no outage. A missing file may need the issuer's certificate, which only Vault has.
-            Err(error) if Refusal::is_denied(&error) || destinations.iter().any(|path| !path.exists()) => {
-                None
-            }
+            // A denial is no outage.
+            Err(error) if Refusal::is_denied(&error) || !destinations.can_render_without_vault(&pair) => None,
             // A service must be able to start with its certificate during an outage of Vault.
             Err(error) => {
                 let cause = causes(&self.name.redact(error));
