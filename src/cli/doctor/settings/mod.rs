@@ -36,7 +36,7 @@ use crate::model::provision::draft::Draft;
 use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::spec::DnsPort;
 use crate::model::provision::units::{self, AGENT, REGISTRATOR, RESOLVED};
-use crate::model::provision::{Spec, resolved};
+use crate::model::provision::{Spec, resolved, wan};
 use crate::model::resolved::STANDARD_PORT;
 use crate::registrator::SOCKET_DEFAULT;
 
@@ -70,6 +70,8 @@ pub(super) struct Settings {
     bind: IpAddr,
     server_port: u16,
     gossip_port: u16,
+    /// Address on which the agent, as a server, listens for other datacenters; `None` without WAN join addresses.
+    wan_listener: Option<SocketAddr>,
     /// Address of the agent's HTTP API.
     pub(super) http: Address,
     /// TLS flags for an agent that serves HTTPS.
@@ -128,6 +130,7 @@ impl Settings {
             bind: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             server_port: server,
             gossip_port: gossip,
+            wan_listener: None,
             http: Address::default(),
             tls: TlsArgs::default(),
             token_file: None,
@@ -199,6 +202,8 @@ impl Settings {
         let source = match start.with_context(|| format!("{path} has no ExecStart")) {
             Ok(start) => {
                 let words = settings_file::with_flag(start.words, "--settings", file.as_deref());
+                let wan_file = command_line::variable(&unit.texts(), wan::VARIABLE);
+                let words = settings_file::with_flag(words, "--wan-settings", wan_file.as_deref());
                 let dir = command_line::variable(&unit.texts(), CONFIG_DIR_VARIABLE);
                 self.read_with_folder(words, dir.as_deref()).map(|unread| {
                     let source = match (file, unit.drop_ins.len()) {
@@ -315,6 +320,8 @@ impl Settings {
         self.bind = agent.bind;
         self.server_port = agent.ports.server;
         self.gossip_port = agent.ports.serf_lan;
+        let wan_port = agent.wan.port.filter(|_| !agent.wan.retry_join.is_empty());
+        self.wan_listener = wan_port.map(|port| SocketAddr::new(agent.wan.bind, port));
         let port = agent.ports.http;
         let listeners = agent.http.iter().filter_map(|address| match address {
             HttpAddress::Ip(ip) => Some(SocketAddr::new(*ip, port?)),
@@ -402,6 +409,9 @@ impl Settings {
             need("gossip", Protocol::Tcp, self.bind, self.gossip_port),
             need("gossip", Protocol::Udp, self.bind, self.gossip_port),
         ];
+        needed.extend(
+            self.wan_listener.map(|address| need("WAN", Protocol::Tcp, address.ip(), address.port())),
+        );
         let http = self.http_listeners.iter();
         needed.extend(http.map(|address| need("HTTP", Protocol::Tcp, address.ip(), address.port())));
         let plain = plain.then_some(STANDARD_PORT).filter(|port| self.dns_port != Some(*port));

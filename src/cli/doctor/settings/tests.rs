@@ -1,9 +1,9 @@
 //! Tests how `doctor` reads installed units and settings files.
 
-use super::{AGENT, CONFIG_DIR_VARIABLE, Path, Settings, Spec, UnitFile, VARIABLE};
+use super::{AGENT, CONFIG_DIR_VARIABLE, Path, Settings, Spec, UnitFile, VARIABLE, wan};
 use crate::host::files::{MODE_PUBLIC, write_atomic};
 use crate::model::doctor::address::Advertise;
-use crate::model::doctor::ports::Protocol;
+use crate::model::doctor::ports::{Holder, Listener, Protocol, judge};
 use crate::model::provision::etcd::Etcd;
 use crate::model::provision::units::{Manager, UnitFile as Text, unit_files};
 
@@ -122,4 +122,32 @@ fn unparsable_unit_is_reported_and_defaults_are_used() {
     settings.units[0].1.text = "[Service]\nExecStart=/bin/true\n".to_owned();
     settings.read_units();
     assert!(settings.sources[0].contains("cannot load the settings"), "{:?}", settings.sources);
+}
+
+#[test]
+fn program_on_the_wan_port_is_reported_if_the_unit_joins_a_datacenter() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("wan.yaml");
+    write_atomic(&path, b"retry_join_wan: 127.0.0.2\n", MODE_PUBLIC).unwrap();
+    let variable = format!("\nEnvironment={}={}", wan::VARIABLE, path.display());
+    let start = "[Service]\nExecStart=/opt/bin/corediscover agent -server -data-dir /data -bind 127.0.0.1";
+    let listeners = [8302, 9302].map(|port| Listener {
+        protocol: Protocol::Tcp,
+        address: [127, 0, 0, 1].into(),
+        port,
+        holder: Some(Holder { pid: 17, name: "nginx".to_owned(), program: None, unit: None }),
+    });
+    for (rest, port) in [
+        ("", None),
+        (" -retry-join-wan 127.0.0.2 -serf-wan-port 9302", Some(9302)),
+        (variable.as_str(), Some(8302)),
+    ] {
+        let unit = UnitFile { path: AGENT.into(), text: format!("{start}{rest}\n"), drop_ins: Vec::new() };
+        let mut settings = Settings::usual(vec![(AGENT, unit)]);
+        settings.read_units();
+        let found = judge(&settings.needed_ports(false), &listeners, false).findings;
+        let symptoms: Vec<String> = found.into_iter().map(|finding| finding.symptom).collect();
+        let wanted = port.map(|port| format!("port {port}/tcp (WAN) is in use by nginx (pid 17)"));
+        assert_eq!(symptoms, wanted.as_slice(), "{:?}", settings.sources);
+    }
 }
