@@ -6,9 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::grants::variable;
 use super::rows::{Policy, Pretty};
-use super::{Agent, CommonArgs, OutputArgs, failed};
-use crate::cli::connection::ConnectionArgs;
-use crate::cli::{EXIT_FINE, Output};
+use super::{Agent, CommonArgs, failed};
+use crate::cli::Output;
 use crate::client::escape;
 use crate::model::api::acl::preview;
 
@@ -24,7 +23,7 @@ enum TemplatedPolicyCommand {
     /// List the names of all templated policies.
     List {
         #[command(flatten)]
-        connection: ConnectionArgs,
+        common: CommonArgs,
     },
     /// Print the variables of a templated policy; with -meta, also print its rules.
     Read {
@@ -34,10 +33,10 @@ enum TemplatedPolicyCommand {
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
     },
-    /// Print the rules of a templated policy with its variables filled in.
+    /// Print the rules of a templated policy with its variables filled in, without contacting an agent.
     Preview {
         #[command(flatten)]
-        shape: OutputArgs,
+        common: CommonArgs,
         /// Name of the templated policy, such as `builtin/service`.
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
@@ -69,14 +68,19 @@ impl Pretty for PolicyTemplate {
     }
 }
 
+impl Pretty for BTreeMap<String, PolicyTemplate> {
+    fn pretty(&self, _meta: bool) -> String {
+        self.keys().map(String::as_str).collect::<Vec<_>>().join("\n")
+    }
+}
+
 pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        TemplatedPolicyCommand::List { connection } => {
+        TemplatedPolicyCommand::List { common: CommonArgs { connection, shape } } => {
             let agent = Agent::new(&connection)?;
             let what = "Failed to retrieve the templated policies list";
             let all: BTreeMap<String, PolicyTemplate> = agent.get("/v1/acl/templated-policies", what)?;
-            output.data(&all.keys().map(|name| format!("{name}\n")).collect::<String>())?;
-            Ok(EXIT_FINE)
+            shape.print(output, &all)
         }
         TemplatedPolicyCommand::Read { name, .. } if name.is_empty() => {
             Ok(output.refuse("Must specify the -name parameter"))
@@ -87,7 +91,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let template: PolicyTemplate = Agent::new(&connection)?.get(&path, &what)?;
             shape.print(output, &template)
         }
-        TemplatedPolicyCommand::Preview { shape, name, var } => {
+        TemplatedPolicyCommand::Preview { common: CommonArgs { shape, .. }, name, var } => {
             let made = var.as_deref().map(variable).transpose();
             let made = made.and_then(|variable| preview(&name, &variable.unwrap_or_default().name));
             match made {

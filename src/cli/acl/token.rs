@@ -28,6 +28,8 @@ enum TokenCommand {
         #[command(flatten)]
         new: NewTokenArgs,
         #[command(flatten)]
+        name: NameArgs,
+        #[command(flatten)]
         grants: GrantArgs,
         #[command(flatten)]
         roles: RoleArgs,
@@ -59,6 +61,8 @@ enum TokenCommand {
         merge: MergeArgs,
         #[command(flatten)]
         append: Box<AppendArgs>,
+        #[command(flatten)]
+        name: NameArgs,
     },
     /// Create a token with the same permissions as an existing one.
     Clone {
@@ -105,6 +109,21 @@ struct NewTokenArgs {
 }
 
 #[derive(clap::Args)]
+struct NameArgs {
+    /// Accepted for compatibility with Consul. It has no effect, because tokens have no names.
+    #[arg(long, hide = true)]
+    name: Option<String>,
+}
+
+impl NameArgs {
+    fn warn(&self, output: &mut Output) {
+        if self.name.is_some() {
+            output.note("warning: -name has no effect, because tokens have no names; use -description");
+        }
+    }
+}
+
+#[derive(clap::Args)]
 struct TokenSelector {
     /// Accessor ID of the token, or a unique prefix of it.
     #[arg(long, alias = "accessor-id", default_value = "", hide_default_value = true)]
@@ -127,7 +146,10 @@ struct MergeArgs {
 
 pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
-        TokenCommand::Create { common, new, grants, roles } => create(&common, new, &grants, &roles, output),
+        TokenCommand::Create { common, new, name, grants, roles } => {
+            name.warn(output);
+            create(&common, new, &grants, &roles, output)
+        }
         TokenCommand::Read { common: CommonArgs { connection, shape }, own: true, .. } => {
             let token: Token = Agent::new(&connection)?.get("/v1/acl/token/self", "Error reading token")?;
             shape.print(output, &token)
@@ -147,7 +169,9 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             roles,
             merge,
             append,
+            name,
         } => {
+            name.warn(output);
             let (mut given, appended) = match (grants.read(), append.read()) {
                 (Ok(given), Ok(appended)) => (given, appended),
                 (Err(error), _) | (_, Err(error)) => return Ok(output.refuse(&error)),
