@@ -44,7 +44,11 @@ const TEMPLATE_ADVICE: &str = "`acl token update` replaces the existing ones unl
 const ONLY_JWT: &str = "only auth methods of the type jwt are available";
 const ONLY_JWT_ADVICE: &str = "use the type jwt with OIDCDiscoveryURL or JWKSURL";
 
-/// Each unsupported flag: its top-level command, the start of its name, the reason and an alternative.
+/// The top-level commands that take `-namespace` or `-partition` in Consul.
+const TENANCY_COMMANDS: &[&str] =
+    &["acl", "catalog", "config", "force-leave", "join", "kv", "login", "logout", "members", "services"];
+
+/// Each unsupported flag: the first words of its command, the start of its name, the reason and an alternative.
 const FLAGS: &[(&str, &str, &str, &str)] = &[
     ("acl", "templated-policy-file", ONE_TEMPLATE_FLAG, "run the command once for each templated policy"),
     ("acl", "append-templated-policy", ONE_TEMPLATE_FLAG, TEMPLATE_ADVICE),
@@ -55,17 +59,37 @@ const FLAGS: &[(&str, &str, &str, &str)] = &[
         "tokens are shown without their rules",
         "`acl explain` shows the rule for a permission",
     ),
+    (
+        "acl templated-policy preview",
+        "file",
+        "templated policies are not read from files",
+        "use -name and -var",
+    ),
+    ("tls ca create", "cluster-id", NO_MESH, "remove the flag"),
     ("acl", "kubernetes-", ONLY_JWT, ONLY_JWT_ADVICE),
     ("login", "aws-", ONLY_JWT, ONLY_JWT_ADVICE),
     ("debug", "since", "it needs HashiCorp's hcdiag", "use `journalctl -u corediscover-agent --since TIME`"),
 ];
 
+/// Whether the arguments begin with the words of `command`.
+fn is_command(given: &[String], command: &str) -> bool {
+    let words: Vec<&str> = command.split(' ').collect();
+    given.len() >= words.len() && words.iter().zip(given).all(|(word, given)| word == given)
+}
+
 /// Returns an explanatory error if the unknown flag is one of Consul's.
-fn reason_for_flag(error: &clap::Error, command: &str) -> Option<anyhow::Error> {
+fn reason_for_flag(error: &clap::Error, given: &[String]) -> Option<anyhow::Error> {
     let ContextValue::String(argument) = error.get(ContextKind::InvalidArg)? else { return None };
     let flag = argument.strip_prefix("--")?.split('=').next()?;
-    let (.., reason, advice) =
-        FLAGS.iter().find(|(own, start, ..)| *own == command && flag.starts_with(*start))?;
+    let has_tenancy = TENANCY_COMMANDS.contains(&given.first()?.as_str());
+    let (reason, advice) = if has_tenancy && matches!(flag, "namespace" | "partition") {
+        (PAID, "remove the flag; to separate teams, use ACL rules for prefixes of names")
+    } else {
+        let (.., reason, advice) = FLAGS
+            .iter()
+            .find(|(command, start, ..)| is_command(given, command) && flag.starts_with(*start))?;
+        (*reason, *advice)
+    };
     let error = fault(format!("-{flag} is not supported: {reason}"), advice);
     Some(error.context(Usage("the command line is not valid")))
 }
@@ -73,7 +97,7 @@ fn reason_for_flag(error: &clap::Error, command: &str) -> Option<anyhow::Error> 
 /// Returns an explanatory error if the unknown subcommand or flag is one of Consul's, or a shell in the container image.
 pub(super) fn reason(error: &clap::Error, args: &[String]) -> Option<anyhow::Error> {
     if error.kind() == ErrorKind::UnknownArgument {
-        return reason_for_flag(error, args.get(1)?);
+        return reason_for_flag(error, args.get(1..)?);
     }
     if error.kind() != ErrorKind::InvalidSubcommand {
         return None;
@@ -82,11 +106,7 @@ pub(super) fn reason(error: &clap::Error, args: &[String]) -> Option<anyhow::Err
     if let Some(error) = super::entrypoint::missing_shell(given.first()?) {
         return Some(error);
     }
-    let is_asked = |command: &str| {
-        let words: Vec<&str> = command.split(' ').collect();
-        given.len() >= words.len() && words.iter().zip(given).all(|(word, given)| word == given)
-    };
-    let (command, reason, advice) = COMMANDS.iter().find(|(command, ..)| is_asked(command))?;
+    let (command, reason, advice) = COMMANDS.iter().find(|(command, ..)| is_command(given, command))?;
     Some(fault(format!("`{command}` is not supported: {reason}"), advice))
 }
 

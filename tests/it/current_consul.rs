@@ -134,6 +134,11 @@ fn flags_work_or_are_refused_by_name_and_are_documented() {
         (update, "-replace-templated-policy-file"),
         ("acl token read", "-expanded"),
         ("debug", "-since"),
+        ("acl templated-policy preview", "-file"),
+        ("login", "-aws-iam-endpoint"),
+        ("tls ca create", "-cluster-id"),
+        ("kv get", "-namespace"),
+        ("members", "-partition"),
     ] {
         check(&server, &format!("{command} {flag}=x"), 2, &format!("{flag} is not supported: "));
         assert!(PAGE.contains(&format!("`{flag}`")), "{flag}");
