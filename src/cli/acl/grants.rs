@@ -133,10 +133,14 @@ impl Grants {
     }
 
     /// Merges `given` into these grants. Each non-empty list in `given` replaces the current list, or extends
-    /// it if `add` is set.
+    /// it if `add` is set. A service identity always replaces those of the same service.
     pub(super) fn change(&mut self, given: Self, add: bool) {
         merge(&mut self.policies, given.policies, add);
         merge(&mut self.roles, given.roles, add);
+        let services = &given.service_identities;
+        self.service_identities.retain(|old| {
+            services.contains(old) || services.iter().all(|new| new.service_name != old.service_name)
+        });
         merge(&mut self.service_identities, given.service_identities, add);
         merge(&mut self.node_identities, given.node_identities, add);
         merge(&mut self.templated_policies, given.templated_policies, add);
@@ -171,6 +175,10 @@ mod tests {
         let other = GrantArgs { service_identity: vec!["api".to_owned()], ..GrantArgs::default() };
         grants.change(other.read().unwrap(), true);
         assert_eq!(grants.service_identities.len(), 3);
+        let limited = GrantArgs { service_identity: vec!["web:dc2".to_owned()], ..GrantArgs::default() };
+        grants.change(limited.read().unwrap(), true);
+        assert_eq!(grants.service_identities.len(), 3);
+        assert_eq!(grants.service_identities[2].datacenters, ["dc2"]);
         grants.change(other.read().unwrap(), false);
         assert_eq!((grants.service_identities.len(), grants.node_identities.len()), (1, 1));
         for wrong in ["a:b:c", "n"] {
