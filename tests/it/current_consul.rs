@@ -252,3 +252,12 @@ fn token_flags_take_precedence_over_variables_and_files_over_values() {
         assert!(output.contains(ACCESSOR), "{line}: {output}{errors}");
     }
 }
+
+#[test]
+fn an_agent_token_is_read_from_a_file() {
+    let server = server("");
+    check(&server, "acl set-agent-token default @app", 1, "Failed to read file");
+    assert_eq!(server.types(&format!("echo {SECRET} >app")).0, 0);
+    check(&server, "acl set-agent-token default @app", 0, "set successfully");
+    check(&server, "services register -token= -name myapp", 0, "Registered");
+}

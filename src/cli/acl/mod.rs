@@ -81,8 +81,7 @@ enum AclCommand {
         /// `replication`.
         #[arg(default_value = "", hide_default_value = true)]
         kind: String,
-        /// Token secret. Prefer `-`, which reads it from standard input, because other users can see command
-        /// lines.
+        /// Token secret. Prefer `@file`, or `-` for standard input, because other users can see command lines.
         #[arg(default_value = "", hide_default_value = true)]
         secret: String,
     },
@@ -280,8 +279,8 @@ fn set_agent_token(
         "config_file_registration" => "config_file_service_registration",
         kind => kind,
     };
-    let token = if secret == "-" {
-        match source::standard_input() {
+    let token = if secret == "-" || secret.starts_with('@') {
+        match source::read(secret) {
             Ok(secret) => String::from_utf8_lossy(&secret).trim().to_owned(),
             Err(error) => return Ok(failed(output, &error)),
         }
