@@ -60,6 +60,9 @@ enum ConfigCommand {
         entry: Entry,
         #[command(flatten)]
         condition: Condition,
+        /// File that contains the entry, instead of -kind and -name; `-` reads standard input.
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["kind", "name"])]
+        filename: Option<String>,
     },
 }
 
@@ -75,6 +78,17 @@ struct Entry {
 }
 
 impl Entry {
+    fn of_content(content: &Value) -> Self {
+        let kind = word(content, "kind", "");
+        // These kinds have a single entry with a fixed name.
+        let name = match kind.as_str() {
+            "proxy-defaults" => word(content, "name", GLOBAL),
+            "mesh" => kind.clone(),
+            _ => word(content, "name", ""),
+        };
+        Self { kind, name }
+    }
+
     /// Returns Consul's error message if a required flag is missing.
     fn missing(&self) -> Option<&'static str> {
         if self.kind.is_empty() {
@@ -112,7 +126,15 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
         ConfigCommand::Read { connection, entry } => read(&connection, &entry, output),
         ConfigCommand::Write { connection, condition, file } => write(&connection, &condition, &file, output),
-        ConfigCommand::Delete { connection, entry, condition } => {
+        ConfigCommand::Delete { connection, entry, condition, filename } => {
+            let entry = match filename.as_deref().map(load) {
+                None => entry,
+                Some(Ok(content)) => Entry::of_content(&content),
+                Some(Err(text)) => {
+                    output.note(&text);
+                    return Ok(EXIT_FAILED);
+                }
+            };
             delete(&connection, &entry, &condition, output)
         }
     }
@@ -165,11 +187,7 @@ fn write(
         let text = "Must provide exactly one positional argument to specify the config entry to write";
         return Ok(output.refuse(text));
     };
-    let content = if file == "-" { source::standard_input() } else { source::file(file) };
-    let parsed = content.map_err(|error| format!("Failed to load data: {error}")).and_then(|content| {
-        parse(&content).map_err(|error| format!("Failed to decode config entry input: {error}"))
-    });
-    let entry = match parsed {
+    let entry = match load(file) {
         Ok(entry) => entry,
         Err(text) => {
             output.note(&text);
@@ -218,6 +236,13 @@ fn delete(
     }
     output.data(&format!("Config entry deleted: {label}\n"))?;
     Ok(EXIT_FINE)
+}
+
+/// Reads an entry from a file, or from standard input for `-`.
+fn load(file: &str) -> Result<Value, String> {
+    let content = if file == "-" { source::standard_input() } else { source::file(file) };
+    let content = content.map_err(|error| format!("Failed to load data: {error}"))?;
+    parse(&content).map_err(|error| format!("Failed to decode config entry input: {error}"))
 }
 
 /// Parses the content as JSON if it starts with `{`, otherwise as HCL.

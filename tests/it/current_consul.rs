@@ -261,3 +261,14 @@ fn an_agent_token_is_read_from_a_file() {
     check(&server, "acl set-agent-token default @app", 0, "set successfully");
     check(&server, "services register -token= -name myapp", 0, "Registered");
 }
+
+#[test]
+fn a_configuration_entry_is_deleted_by_its_file() {
+    let server = server("");
+    let entry = json!({"Kind": "service-defaults", "Name": "web"});
+    assert_eq!(server.types(&format!("echo '{entry}' >web.json")).0, 0);
+    check(&server, "config write web.json", 0, "written");
+    check(&server, "config delete -filename web.json -name db", 2, "filename");
+    check(&server, "config delete -filename web.json", 0, "deleted: service-defaults/web");
+    check(&server, "config read -kind service-defaults -name web", 1, "404");
+}
