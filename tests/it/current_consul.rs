@@ -272,3 +272,11 @@ fn a_configuration_entry_is_deleted_by_its_file() {
     check(&server, "config delete -filename web.json", 0, "deleted: service-defaults/web");
     check(&server, "config read -kind service-defaults -name web", 1, "404");
 }
+
+#[test]
+fn kv_get_with_keys_and_recurse_lists_nested_keys() {
+    let server = server("");
+    check(&server, "kv put a/b/c 1", 0, "");
+    check(&server, "kv get -keys a/", 0, "a/b/\n");
+    check(&server, "kv get -keys -recurse a/", 0, "a/b/c\n");
+}

@@ -68,7 +68,7 @@ struct Get {
     /// Print values in base64.
     #[arg(long)]
     base64: bool,
-    /// With -keys: print names only up to this separator.
+    /// With -keys but not -recurse: print names only up to this separator.
     #[arg(long, default_value = "/")]
     separator: String,
     /// Key to read, or the prefix for -keys and -recurse.
@@ -134,7 +134,9 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
         bail!("Error! Missing KEY argument");
     }
     let mut query = get.connection.query();
-    if get.keys {
+    if get.keys && get.recurse {
+        query.push(("keys", ""));
+    } else if get.keys {
         query.extend([("keys", ""), ("separator", get.separator.as_str())]);
     } else if get.recurse {
         query.push(("recurse", ""));
