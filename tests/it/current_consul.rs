@@ -49,6 +49,8 @@ fn configuration_keys_work_or_are_reported_as_having_no_effect() {
         ("experiments", json!(["v1dns"]), false),
         ("telemetry.enable_host_metrics", json!(true), false),
         ("telemetry.disable_per_tenancy_usage_metrics", json!(true), false),
+        ("telemetry.certificate.enabled", json!(true), false),
+        ("performance.enable_xds_load_balancing", json!(true), false),
         ("enable_xds_load_balancing", json!(true), false),
         ("disable_kv_key_validation", json!(false), false),
         ("http_config.read_timeout", json!("30s"), false),

@@ -307,6 +307,7 @@ pub const KEYS: Keys = &[
     ("telemetry.dogstatsd_addr", Works),
     ("telemetry.dogstatsd_tags", Works),
     ("telemetry.enable_host_metrics", NoEffect),
+    ("telemetry.certificate", NoEffect),
     ("telemetry.retry_failed_connection", NoEffect),
     ("telemetry.disable_per_tenancy_usage_metrics", NoEffect),
     ("telemetry.disable_compat_1.9", NoEffect),
