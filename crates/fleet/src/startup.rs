@@ -58,7 +58,8 @@ fn property<'a>(state: &'a str, key: &str) -> &'a str {
     state.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default()
 }
 
-/// Compares two outputs of `systemctl show`. A unit that has finished successfully has not crashed.
+/// Compares two outputs of `systemctl show`. A unit that has finished successfully has not crashed, unless
+/// systemd restarts it.
 fn has_crashed(before: &str, after: &str) -> bool {
     let restarts = |state: &str| property(state, "NRestarts").parse::<u64>().unwrap_or_default();
     match property(after, "ActiveState") {

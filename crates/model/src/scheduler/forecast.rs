@@ -12,7 +12,7 @@ use super::overview::{Overview, UnitView};
 use super::pins::{Marker, Markers, Pin};
 use super::planner::decide;
 use super::requirements::Requirements;
-use super::rows::{Drain, Machine, ParsedUnit, Placement, Presence, SignedUnit, Slot, Unit};
+use super::rows::{Drain, Machine, ParsedUnit, Phase, Placement, Presence, SignedUnit, Slot, Unit};
 use super::volumes::{is_decided, local_data};
 
 /// A move takes at most this many decisions, and at worst the units move one after another.
@@ -44,13 +44,24 @@ pub fn stranded_data(
     files: &BTreeMap<String, SignedUnit>,
     replacements: &[&SignedUnit],
 ) -> Vec<String> {
+    stranded_by_deployment(overview, files, replacements, Phase::Inactive)
+}
+
+/// Like [`stranded_data`], for a command that also brings these units, which may be new, to at least the state `desired`.
+pub fn stranded_by_deployment(
+    overview: &Overview,
+    files: &BTreeMap<String, SignedUnit>,
+    replacements: &[&SignedUnit],
+    desired: Phase,
+) -> Vec<String> {
     let mut table = drained_table(overview, files, &[]);
+    table.uses_pins = true;
     // The replacements are not the cause of moves that are already due.
     settle(&mut table, overview);
     let before = table.overview();
     for &file in replacements {
-        let Some(unit) = table.units.get_mut(&file.name) else { continue };
-        let unit = Arc::make_mut(unit);
+        let unit = Arc::make_mut(table.units.entry(file.name.clone()).or_default());
+        unit.desired = unit.desired.max(desired);
         unit.parsed.rules = Requirements::read(&file.name, &file.text).unwrap_or_default();
         unit.signed = Arc::new(file.clone());
         settle(&mut table, overview);
@@ -77,11 +88,15 @@ fn settle(table: &mut Schedule, overview: &Overview) {
     let dead = overview.machines.iter().filter(|(_, machine)| machine.presence == Presence::Dead);
     let assessment =
         Assessment { fenced: dead.map(|(node, _)| node.clone()).collect(), ..Assessment::default() };
-    for _ in 0..overview.units.len() * DECISIONS_PER_UNIT {
+    for _ in 0..table.units.len() * DECISIONS_PER_UNIT {
         for node in overview.machines.keys() {
             follow_plan(table, node);
         }
-        let changes = decide(table, &assessment, |_| true, 0).unwrap_or_default().placements;
+        let decision = decide(table, &assessment, |_| true, 0).unwrap_or_default();
+        for (name, pin) in decision.pins {
+            table.set_pin(&name, pin);
+        }
+        let changes = decision.placements;
         if changes.is_empty() {
             break;
         }
@@ -93,7 +108,9 @@ fn settle(table: &mut Schedule, overview: &Overview) {
 fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, nodes: &[String]) -> Schedule {
     let mut table = Schedule::default();
     for (node, view) in &overview.machines {
-        let system = overview.pinnable.contains(node).then_some(Marker::nil());
+        // Machines report their markers only after the first pinned unit has been submitted.
+        let system =
+            (overview.pinnable.is_empty() || overview.pinnable.contains(node)).then_some(Marker::nil());
         let report = Arc::new(Report {
             machine_id: view.machine_id.clone(),
             metadata: view.metadata.clone(),

@@ -94,7 +94,7 @@ pub(in crate::cli::fleet) fn run(
         update.or(submissions.get(name)).map(|next| &*next.unit).or(stored.get(name))
     };
     let texts: Vec<&SignedUnit> = units.iter().filter_map(file).collect();
-    pins::before_replacement(cluster, &overview, &stored, &texts)?;
+    pins::before_deployment(cluster, &overview, &stored, &texts, options.desired)?;
     pins::before_submission(cluster, &overview, &texts, output)?;
     // The fallbacks are signed now, so that a rollback needs no passphrase.
     let all =

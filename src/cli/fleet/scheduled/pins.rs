@@ -12,7 +12,7 @@ use crate::cli::{EXIT_FINE, Output};
 use crate::hint::{causes, fault};
 use crate::model::fleet::schedule::whole_name;
 use crate::model::scheduler::change::Change;
-use crate::model::scheduler::forecast::stranded_data;
+use crate::model::scheduler::forecast::stranded_by_deployment;
 use crate::model::scheduler::overview::Overview;
 use crate::model::scheduler::requirements::Requirements;
 use crate::model::scheduler::rows::{Phase, Presence, SignedUnit};
@@ -94,18 +94,24 @@ fn has_rule(unit: &SignedUnit) -> bool {
     rules(unit).pinned
 }
 
-/// Fails if the rules of `units`, where they differ from the `stored` ones, would move a unit away from its data.
-pub(super) fn before_replacement(
+/// Fails if bringing `units` to the state `desired` would move any unit away from its data.
+pub(super) fn before_deployment(
     cluster: &Cluster<'_>,
     overview: &Overview,
     stored: &BTreeMap<String, SignedUnit>,
     units: &[&SignedUnit],
+    desired: Phase,
 ) -> anyhow::Result<()> {
-    if !units.iter().any(|unit| stored.get(&unit.name).is_some_and(|old| rules(old) != rules(unit))) {
+    let may_cause_moves = |unit: &SignedUnit| {
+        let new = rules(unit);
+        let may_displace = !new.replaces.is_empty() || overview.pins.contains_key(&unit.name);
+        may_displace || stored.get(&unit.name).is_some_and(|old| rules(old) != new)
+    };
+    if !units.iter().copied().any(may_cause_moves) {
         return Ok(());
     }
     let names: Vec<String> = overview.units.keys().cloned().collect();
-    let risks = stranded_data(overview, &cluster.files(&names)?, units);
+    let risks = stranded_by_deployment(overview, &cluster.files(&names)?, units, desired);
     if risks.is_empty() {
         return Ok(());
     }
@@ -115,7 +121,7 @@ pub(super) fn before_replacement(
             risks.join("\n  ")
         ),
         "to move such a unit, run `corediscover fleet unload UNIT`, copy its data to the new machine, repeat this \
-         command, and start the unit. If the data is shared or not needed, add Pinned=false to [X-Fleet] instead",
+         command, and start the unit. If the data is shared or not needed, add Pinned=false to its [X-Fleet] instead",
     ))
 }
 

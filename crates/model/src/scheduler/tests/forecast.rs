@@ -1,8 +1,8 @@
 //! The forecasts name the units that a drain leaves behind, and the data that new rules leave behind.
 
 use super::Cluster;
-use crate::scheduler::forecast::{stranded_data, unmovable};
-use crate::scheduler::rows::{Drain, SignedUnit};
+use crate::scheduler::forecast::{stranded_by_deployment, stranded_data, unmovable};
+use crate::scheduler::rows::{Drain, Phase, SignedUnit};
 
 /// Compares the forecast with the drain, and returns the names of the units that stay.
 fn left_behind(mut cluster: Cluster, drained: &[&str]) -> Vec<String> {
@@ -68,4 +68,23 @@ fn new_rules_that_separate_units_from_their_data_are_reported() {
     assert_eq!(stranded("MachineMetadata=hostname=a"), [db, log]);
     assert_eq!(stranded("MachineMetadata=hostname=a\nPinned=false"), [log]);
     assert!(stranded("").is_empty());
+}
+
+#[test]
+fn data_of_a_unit_that_must_make_room_is_reported() {
+    let mut cluster = Cluster::of(&["a", "b"]);
+    cluster.start("db", "[Service]\nStateDirectory=db");
+    cluster.start("web", "MachineOf=db.service");
+    let units = cluster.table().units.iter();
+    let files = units.map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed))).collect();
+    for (name, rules, desired, moves_db) in [
+        ("new", "Replaces=db.service", Phase::Launched, true),
+        ("new", "Replaces=db.service", Phase::Inactive, false),
+        ("web", "Conflicts=db.service\nPinned=true", Phase::Loaded, true),
+        ("web", "Conflicts=db.service", Phase::Loaded, false),
+    ] {
+        let next = super::unit(name, rules, u64::MAX);
+        let stranded = stranded_by_deployment(&cluster.table().overview(), &files, &[&*next], desired);
+        assert_eq!(stranded.concat().starts_with("db.service keeps data"), moves_db, "{rules}: {stranded:?}");
+    }
 }
