@@ -191,10 +191,10 @@ impl Job {
         self.asked.contains(question)
     }
 
-    /// Whether the template's text mentions both `pkiCert` and a field with the issuer's certificate.
-    pub(super) fn may_render_issuer(&self) -> bool {
+    /// Whether the template's text mentions both `pkiCert` and this field of its result.
+    pub(super) fn mentions_certificate_field(&self, field: &str) -> bool {
         let mut words = self.source.split(|letter: char| !letter.is_ascii_alphanumeric());
-        self.source.contains("pkiCert") && words.any(|word| matches!(word, "CA" | "CAChain"))
+        self.source.contains("pkiCert") && words.any(|word| word == field)
     }
 
     /// The name of one of the template's queries in logs and errors.

@@ -196,10 +196,12 @@ impl Renderer {
         // A new call in a template that is already rendered has other arguments than the certificate in its file.
         let jobs = self.jobs.iter().filter(|job| job.asks(question) && !job.is_complete);
         let additional = (!destination.is_empty()).then(|| PathBuf::from(destination));
+        // A template that is still waiting for another query may make the same call later.
+        let is_used = |field| self.jobs.iter().any(|job| job.mentions_certificate_field(field));
         Destinations {
             paths: jobs.filter_map(|job| job.settings.destination.clone()).chain(additional).collect(),
-            // A template that is still waiting for another query may make the same call later.
-            needs_issuer: self.jobs.iter().any(Job::may_render_issuer),
+            needs_issuer: is_used("CA"),
+            needs_chain: is_used("CAChain"),
         }
     }
 

@@ -24,12 +24,18 @@ pub(crate) struct Destinations {
     pub(crate) paths: Vec<PathBuf>,
     /// Whether a template may render the issuer's certificate.
     pub(crate) needs_issuer: bool,
+    /// Whether a template may render the whole chain of issuers.
+    pub(crate) needs_chain: bool,
 }
 
 impl Destinations {
     /// Whether the templates can be rendered from `pair` alone. A missing file may need data that only Vault has.
     pub(super) fn can_render_without_vault(&self, pair: &RenderedPair) -> bool {
-        (pair.issuer.is_some() || !self.needs_issuer) && self.paths.iter().all(|path| path.exists())
+        // Only a root shows that the chain in the files is complete.
+        let has_chain = pair.issuer.is_some() && pair.chain.iter().any(|root| is_signed_by(root, root));
+        (pair.issuer.is_some() || !self.needs_issuer)
+            && (has_chain || !self.needs_chain)
+            && self.paths.iter().all(|path| path.exists())
     }
 }
 
