@@ -203,9 +203,8 @@ impl Settings {
             Ok(start) => {
                 let words = settings_file::with_flag(start.words, "--settings", file.as_deref());
                 let wan_file = command_line::variable(&unit.texts(), wan::VARIABLE);
-                let words = settings_file::with_flag(words, "--wan-settings", wan_file.as_deref());
                 let dir = command_line::variable(&unit.texts(), CONFIG_DIR_VARIABLE);
-                self.read_with_folder(words, dir.as_deref()).map(|unread| {
+                self.read_with_wan_file(words, dir.as_deref(), wan_file.as_deref()).map(|unread| {
                     let source = match (file, unit.drop_ins.len()) {
                         (Some(file), _) => format!("from {file}, with the remaining settings from {path}"),
                         (None, 0) => format!("from {path}"),
@@ -245,6 +244,25 @@ impl Settings {
         }
     }
 
+    /// Like [`Self::read_with_folder`], with the WAN settings from the unit's environment. If those are unusable, the
+    /// other settings still apply.
+    fn read_with_wan_file(
+        &mut self,
+        words: Vec<String>,
+        dir: Option<&str>,
+        file: Option<&str>,
+    ) -> anyhow::Result<String> {
+        let whole = settings_file::with_flag(words.clone(), "--wan-settings", file);
+        match (self.read_with_folder(whole, dir), file) {
+            (Err(error), Some(file)) => {
+                let note = self.read_with_folder(words, dir)?;
+                self.gaps.push(unreadable().gap(format!("cannot load the WAN settings in {file}")));
+                Ok(format!("{note}, without the WAN settings in {file} ({})", one_line(&error)))
+            }
+            (result, _) => result,
+        }
+    }
+
     /// Reads a command line together with the configuration directory from the unit's environment. A
     /// `-config-dir` flag takes precedence over that directory.
     ///
@@ -262,9 +280,7 @@ impl Settings {
         let Err(error) = self.read_command(whole) else { return Ok(String::new()) };
         self.read_command(words)?;
         self.gaps.push(unreadable().gap(format!("cannot load the agent's configuration in {dir}")));
-        // Configuration errors span several lines; join them into one.
-        let reason: Vec<String> = causes(&error).split_whitespace().map(str::to_owned).collect();
-        Ok(format!(", without the agent's configuration in {dir} ({})", reason.join(" ")))
+        Ok(format!(", without the agent's configuration in {dir} ({})", one_line(&error)))
     }
 
     fn read_command(&mut self, words: Vec<String>) -> anyhow::Result<()> {
@@ -479,3 +495,8 @@ fn host_of(address: IpAddr) -> String {
 
 #[cfg(test)]
 pub(super) mod tests;
+
+/// Joins the lines of a configuration error.
+fn one_line(error: &anyhow::Error) -> String {
+    causes(error).split_whitespace().collect::<Vec<_>>().join(" ")
+}

@@ -151,3 +151,17 @@ fn program_on_the_wan_port_is_reported_if_the_unit_joins_a_datacenter() {
         assert_eq!(symptoms, wanted.as_slice(), "{:?}", settings.sources);
     }
 }
+
+#[test]
+fn invalid_wan_settings_do_not_discard_the_other_settings() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("wan.yaml");
+    write_atomic(&path, b"retry_join_wan: [\n", MODE_PUBLIC).unwrap();
+    let start = "[Service]\nExecStart=/opt/bin/corediscover agent -data-dir /data -bind 127.0.0.1 -serf-lan-port 9301";
+    let text = format!("{start}\nEnvironment={}={}\n", wan::VARIABLE, path.display());
+    let mut settings =
+        Settings::usual(vec![(AGENT, UnitFile { path: AGENT.into(), text, drop_ins: Vec::new() })]);
+    settings.read_units();
+    assert_eq!(settings.gossip_port, 9301);
+    assert!(settings.sources[0].contains("without the WAN settings"), "{:?}", settings.sources);
+}
