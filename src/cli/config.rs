@@ -82,7 +82,7 @@ impl Entry {
         let kind = word(content, "kind", "");
         // These kinds have a single entry with a fixed name.
         let name = match kind.as_str() {
-            "proxy-defaults" => word(content, "name", GLOBAL),
+            "proxy-defaults" => GLOBAL.to_owned(),
             "mesh" => kind.clone(),
             _ => word(content, "name", ""),
         };

@@ -261,6 +261,7 @@ fn an_agent_token_is_read_from_a_file() {
     check(&server, "acl set-agent-token default @app", 1, "Failed to read file");
     assert_eq!(server.types(&format!("echo {SECRET} >app")).0, 0);
     check(&server, "acl set-agent-token default @app", 0, "set successfully");
+    check(&server, "acl set-agent-token default @/dev/null", 1, "is empty");
     check(&server, "services register -token= -name myapp", 0, "Registered");
 }
 

@@ -36,7 +36,7 @@ pub(super) struct RoleArgs {
     role_name: Vec<String>,
 }
 
-/// Flags that add to a token's permissions without replacing any.
+/// Flags that add to a token's permissions.
 #[derive(clap::Args)]
 #[allow(clippy::struct_field_names, reason = "the fields are named after Consul's flags")]
 pub(super) struct AppendArgs {
@@ -52,7 +52,7 @@ pub(super) struct AppendArgs {
     /// Name of a role to add to the existing ones; may be repeated.
     #[arg(long, value_name = "NAME")]
     append_role_name: Vec<String>,
-    /// Service identity to add to the existing ones; may be repeated.
+    /// Service identity to add, which replaces one of the same service; may be repeated.
     #[arg(long, value_name = "SERVICE")]
     append_service_identity: Vec<String>,
     /// Node identity to add to the existing ones; may be repeated.

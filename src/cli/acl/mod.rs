@@ -287,6 +287,9 @@ fn set_agent_token(
     } else {
         secret.to_owned()
     };
+    if let Some(file) = secret.strip_prefix('@').filter(|_| token.is_empty()) {
+        anyhow::bail!("the token was not changed, because {file} is empty; write the secret into that file");
+    }
     let agent = Agent::new(connection)?;
     let (path, query) = (format!("/v1/agent/token/{}", escape(kind)), agent.query());
     let body = go::compact(&TokenRequest { token })?;
