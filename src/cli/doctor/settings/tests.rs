@@ -1,11 +1,14 @@
 //! Tests how `doctor` reads installed units and settings files.
 
-use super::{AGENT, CONFIG_DIR_VARIABLE, Path, Settings, Spec, UnitFile, VARIABLE, wan};
+use super::{AGENT, Path, Settings, Spec, UnitFile};
+use crate::cli::agent::CONFIG_DIR_VARIABLE;
 use crate::host::files::{MODE_PUBLIC, write_atomic};
 use crate::model::doctor::address::Advertise;
 use crate::model::doctor::ports::{Holder, Listener, Protocol, judge};
 use crate::model::provision::etcd::Etcd;
+use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::units::{Manager, UnitFile as Text, unit_files};
+use crate::model::provision::wan;
 
 /// Returns the settings of a machine that was provisioned with `spec`.
 pub(in super::super) fn of(spec: &Spec) -> Settings {
