@@ -142,7 +142,10 @@ impl<'a> Board<'a> {
         }
         let (number, rivals) = (self.number(name)?, self.rivals());
         let is_rival = |other: &usize| {
-            *other != number && (rivals.conflict(number, *other) || rivals.replaces(*other, number))
+            // A pinned unit cannot make room, so the unit that would replace it has to run elsewhere.
+            let is_immovable = rivals.replaces(number, *other) && self.is_pinned(self.units[*other].0);
+            *other != number
+                && (rivals.conflict(number, *other) || rivals.replaces(*other, number) || is_immovable)
         };
         let other = self.hosts[node].copies.keys().copied().find(is_rival)?;
         let rule = if rivals.conflict(number, other) { "Conflicts" } else { "Replaces" };
@@ -202,10 +205,12 @@ impl<'a> Board<'a> {
         }
         // A rival could open the volume of an unloaded unit, and would keep that unit from starting again.
         if let Some(number) = self.number(name).filter(|_| self.table.pin_of(name).is_none())
-            && let Some(other) =
-                self.hosts[node].pinned.iter().find(|other| self.rivals().conflict(number, **other))
+            && let Some(other) = self.hosts[node].pinned.iter().find(|other| {
+                self.rivals().conflict(number, **other) || self.rivals().replaces(number, **other)
+            })
         {
-            return Some(format!("{} is pinned to it (Conflicts)", self.units[*other].0));
+            let rule = if self.rivals().conflict(number, *other) { "Conflicts" } else { "Replaces" };
+            return Some(format!("{} is pinned to it ({rule})", self.units[*other].0));
         }
         if let Some((follower, home)) =
             self.anchors.get(name).filter(|(_, home)| *home != node && !rules.global)

@@ -174,3 +174,14 @@ fn rival_does_not_take_the_machine_of_an_unloaded_unit() {
     cluster.change(Change::Destroy { name: DB.into() });
     assert_eq!(cluster.nodes("rival"), "b");
 }
+
+#[test]
+fn replaces_does_not_take_the_machine_of_a_pinned_unit() {
+    let mut cluster = Cluster::with_pinned_unit();
+    cluster.start("new", "Replaces=db.service");
+    assert_eq!([cluster.nodes("db"), cluster.nodes("new")], ["b", "a"]);
+    cluster.change(Change::SetState { name: DB.into(), desired: Phase::Inactive });
+    cluster.confirm("b");
+    cluster.start("later", "Replaces=db.service");
+    assert_eq!(cluster.nodes("later"), "a");
+}
