@@ -36,6 +36,13 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
     assert_eq!(increment(home), "1");
     assert_has(&operator.expect(1, &format!("fleetctl drain --no-block {name}")), "nothing was changed");
 
+    operator.write("new.service", "[Service]\nExecStart=/bin/sleep 1d\n[X-Fleet]\nReplaces=db.service\n");
+    assert_has(&operator.expect(1, "fleetctl start new"), &format!("db.service keeps data on {name}"));
+    let rule = format!("MachineMetadata=hostname={name}");
+    assert_has(&operator.run("fleetctl unload db 2>&1"), &rule);
+    operator.run(&format!("echo {rule} >>db.service; fleetctl start --replace db"));
+
+    operator.write("db.service", COUNTER);
     operator.run("echo Pinned=true >>db.service; fleetctl start --replace db");
     for command in ["down", "drain", "drain --partial"] {
         assert_has(

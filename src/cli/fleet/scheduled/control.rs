@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::pins::before_unloading;
 use super::progress::finish;
 use super::{Cluster, check_adopted};
 use crate::cli::fleet::report_failure;
@@ -82,6 +83,9 @@ pub(in crate::cli::fleet) fn run(
                 code = EXIT_FAILED;
             }
         }
+    }
+    if matches!(operation, Operation::Unload) {
+        before_unloading(cluster, &overview, &names, output)?;
     }
     cluster.change(changes)?;
     Ok(finish(cluster, &names, operation.verb(), wait, output)?.max(code))

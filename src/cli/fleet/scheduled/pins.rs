@@ -120,8 +120,9 @@ pub(super) fn before_deployment(
             "nothing was changed, because the new rules would move units away from their data:\n  {}",
             risks.join("\n  ")
         ),
-        "to move such a unit, run `corediscover fleet unload UNIT`, copy its data to the new machine, repeat this \
-         command, and start the unit. If the data is shared or not needed, add Pinned=false to its [X-Fleet] instead",
+        "to move such a unit, choose its machine with MachineMetadata=hostname=HOST in its file, run `corediscover \
+         fleet unload UNIT`, copy its data to HOST, and run `corediscover fleet start --replace FILE`. \
+         If the data is shared or not needed, add Pinned=false to its [X-Fleet] instead",
     ))
 }
 
@@ -158,6 +159,28 @@ pub(super) fn before_submission(
                 machine.presence != Presence::Online || overview.pinnable.contains(node)
             })
         })?;
+    }
+    Ok(())
+}
+
+/// Prints where these units keep data without a pin, because unloading them removes the only record of their machines.
+pub(super) fn before_unloading(
+    cluster: &Cluster<'_>,
+    overview: &Overview,
+    names: &[String],
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    for (name, unit) in cluster.files(names)? {
+        let Some((node, _)) = overview.units.get(&name).and_then(|view| view.current().next()) else {
+            continue;
+        };
+        let volumes = unprotected(&name, &unit.text).join(", ");
+        if !volumes.is_empty() && !overview.pins.contains_key(&name) {
+            output.note(&format!(
+                "WARNING: {name} leaves data on {node} ({volumes}), and may start on another machine next time. To \
+                 return it to that data, start it with MachineMetadata=hostname={node} and Pinned=true in [X-Fleet]"
+            ));
+        }
     }
     Ok(())
 }
