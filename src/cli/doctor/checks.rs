@@ -91,22 +91,26 @@ pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
     if let Some(report) = &facts.federation {
         all.run(datacenters::NAME, |_| Some(datacenters::judge(report)));
     }
-    run_security_checks(facts, &mut all);
+    run_security_checks(settings, facts, &mut all);
     all
 }
 
-fn run_security_checks(facts: &Facts, all: &mut Diagnosis) {
+fn run_security_checks(settings: &Settings, facts: &Facts, all: &mut Diagnosis) {
     let mut tls = None;
     all.run(certificates::NAME, |inputs| {
         // Only the agent knows its loaded certificates and its failed connections.
         let is_complete = inputs.get(&facts.protection).is_some();
         tls = inputs.get(&facts.certificates);
-        if is_complete && tls?.certificates.is_empty() && tls?.rejections.is_empty() {
+        let found = tls?;
+        let mut check = certificates::judge(found);
+        let configured = settings.tls_files.iter();
+        check.findings.extend(configured.filter_map(|files| certificates::not_applied(files.service, found)));
+        if is_complete && found.certificates.is_empty() && check.findings.is_empty() {
             inputs.lack(
                 Reason::NotApplicable.gap("the agent uses neither HTTPS nor certificates between agents"),
             );
         }
-        tls.map(certificates::judge)
+        Some(check)
     });
     if let Some(tls) = tls {
         let affected = all

@@ -46,6 +46,19 @@ pub fn judge(facts: &Facts) -> Check {
     Check::of(NAME, findings)
 }
 
+/// Reports that the configuration needs TLS files for `service`, if the running agent uses none for it.
+pub fn not_applied(service: Service, facts: &Facts) -> Option<Finding> {
+    if facts.certificates.iter().any(|tls| tls.service == service) {
+        return None;
+    }
+    let purpose = if service == Service::Rpc { "certificates between agents" } else { "HTTPS" };
+    Some(Finding::warning(
+        format!("the configuration enables {purpose}, but the running agent has not applied that"),
+        "the agent was not reloaded, or the reload failed. If it cannot read the files, its next start fails",
+        "corediscover reload # prints any error; a new HTTPS port also needs a restart",
+    ))
+}
+
 /// Replaces the advice to restart agents in `check`, if authentication keeps this agent from its servers.
 pub fn correct_advice(check: &mut Check, facts: &Facts) {
     let has_stopped = |tls: &&Certificates| tls.loaded.is_none() && tls.defects.iter().any(prevents_start);

@@ -174,7 +174,15 @@ fn judge_one(unit: &Unit, uptime_seconds: u64) -> Option<Finding> {
             0 | 1 => format!("{name} keeps restarting"),
             count => format!("{name} keeps restarting ({count} times so far)"),
         };
-        return Some(Finding::error(symptom, said(), again));
+        let cause = if state == "active" {
+            format!(
+                "{}. It is running now; if you have fixed the cause, check again in {RUNS_SECONDS} s",
+                said()
+            )
+        } else {
+            said()
+        };
+        return Some(Finding::error(symptom, cause, again));
     }
     let is_idle = state == "inactive" && !unit.has_job() && !unit.is_not_meant_for_here();
     if is_idle && name != INSTALL {
@@ -288,7 +296,7 @@ mod tests {
         assert_eq!(looping.symptom, "corediscover-agent.service keeps restarting (7 times so far)");
         assert_eq!(found("SubState=auto-restart").symptom, "corediscover-agent.service keeps restarting");
         let young = found("NRestarts=7\nActiveEnterTimestampMonotonic=990000000");
-        assert!(young.symptom.contains("keeps restarting"));
+        assert!(young.symptom.contains("keeps restarting") && young.cause.contains("is running now"));
         for (state, fix) in [
             ("ActiveState=inactive", "systemctl start corediscover-agent.service"),
             ("UnitFileState=disabled", "systemctl enable corediscover-agent.service"),

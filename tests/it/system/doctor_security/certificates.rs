@@ -115,3 +115,16 @@ fn spare_with_a_client_certificate_is_named_and_promoted_only_after_a_reload() {
     assert_eq!(spare.command(&["reload"]).0, 0);
     host.reports(&spare, "", &["ok: certificates", "ok: cluster"]);
 }
+
+#[test]
+fn doctor_reports_tls_settings_that_the_running_agent_has_not_applied() {
+    let host = Host::new();
+    let server = Machine::agent("s1", &["-server", "-bootstrap"]).started();
+    let ca = Authority::new();
+    let configuration = ca.configuration(&ca.sign("-server"));
+    host.unit(
+        "agent.service",
+        &format!("ExecStart=/corediscover agent -data-dir /none -config-file {configuration}"),
+    );
+    host.reports(&server, "", &["enables certificates between agents, but", "corediscover reload"]);
+}
