@@ -135,6 +135,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                     return Ok(EXIT_FAILED);
                 }
             };
+            if let Some(file) = filename.filter(|_| entry.missing().is_some()) {
+                anyhow::bail!("nothing was deleted, because the entry in {file} needs both Kind and Name");
+            }
             delete(&connection, &entry, &condition, output)
         }
     }

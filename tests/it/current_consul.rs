@@ -263,6 +263,7 @@ fn an_agent_token_is_read_from_a_file() {
     check(&server, "acl set-agent-token default @app", 0, "set successfully");
     check(&server, "acl set-agent-token default @/dev/null", 1, "is empty");
     check(&server, "services register -token= -name myapp", 0, "Registered");
+    check(&server, "acl set-agent-token default - </dev/null", 0, "no longer has this token");
 }
 
 #[test]
@@ -272,6 +273,7 @@ fn a_configuration_entry_is_deleted_by_its_file() {
     assert_eq!(server.types(&format!("echo '{entry}' >web.json")).0, 0);
     check(&server, "config write web.json", 0, "written");
     check(&server, "config delete -filename web.json -name db", 2, "filename");
+    check(&server, "config delete -filename /dev/null", 1, "needs both Kind and Name");
     check(&server, "config delete -filename web.json", 0, "deleted: service-defaults/web");
     check(&server, "config read -kind service-defaults -name web", 1, "404");
 }

@@ -287,7 +287,8 @@ fn set_agent_token(
     } else {
         secret.to_owned()
     };
-    if let Some(file) = secret.strip_prefix('@').filter(|_| token.is_empty()) {
+    let is_removal = token.is_empty();
+    if let Some(file) = secret.strip_prefix('@').filter(|_| is_removal) {
         anyhow::bail!("the token was not changed, because {file} is empty; write the secret into that file");
     }
     let agent = Agent::new(connection)?;
@@ -295,6 +296,9 @@ fn set_agent_token(
     let body = go::compact(&TokenRequest { token })?;
     let set = block_on(async { Ok(agent.client.put(&path, &query, body).await.and_then(Reply::accepted)) })?;
     explain(set, &format!("Failed to set ACL token {kind:?}"))?;
+    if is_removal {
+        output.note("warning: standard input was empty, so the agent no longer has this token");
+    }
     output.data(&format!("ACL token {kind:?} set successfully\n"))?;
     Ok(EXIT_FINE)
 }

@@ -128,10 +128,15 @@ fn failure(facts: &Facts<'_>, node: &str, check: &Check, container: Option<&str>
         "http" | "tcp" | "udp" | "grpc" | "h2ping" => {
             format!("the agent on {node} runs this check; fix the service or the check's target")
         }
-        "script" | "docker" => {
+        "docker" => format!(
+            "the check's container must be running on {node}, and its command must exit with status 0"
+        ),
+        "script" => {
             format!("the check's command must exit with status 0 when the agent on {node} runs it")
         }
-        "os_service" => format!("run `systemctl status` on {node} to see why the unit is not running"),
+        "os_service" => format!(
+            "run `systemctl status` on {node} to see whether the unit exists, and why it is not running"
+        ),
         "alias" => "fix the aliased service or check that the output names".to_owned(),
         _ => "the client that registered this check must update its status to passing".to_owned(),
     };
