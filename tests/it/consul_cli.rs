@@ -30,6 +30,8 @@ const NO_WAN_POOL: &str = "a cluster without a key or certificates has no WAN po
 const OWN_ERRORS: &str = "the error suggests a fix";
 const OWN_WARNINGS: &str = "only warnings that apply to corediscover are printed";
 const NOT_VALID: &str = "an agent would not start with this configuration";
+const BEFORE_COORDINATE: &str =
+    "the recording holds only in an agent's first 15 s, so `rtt` has its own test";
 
 const TWO_BUILTIN: &str = "there is a built-in global read-only policy, as in Consul 1.16";
 const TEMPLATED: &str = "the error also mentions the flag for templated policies";
@@ -78,6 +80,9 @@ const DIFFERENT: &[(&str, Difference, &str)] = &[
     ("consul info | cut -d= -f1 | sort -u", Stdout, "there are no Go runtime or Serf statistics"),
     ("consul info x | head -1", Effect(""), SURPLUS),
     ("consul join -wan 127.0.0.1", Effect(""), NO_WAN_POOL),
+    ("consul rtt rec1", Effect(""), BEFORE_COORDINATE),
+    ("consul rtt rec1 none", Effect(""), BEFORE_COORDINATE),
+    ("consul rtt rec1 rec1", Effect(""), BEFORE_COORDINATE),
     ("consul reload x", Effect(""), SURPLUS),
     ("consul leave x", Stderr, NAMED),
     ("consul maint x", Effect(""), SURPLUS),
@@ -123,6 +128,41 @@ const SETTINGS: &[(&str, Difference, &str)] = &[
     ("ui = true", Stderr, OWN_WARNINGS),
     ("acl_datacenter = ", Effect(""), NOT_VALID),
 ];
+
+/// Recorded command lines that allow a fixed time, which a busy machine can exceed. Each has a replacement
+/// that waits for the result instead, and must print the same.
+const WITHOUT_FIXED_TIME: &[(&str, &str)] = &[
+    (
+        "consul services register -name=web -port=80 -tag=b -tag=a; sleep 1; consul catalog services",
+        "consul services register -name=web -port=80 -tag=b -tag=a; \
+         retry 'consul catalog services | grep -q web'; consul catalog services",
+    ),
+    (
+        r#"timeout 3 consul watch -type=key -key=a "cat; echo""#,
+        r#"start consul watch -type=key -key=a "cat; echo"; await_lines 2; expire"#,
+    ),
+    (
+        "timeout 3 consul watch -shell=false -type=key -key=a cat",
+        "start consul watch -shell=false -type=key -key=a cat; await_lines 1; expire",
+    ),
+    (
+        r#"(timeout 5 consul watch -type=key -key=w "cat; echo" & sleep 2; consul kv put w 1; wait)"#,
+        r#"start consul watch -type=key -key=w "cat; echo"; await_lines 2; consul kv put w 1; await_lines 4; expire; true"#,
+    ),
+    (
+        r#"timeout 3 consul watch -type=key -key=a "exit 5""#,
+        r#"timeout 120 consul watch -type=key -key=a "exit 5""#,
+    ),
+];
+
+/// The shell functions of those replacements. `expire` first gives the command a second in which it must neither
+/// exit nor print more. `timeout` treats SIGALRM as the end of its time, and exits with status 124.
+const SHELL_FUNCTIONS: &str = r#"
+    retry() { timeout 120 sh -c "until $1; do sleep 0.1; done"; }
+    start() { : >output; timeout 300 "$@" >output & }
+    await_lines() { retry "[ \$(wc -l <output) -ge $1 ]"; }
+    expire() { sleep 1; kill -ALRM $!; wait $!; status=$?; cat output; return $status; }
+"#;
 
 /// The prefix that runs a command with the management token. Most recorded ACL commands begin with it.
 const MANAGEMENT: &str = "CONSUL_HTTP_TOKEN=99999999-9999-4999-8999-999999999999 consul ";
@@ -240,7 +280,10 @@ fn play(recorded: &str, agent: Ipv4Addr) {
             continue;
         }
         let here = |text: &str| text.replace("127.0.0.1", &agent.to_string());
-        let (code, output, errors) = run(&here(&step.line));
+        let (code, output, errors) = match WITHOUT_FIXED_TIME.iter().find(|(recorded, _)| *recorded == line) {
+            Some((_, replacement)) => run(&format!("{SHELL_FUNCTIONS}{replacement}")),
+            None => run(&here(&step.line)),
+        };
         // With a background process, the order of the output lines is not deterministic.
         let lines = |text: &str| if step.line.contains(" & ") { sorted(text) } else { text.to_owned() };
         let is_right = code == step.code
@@ -304,6 +347,32 @@ fn catalog_output_matches_consul() {
 #[test]
 fn cluster_command_output_matches_consul() {
     play_with_agent(include_str!("../fixtures/consul-cli/cluster.txt"));
+}
+
+#[test]
+fn rtt_prints_an_estimate_or_names_the_node_without_a_coordinate() {
+    let machine = Machine::agent("rec1", &["-dev"]).started();
+    formed(&[&machine], 1);
+    // This node has no agent, so it has no coordinate until the test writes one.
+    assert!(machine.put("/v1/catalog/register", r#"{"Node": "far", "Address": "127.0.0.2"}"#));
+    eventually(TIMEOUT, "the agent writes its coordinate", || {
+        machine.get("/v1/coordinate/nodes")?.get(0).cloned()
+    });
+    for nodes in ["far", "far none", "far far", "rec1 far"] {
+        let (code, output, errors) = machine.types(&format!("corediscover rtt {nodes}"));
+        assert_eq!((code, output.as_str()), (1, ""), "{nodes}: {errors}");
+        assert!(
+            stderr_matches(&errors, "Could not find a coordinate for node \"far\"\n"),
+            "{nodes}: {errors}"
+        );
+    }
+
+    // A single agent stays at the origin, with the minimum height of 0.01 ms.
+    let update =
+        r#"{"Node": "far", "Coord": {"Vec": [0.03, 0, 0, 0, 0, 0, 0, 0], "Error": 0.1, "Height": 0.001}}"#;
+    assert!(machine.put("/v1/coordinate/update", update));
+    let estimate = "Estimated far <-> rec1 rtt: 31.010 ms (using LAN coordinates)\n";
+    assert_eq!(machine.command(&["rtt", "far"]), (0, estimate.to_owned(), String::new()));
 }
 
 #[test]
