@@ -5,8 +5,10 @@ mod differences;
 mod placeholders;
 mod progress;
 mod scenario;
+mod timers;
 
 use std::path::Path;
+use std::time::Instant;
 
 use self::differences::{ANY_STEP, Difference, INTENTIONAL, INTERMITTENT};
 use self::placeholders::Bindings;
@@ -17,6 +19,8 @@ use crate::support::machine::{Machine, exchange, formed};
 use crate::support::{TIMEOUT, eventually, target};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/consul-answers");
+/// Maximum number of replays of a scenario on a machine that is too slow for the scenario's timers.
+const ATTEMPTS_MAX: usize = 4;
 
 /// Replays the scenarios whose names start with one of these prefixes. Each gets its own agent, and they run
 /// in parallel because they mostly wait.
@@ -38,6 +42,12 @@ fn play(beginnings: &[&str]) {
 /// Replays a scenario. Returns a message for each step that fails, and for each listed difference that did
 /// not occur.
 fn play_one(file: &Path) -> Vec<String> {
+    (1..=ATTEMPTS_MAX).find_map(|attempt| try_play(file, attempt < ATTEMPTS_MAX)).unwrap()
+}
+
+/// Replays a scenario on a new agent. With `may_repeat`, returns `None` if the first step that fails was so late that
+/// a correct agent could fail it too.
+fn try_play(file: &Path, may_repeat: bool) -> Option<Vec<String>> {
     let address = loopback();
     let scenario = Scenario::read(&std::fs::read_to_string(file).unwrap(), address);
     let name = scenario.name.as_str();
@@ -64,6 +74,7 @@ fn play_one(file: &Path) -> Vec<String> {
     let mut missing: Vec<&Difference> = INTENTIONAL.iter().filter(|(of, ..)| *of == name).collect();
     let (mut seen, mut wrong) = (Bindings::default(), Vec::new());
     let mut closed = None;
+    let mut starts = Vec::new();
     for (position, step) in scenario.steps.iter().enumerate() {
         let number = position + 1;
         // A step that does not wait expects the state before a new check's first results, however slow the machine is.
@@ -71,6 +82,7 @@ fn play_one(file: &Path) -> Vec<String> {
         if position > 0 && scenario.steps[position - 1].registers() {
             until_synced(machine.socket(8500));
         }
+        starts.push(Instant::now());
         let mut played = step.play(machine.socket(8500), &mut seen);
         played.differences.retain(|difference| {
             let is_here = |one: &&Difference| one.0 == name && [number, ANY_STEP].contains(&one.1);
@@ -79,6 +91,9 @@ fn play_one(file: &Path) -> Vec<String> {
             !INTENTIONAL.iter().chain(INTERMITTENT).any(|one| is_it(&one))
         });
         if !played.differences.is_empty() {
+            if may_repeat && wrong.is_empty() && timers::may_have_expired(name, &starts) {
+                return None;
+            }
             let differences = played.differences.join("\n  ");
             wrong.push(format!("{name}, step {number}: {}\n  {differences}", played.story));
         }
@@ -87,7 +102,7 @@ fn play_one(file: &Path) -> Vec<String> {
         format!("{name}, step {number}: this difference did not occur; remove it from the list: `{difference}` ({why})")
     });
     wrong.extend(gone);
-    wrong
+    Some(wrong)
 }
 
 /// Waits for the writes that a new cluster makes by itself, in any order. Between two steps, they would raise an index.
