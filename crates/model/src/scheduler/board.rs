@@ -113,6 +113,11 @@ impl<'a> Board<'a> {
         self.pinned.contains(name)
     }
 
+    /// Whether the unit is tied to its machine, by its own pin or by that of a unit that follows it.
+    fn is_immovable(&self, name: &str) -> bool {
+        self.is_pinned(name) || self.anchors.contains_key(name)
+    }
+
     /// Whether either unit conflicts with the other.
     pub(super) fn conflict(&self, one: &str, other: &str) -> bool {
         self.number(one)
@@ -142,8 +147,8 @@ impl<'a> Board<'a> {
         }
         let (number, rivals) = (self.number(name)?, self.rivals());
         let is_rival = |other: &usize| {
-            // A pinned unit cannot make room, so the unit that would replace it has to run elsewhere.
-            let is_immovable = rivals.replaces(number, *other) && self.is_pinned(self.units[*other].0);
+            // An immovable unit cannot make room, so the unit that would replace it has to run elsewhere.
+            let is_immovable = rivals.replaces(number, *other) && self.is_immovable(self.units[*other].0);
             *other != number
                 && (rivals.conflict(number, *other) || rivals.replaces(*other, number) || is_immovable)
         };

@@ -185,3 +185,13 @@ fn replaces_does_not_take_the_machine_of_a_pinned_unit() {
     cluster.start("later", "Replaces=db.service");
     assert_eq!(cluster.nodes("later"), "a");
 }
+
+#[test]
+fn replaces_does_not_evict_the_unit_that_a_pinned_unit_follows() {
+    let mut cluster = Cluster::with_pinned_unit();
+    cluster.start("db", "Pinned=true\nMachineOf=net.service");
+    cluster.start("net", "");
+    cluster.confirm("b");
+    cluster.start("new", "Replaces=net.service");
+    assert_eq!(["db", "net", "new"].map(|name| cluster.nodes(name)), ["b", "b", "a"]);
+}
