@@ -39,11 +39,20 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
     operator.write("new.service", "[Service]\nExecStart=/bin/sleep 1d\n[X-Fleet]\nReplaces=db.service\n");
     assert_has(&operator.expect(1, "fleetctl start new"), &format!("db.service keeps data on {name}"));
     let rule = format!("MachineMetadata=hostname={name}");
-    assert_has(&operator.run("fleetctl unload db 2>&1"), &rule);
+    operator
+        .write("backup.service", &format!("{}MachineOf=db.service\n", COUNTER.replace("dbdata", "copies")));
+    let warnings = operator.run("fleetctl load backup; fleetctl unload db 2>&1; fleetctl destroy backup");
+    assert_has(&warnings, &rule);
+    assert_has(&warnings, "`corediscover fleet start --replace db.service`");
+    assert_has(&warnings, &format!("backup.service leaves data on {name} (copies)"));
     operator.run(&format!("echo {rule} >>db.service; fleetctl start --replace db"));
 
     operator.write("db.service", COUNTER);
     operator.run("echo Pinned=true >>db.service; fleetctl start --replace db");
+    operator.write("new.service", &format!("[Service]\nExecStart=/bin/sleep 1d\n[X-Fleet]\n{rule}\n"));
+    operator.run("fleetctl start new; echo Replaces=db.service >>new.service");
+    assert_has(&operator.expect(1, "fleetctl start --replace new"), "no machine can run the new version");
+    operator.run("fleetctl destroy new");
     for command in ["down", "drain", "drain --partial"] {
         assert_has(
             &operator.expect(1, &format!("fleetctl {command} {name}")),

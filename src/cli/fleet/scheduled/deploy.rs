@@ -209,10 +209,12 @@ impl Deployment<'_> {
                     .find(is_there)
                     .map(|other| format!("it has {other} (Conflicts)"))
             };
-            Some(format!(
-                "{node}: {}",
-                rules.objection(&machine.machine_id, &machine.metadata).or_else(peer).or_else(rival)?
-            ))
+            let immovable = || {
+                let mut replaced = self.overview.pins.keys().filter(|other| rules.takes_place_of(other));
+                replaced.find(is_there).map(|other| format!("{other} is pinned to it (Replaces)"))
+            };
+            let reason = rules.objection(&machine.machine_id, &machine.metadata);
+            Some(format!("{node}: {}", reason.or_else(peer).or_else(rival).or_else(immovable)?))
         };
         match self.overview.machines.iter().map(objection).collect::<Option<Vec<_>>>() {
             Some(reasons) => Err(fault(

@@ -1,6 +1,6 @@
 //! `fleet unpin`, and the checks that keep other commands from separating a unit from its data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::drain::find_node;
@@ -14,7 +14,7 @@ use crate::model::fleet::schedule::whole_name;
 use crate::model::scheduler::change::Change;
 use crate::model::scheduler::forecast::stranded_by_deployment;
 use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::requirements::Requirements;
+use crate::model::scheduler::requirements::{HOSTNAME_KEY, Requirements};
 use crate::model::scheduler::rows::{Phase, Presence, SignedUnit};
 use crate::model::scheduler::volumes::unprotected;
 use crate::model::shell::quote;
@@ -163,26 +163,61 @@ pub(super) fn before_submission(
     Ok(())
 }
 
-/// Prints where these units keep data without a pin, because unloading them removes the only record of their machines.
+/// Prints where these units and their followers keep data without a pin, because unloading them removes the only
+/// record of their machines.
 pub(super) fn before_unloading(
     cluster: &Cluster<'_>,
     overview: &Overview,
     names: &[String],
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    for (name, unit) in cluster.files(names)? {
-        let Some((node, _)) = overview.units.get(&name).and_then(|view| view.current().next()) else {
+    let home = |name: &String| Some(overview.units.get(name)?.current().next()?.0);
+    let nodes: BTreeSet<&String> = names.iter().filter_map(home).collect();
+    let neighbours = overview.units.keys().filter(|name| home(name).is_some_and(|node| nodes.contains(node)));
+    let files = cluster.files(&neighbours.cloned().collect::<Vec<_>>())?;
+    for (name, leader) in with_followers(&files, names) {
+        let (Some(unit), Some(node)) = (files.get(name), home(name)) else { continue };
+        let volumes = unprotected(name, &unit.text).join(", ");
+        if volumes.is_empty() || [name, leader].iter().any(|unit| overview.pins.contains_key(*unit)) {
             continue;
-        };
-        let volumes = unprotected(&name, &unit.text).join(", ");
-        if !volumes.is_empty() && !overview.pins.contains_key(&name) {
-            output.note(&format!(
-                "WARNING: {name} leaves data on {node} ({volumes}), and may start on another machine next time. To \
-                 return it to that data, start it with MachineMetadata=hostname={node} and Pinned=true in [X-Fleet]"
-            ));
         }
+        let metadata = overview.machines.get(node).map(|machine| &machine.metadata);
+        let hostname = metadata.and_then(|metadata| metadata.get(HOSTNAME_KEY)).unwrap_or(node);
+        output.note(&format!(
+            "WARNING: {name} leaves data on {node} ({volumes}), and may start on another machine next time. To \
+             return it to that data, add MachineMetadata=hostname={hostname} and Pinned=true to [X-Fleet] in the \
+             file of {leader}, and run `corediscover fleet start --replace {}`",
+            quote(leader)
+        ));
     }
     Ok(())
+}
+
+/// Returns `names` and the units that follow them with `MachineOf=`, directly or through others. Each unit maps to
+/// the one in `names` that decides its machine.
+fn with_followers<'a>(
+    files: &'a BTreeMap<String, SignedUnit>,
+    names: &'a [String],
+) -> BTreeMap<&'a String, &'a String> {
+    let mut followers: BTreeMap<String, Vec<&String>> = BTreeMap::new();
+    for (name, unit) in files {
+        for peer in rules(unit).machine_of {
+            followers.entry(peer).or_default().push(name);
+        }
+    }
+    let mut leaders = BTreeMap::new();
+    for leader in names {
+        if leaders.contains_key(leader) {
+            continue;
+        }
+        let mut pending = vec![leader];
+        while let Some(name) = pending.pop() {
+            if leaders.insert(name, leader) != Some(leader) {
+                pending.extend(followers.get(name).into_iter().flatten());
+            }
+        }
+    }
+    leaders
 }
 
 /// The reason why units are about to leave their machines.
