@@ -191,10 +191,16 @@ impl Job {
         self.asked.contains(question)
     }
 
-    /// Whether the template's text mentions both `pkiCert` and this field of its result.
+    /// Whether the template's text mentions both `pkiCert` and this field of its result. A function such as `toJSON`
+    /// counts as a mention, because it can write every field.
     pub(super) fn mentions_certificate_field(&self, field: &str) -> bool {
+        let is_encoder = |word: &str| {
+            let formats = ["JSON", "Json", "YAML", "TOML"];
+            let is_conversion = word.starts_with("to") || word.starts_with("mustTo");
+            word == "spew" || (is_conversion && formats.iter().any(|format| word.contains(format)))
+        };
         let mut words = self.source.split(|letter: char| !letter.is_ascii_alphanumeric());
-        self.source.contains("pkiCert") && words.any(|word| word == field)
+        self.source.contains("pkiCert") && words.any(|word| word == field || is_encoder(word))
     }
 
     /// The name of one of the template's queries in logs and errors.

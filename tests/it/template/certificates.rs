@@ -113,3 +113,21 @@ fn ca_file_is_not_emptied_while_vault_is_sealed() {
         assert_eq!((code, fixture.read("ca")), (status, Some(issued("issuing_ca"))), "{errors}");
     }
 }
+
+#[test]
+fn file_with_the_chain_or_the_whole_result_is_kept_while_vault_is_sealed() {
+    for value in [".CAChain | join \"\"", "toJSON ."] {
+        let fixture = Fixture::without_agent();
+        let body =
+            r#"{{ .Cert }}{{ .Key }}{{ VALUE | writeToFile "copy" "" "" "0600" }}"#.replace("VALUE", value);
+        let vault = start_vault(&fixture, &body);
+        assert_eq!(fixture.run(&ONCE).0, 0);
+        let before = fixture.read("copy").unwrap();
+        assert!(before.contains("BEGIN CERTIFICATE"), "{value}: {before}");
+        for request in [ISSUERS, "PUT /v1/pki/issue/web"] {
+            vault.on(request, 503, r#"{"errors": ["Vault is sealed"]}"#);
+        }
+        let (code, _, errors) = fixture.run(&ONCE);
+        assert_eq!((code, fixture.read("copy")), (14, Some(before)), "{value}: {errors}");
+    }
+}
