@@ -148,6 +148,49 @@ fn flags_work_or_are_refused_by_name_and_are_documented() {
 }
 
 #[test]
+fn merge_flags_can_be_combined_and_warn_about_permissions_that_consul_would_revoke() {
+    let server = server("");
+    let update = |flags: &str| {
+        let (code, output, errors) = server
+            .types(&format!("corediscover acl token update -token {MANAGEMENT} -id {ACCESSOR} {flags}"));
+        assert!(code == 0 && output.contains("myapp"), "{flags}: {output}{errors}");
+        errors
+    };
+    assert_eq!(update("-merge-policies -merge-service-identities=true -service-identity db"), "");
+    assert!(update("-merge-roles -service-identity web").contains("keeps its previous service identities"));
+}
+
+#[test]
+fn policies_and_roles_are_attached_by_a_prefix_of_their_id() {
+    let server = server("");
+    let [policy, role] = ["policy", "role"].map(|kind| {
+        let row = manage(&server, "PUT", &format!("/v1/acl/{kind}"), &json!({"Name": format!("my-{kind}")}));
+        serde_json::from_str::<Value>(&row).unwrap()["ID"].as_str().unwrap()[..8].to_owned()
+    });
+    for (line, code, part) in [
+        (format!("role create -name ops -policy-id {policy}"), 0, "my-policy"),
+        (format!("role update -id {role} -policy-id {policy}"), 0, "my-policy"),
+        (format!("token create -role-id {role}"), 0, "my-role"),
+        (format!("token update -id {ACCESSOR} -append-policy-id {policy}"), 0, "my-policy"),
+        ("token create -policy-id 0".to_owned(), 1, "Partial policy ID is not unique"),
+        ("token create -role-id x".to_owned(), 1, "No such role ID with prefix: x"),
+    ] {
+        check(&server, &format!("acl {line}"), code, part);
+    }
+}
+
+#[test]
+fn empty_secret_removes_an_agent_token() {
+    let server = server("");
+    let anonymous_write = || server.request("PUT", "/v1/kv/a", b"1").unwrap().0;
+    check(&server, &format!("acl set-agent-token default {MANAGEMENT}"), 0, "set successfully");
+    check(&server, "acl set-agent-token default", 2, "Missing TOKEN argument");
+    assert_eq!(anonymous_write(), 200);
+    check(&server, "acl set-agent-token default ''", 0, "no longer has this token");
+    assert_eq!(anonymous_write(), 403);
+}
+
+#[test]
 fn mistakes_with_acls_are_named_and_a_complete_list_gets_no_hint() {
     let server = server("");
     assert_eq!(server.types(r#"touch empty; echo 'node "other" { policy = "deny" }' >rules.hcl"#).0, 0);

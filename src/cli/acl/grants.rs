@@ -60,6 +60,59 @@ pub(super) struct AppendArgs {
     append_node_identity: Vec<String>,
 }
 
+/// Flags that make an update add to a token's permissions. Consul's flags each apply to one kind of permission. Ours
+/// apply to all kinds, because scripts for earlier releases would otherwise revoke permissions.
+#[derive(clap::Args)]
+#[allow(clippy::struct_field_names, reason = "the fields are named after Consul's flags")]
+pub(super) struct MergeArgs {
+    /// Add the given policies, roles and identities to the existing ones instead of replacing them.
+    #[arg(long)]
+    merge_policies: bool,
+    /// Same as -merge-policies.
+    #[arg(long, hide = true)]
+    merge_roles: bool,
+    /// Same as -merge-policies.
+    #[arg(long, hide = true)]
+    merge_service_identities: bool,
+    /// Same as -merge-policies.
+    #[arg(long, hide = true)]
+    merge_node_identities: bool,
+    /// Same as -merge-policies.
+    #[arg(long, hide = true)]
+    merge_templated_policies: bool,
+}
+
+impl MergeArgs {
+    pub(super) fn any(&self) -> bool {
+        self.merge_policies
+            || self.merge_roles
+            || self.merge_service_identities
+            || self.merge_node_identities
+            || self.merge_templated_policies
+    }
+
+    /// The kinds of permissions in `current` that these flags keep, although Consul would replace them with `given`.
+    pub(super) fn kept_unlike_consul(&self, current: &Grants, given: &Grants) -> Vec<&'static str> {
+        fn in_both<T>(current: &[T], given: &[T]) -> bool {
+            !current.is_empty() && !given.is_empty()
+        }
+        let kinds = [
+            ("policies", !self.merge_policies && in_both(&current.policies, &given.policies)),
+            ("roles", !self.merge_roles && in_both(&current.roles, &given.roles)),
+            (
+                "service identities",
+                !self.merge_service_identities
+                    && in_both(&current.service_identities, &given.service_identities),
+            ),
+            (
+                "node identities",
+                !self.merge_node_identities && in_both(&current.node_identities, &given.node_identities),
+            ),
+        ];
+        kinds.into_iter().filter(|(_, differs)| *differs && self.any()).map(|(kind, _)| kind).collect()
+    }
+}
+
 impl AppendArgs {
     /// Converts the flags to grants. Fails if an identity is malformed.
     pub(super) fn read(self) -> Result<Grants, String> {

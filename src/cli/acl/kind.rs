@@ -2,7 +2,7 @@
 
 use serde::de::DeserializeOwned;
 
-use super::rows::{Policy, Role, Token};
+use super::rows::{Grants, Link, Policy, Role, Token};
 use super::{Agent, ID_LENGTH, Selector, failed, whole_id};
 use crate::cli::{EXIT_FINE, Output, usage_of};
 use crate::client::escape;
@@ -128,5 +128,24 @@ impl Agent<'_> {
             by_name.map_or_else(|| whole_id(id, T::ONE, rows.iter().map(T::id)), Ok)
         };
         Ok(found.map_err(|error| failed(output, &format!("{problem}: {error}"))))
+    }
+
+    /// Replaces the ID prefixes of policies and roles with whole IDs, which the API requires.
+    pub(super) fn expand_ids(&self, grants: &mut Grants) -> anyhow::Result<()> {
+        self.expand_links::<Policy>(&mut grants.policies)?;
+        self.expand_links::<Role>(&mut grants.roles)
+    }
+
+    fn expand_links<T: Kind>(&self, links: &mut [Link]) -> anyhow::Result<()> {
+        let is_prefix = |link: &Link| (1..ID_LENGTH).contains(&link.id.len());
+        if !links.iter().any(is_prefix) {
+            return Ok(());
+        }
+        let rows: Vec<T> = self.all(&format!("Error resolving {} ID", T::ONE))?;
+        for link in links.iter_mut().filter(|link| is_prefix(link)) {
+            link.id = whole_id(&link.id, T::ONE, rows.iter().map(T::id))
+                .map_err(|error| anyhow::anyhow!("Error resolving {} ID {}: {error}", T::ONE, link.id))?;
+        }
+        Ok(())
     }
 }

@@ -82,8 +82,8 @@ enum AclCommand {
         #[arg(default_value = "", hide_default_value = true)]
         kind: String,
         /// Token secret. Prefer `@file`, or `-` for standard input, because other users can see command lines.
-        #[arg(default_value = "", hide_default_value = true)]
-        secret: String,
+        /// An empty string removes the token.
+        secret: Option<String>,
     },
     /// List the requests to this agent that security mode `on` would refuse or filter.
     Audit(audit::Args),
@@ -228,7 +228,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         AclCommand::Explain(args) => explain::run(&args, output),
         AclCommand::TemplatedPolicy(args) => templated::run(args, output),
         AclCommand::SetAgentToken { connection, kind, secret } => {
-            set_agent_token(&connection, &kind, &secret, output)
+            set_agent_token(&connection, &kind, secret.as_deref(), output)
         }
         AclCommand::Audit(args) => audit::run(&args, output),
         AclCommand::TranslateRules { rules } => translate(&rules, output),
@@ -256,7 +256,7 @@ fn bootstrap(common: &CommonArgs, file: Option<&str>, output: &mut Output) -> an
 fn set_agent_token(
     connection: &ConnectionArgs,
     kind: &str,
-    secret: &str,
+    secret: Option<&str>,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
     #[derive(Serialize)]
@@ -267,9 +267,9 @@ fn set_agent_token(
     if kind.is_empty() {
         return Ok(output.refuse("Error! Missing TYPE argument"));
     }
-    if secret.is_empty() {
+    let Some(secret) = secret else {
         return Ok(output.refuse("Error! Missing TOKEN argument"));
-    }
+    };
     if !AGENT_TOKENS.contains(&kind) {
         return Ok(output.refuse("Unknown token type"));
     }
@@ -297,7 +297,7 @@ fn set_agent_token(
     let set = block_on(async { Ok(agent.client.put(&path, &query, body).await.and_then(Reply::accepted)) })?;
     explain(set, &format!("Failed to set ACL token {kind:?}"))?;
     if is_removal {
-        output.note("warning: standard input was empty, so the agent no longer has this token");
+        output.note("warning: the secret was empty, so the agent no longer has this token");
     }
     output.data(&format!("ACL token {kind:?} set successfully\n"))?;
     Ok(EXIT_FINE)

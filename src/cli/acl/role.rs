@@ -79,7 +79,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             if name.is_empty() {
                 return Ok(refuse_no_name(output));
             }
-            let grants = match grants.read() {
+            let mut grants = match grants.read() {
                 Ok(grants) if grants.is_empty() => {
                     let text = "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, \
                                 -node-identity, or -templated-policy at least once";
@@ -88,9 +88,10 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 Ok(grants) => grants,
                 Err(error) => return Ok(output.refuse(&error)),
             };
+            let agent = Agent::new(&connection)?;
+            agent.expand_ids(&mut grants)?;
             let role = Role { name, description, grants, ..Role::default() };
-            let created: Role =
-                Agent::new(&connection)?.put("/v1/acl/role", &role, "Failed to create new role")?;
+            let created: Role = agent.put("/v1/acl/role", &role, "Failed to create new role")?;
             shape.print(output, &created)
         }
         RoleCommand::Read { common, which } => read(&common, &which, output),
@@ -119,6 +120,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 role = Role { id: role.id, name: role.name, ..Role::default() };
             }
             role.grants.change(given, true);
+            agent.expand_ids(&mut role.grants)?;
             role.name = name.unwrap_or(role.name);
             role.description = description.unwrap_or(role.description);
             let updated: Role =

@@ -1,6 +1,6 @@
 //! `acl token`: creates, reads, updates, clones, deletes and lists ACL tokens.
 
-use super::grants::{AppendArgs, GrantArgs, RoleArgs};
+use super::grants::{AppendArgs, GrantArgs, MergeArgs, RoleArgs};
 use super::kind::path;
 use super::rows::Token;
 use super::{Agent, CommonArgs, Selector};
@@ -130,20 +130,6 @@ struct TokenSelector {
     id: String,
 }
 
-/// Flags that make an update add to a token's permissions.
-#[derive(clap::Args)]
-struct MergeArgs {
-    /// Add the given policies, roles and identities to the existing ones instead of replacing them.
-    #[arg(
-        long,
-        alias = "merge-roles",
-        alias = "merge-service-identities",
-        alias = "merge-node-identities",
-        alias = "merge-templated-policies"
-    )]
-    merge_policies: bool,
-}
-
 pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         TokenCommand::Create { common, new, name, grants, roles } => {
@@ -184,11 +170,19 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 Err(code) => return Ok(code),
             };
             let mut token: Token = agent.read(&id)?;
-            token.grants.change(given, merge.merge_policies);
+            let kept = merge.kept_unlike_consul(&token.grants, &given);
+            token.grants.change(given, merge.any());
             token.grants.change(appended, true);
+            agent.expand_ids(&mut token.grants)?;
             token.description = description.unwrap_or(token.description);
             let updated: Token =
                 agent.put(&path::<Token>(&id), &token, &format!("Failed to update token {id}"))?;
+            for kind in kept {
+                output.note(&format!(
+                    "warning: the token keeps its previous {kind}, which Consul would replace. To replace them, \
+                     pass only the {kind}, without a -merge flag"
+                ));
+            }
             shape.print(output, &updated)
         }
         TokenCommand::Clone { common: CommonArgs { connection, shape }, which, description } => {
@@ -247,6 +241,8 @@ fn create(
                     -service-identity, -node-identity, or -templated-policy at least once";
         return Ok(output.refuse(text));
     }
+    let agent = Agent::new(&common.connection)?;
+    agent.expand_ids(&mut grants)?;
     let token = Token {
         accessor_id: new.accessor,
         secret_id: new.secret,
@@ -256,8 +252,7 @@ fn create(
         grants,
         ..Token::default()
     };
-    let created: Token =
-        Agent::new(&common.connection)?.put("/v1/acl/token", &token, "Failed to create new token")?;
+    let created: Token = agent.put("/v1/acl/token", &token, "Failed to create new token")?;
     common.shape.print(output, &created)
 }
 
