@@ -5,7 +5,7 @@ use super::rows::{Grants, Link, NodeIdentity, ServiceIdentity, TemplatedPolicy, 
 /// Flags shared by tokens and roles.
 #[derive(clap::Args, Default)]
 pub(super) struct GrantArgs {
-    /// ID of a policy to attach; may be repeated.
+    /// ID or ID prefix of a policy to attach; may be repeated.
     #[arg(long, value_name = "ID")]
     policy_id: Vec<String>,
     /// Name of a policy to attach; may be repeated.
@@ -28,7 +28,7 @@ pub(super) struct GrantArgs {
 /// Flags that attach roles to a token.
 #[derive(clap::Args, Default)]
 pub(super) struct RoleArgs {
-    /// ID of a role to attach; may be repeated.
+    /// ID or ID prefix of a role to attach; may be repeated.
     #[arg(long, value_name = "ID")]
     role_id: Vec<String>,
     /// Name of a role to attach; may be repeated.
@@ -40,13 +40,13 @@ pub(super) struct RoleArgs {
 #[derive(clap::Args)]
 #[allow(clippy::struct_field_names, reason = "the fields are named after Consul's flags")]
 pub(super) struct AppendArgs {
-    /// ID of a policy to add to the existing ones; may be repeated.
+    /// ID or ID prefix of a policy to add to the existing ones; may be repeated.
     #[arg(long, value_name = "ID")]
     append_policy_id: Vec<String>,
     /// Name of a policy to add to the existing ones; may be repeated.
     #[arg(long, value_name = "NAME")]
     append_policy_name: Vec<String>,
-    /// ID of a role to add to the existing ones; may be repeated.
+    /// ID or ID prefix of a role to add to the existing ones; may be repeated.
     #[arg(long, value_name = "ID")]
     append_role_id: Vec<String>,
     /// Name of a role to add to the existing ones; may be repeated.
