@@ -28,7 +28,7 @@ use clap::Subcommand;
 
 use self::machines::{MachineArgs, SelectedMachines};
 use self::scheduled::control::Operation;
-use self::scheduled::{adopt, drain, pins, signers};
+use self::scheduled::{adopt, drain, signers, unpin};
 use super::{EXIT_FAILED, EXIT_FINE, Output};
 use crate::fleet::{Machine, on_all, restore_at_signals};
 use crate::hint;
@@ -82,7 +82,7 @@ enum Command {
     /// Let drained machines receive units again.
     Undrain(drain::HostArgs),
     /// Release a pinned unit from its machine; its data is not copied.
-    Unpin(pins::Args),
+    Unpin(unpin::Args),
     /// Show or set how long a machine may be unreachable before its units move.
     Grace(drain::GraceArgs),
     /// Manage the SSH keys that may sign the scheduler's units.
@@ -127,7 +127,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Adopt(args) => adopt::run(&machines, &args, output),
         Command::Drain(args) => drain::drain(&machines, &args, output),
         Command::Undrain(args) => drain::undrain(&machines, &args, output),
-        Command::Unpin(args) => pins::unpin(&machines, &args, output),
+        Command::Unpin(args) => unpin::run(&machines, &args, output),
         Command::Grace(args) => drain::grace(&machines, &args, output),
         Command::Signers(command) => signers::run(&machines, &command, output),
         Command::Status(args) => read::status(&machines, args, output),

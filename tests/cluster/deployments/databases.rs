@@ -51,7 +51,7 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
     operator.run("echo Pinned=true >>db.service; fleetctl start --replace db");
     operator.write("new.service", &format!("[Service]\nExecStart=/bin/sleep 1d\n[X-Fleet]\n{rule}\n"));
     operator.run("fleetctl start new; echo Replaces=db.service >>new.service");
-    assert_has(&operator.expect(1, "fleetctl start --replace new"), "no machine can run the new version");
+    assert_has(&operator.expect(1, "fleetctl start --replace new"), "the new rules would stop new.service");
     operator.run("fleetctl destroy new");
     for command in ["down", "drain", "drain --partial"] {
         assert_has(
@@ -91,6 +91,27 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
     assert_eq!(increment(holder([witness, spare], "db")), "1");
     operator.run(&format!("fleetctl undrain {name}; fleetctl unpin db --to {name} --force"));
     assert_eq!(increment(home), "6");
+    move_with_a_follower(&operator, home, spare);
+}
+
+/// Moves the counter as the manual describes, first with a rule and a running follower in the way.
+fn move_with_a_follower(operator: &Workstation, home: &Machine, target: &Machine) {
+    let follower =
+        "[Service]\nStateDirectory=backup\nExecStart=/bin/sleep 1d\n[X-Fleet]\nMachineOf=db.service\n";
+    operator.write("backup.service", follower);
+    operator.write("db.service", &format!("{COUNTER}Pinned=true\nMachineMetadata=hostname={}\n", home.name));
+    operator.run("fleetctl start backup; fleetctl stop db; fleetctl load --replace db");
+    let unpin = format!("fleetctl unpin db --to {} --force", target.name);
+    assert_has(&operator.expect(1, &unpin), "db.service would stay down");
+    operator.run("sed -i /MachineMetadata/d db.service; fleetctl load --replace db");
+    assert_has(&operator.expect(1, &unpin), "`corediscover fleet stop backup.service`");
+
+    let file = "/var/lib/docker/volumes/dbdata/_data/count";
+    let count = home.run(&["cat", file]);
+    target.run(&["sh", "-c", &format!("docker volume create dbdata && echo {count} >{file}")]);
+    let output = operator.run(&format!("fleetctl stop backup; {unpin} 2>&1; fleetctl start db"));
+    assert_has(&output, &format!("WARNING: backup.service keeps data on {}", home.name));
+    assert_eq!(increment(target), "7");
 }
 
 /// The ids of the processes of the units below, including the one in the container.

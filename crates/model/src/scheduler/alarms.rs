@@ -127,6 +127,9 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
                 |node| overview.machines.get(node).is_some_and(|machine| machine.drain != Drain::Off);
             let fix = match pin {
                 Some(pin) if is_drained(&pin.node) => fleet("undrain", &pin.node),
+                _ if reasons.contains("(MachineOf)") => {
+                    fleet("cat", name) + " # start the units in its MachineOf= on a machine that it can use"
+                }
                 Some(_) => fleet("cat", name) + " # its rules must allow the machine to which it is pinned",
                 None => "corediscover fleet list-machines # add or undrain a machine, or change [X-Fleet]"
                     .to_owned(),

@@ -1,4 +1,4 @@
-//! Predicts the result of a drain or of new rules by running the leader's planner on a copy of the table.
+//! Predicts the result of a drain, new rules or a new pin by running the leader's planner on a copy of the table.
 //!
 //! Checking each unit alone would miss two units that need the same spare machine, and units that move together.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Schedule;
+use super::change::ChangeError;
 use super::liveness::Assessment;
 use super::messages::{Health, Report, UnitState};
 use super::overview::{Overview, UnitView};
@@ -44,43 +45,90 @@ pub fn stranded_data(
     files: &BTreeMap<String, SignedUnit>,
     replacements: &[&SignedUnit],
 ) -> Vec<String> {
-    stranded_by_deployment(overview, files, replacements, Phase::Inactive)
+    Forecast::of_deployment(overview, files, replacements, Phase::Inactive).stranded.into_values().collect()
 }
 
-/// Like [`stranded_data`], for a command that also brings these units, which may be new, to at least the state `desired`.
-pub fn stranded_by_deployment(
-    overview: &Overview,
-    files: &BTreeMap<String, SignedUnit>,
-    replacements: &[&SignedUnit],
-    desired: Phase,
-) -> Vec<String> {
+/// The harm that a change would do to the units that have a machine now. Both maps are keyed by unit name.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Forecast {
+    /// The units without a pin that would leave local data behind, each with a sentence that locates the data.
+    pub stranded: BTreeMap<String, String>,
+    /// The units that would fit on no machine, each with the reasons.
+    pub unplaced: BTreeMap<String, String>,
+}
+
+impl Forecast {
+    /// Predicts a command that applies `replacements` one after another, and brings these units, which may be new,
+    /// to at least the state `desired`.
+    pub fn of_deployment(
+        overview: &Overview,
+        files: &BTreeMap<String, SignedUnit>,
+        replacements: &[&SignedUnit],
+        desired: Phase,
+    ) -> Self {
+        let mut table = settled_table(overview, files);
+        let before = table.overview();
+        for &file in replacements {
+            let unit = Arc::make_mut(table.units.entry(file.name.clone()).or_default());
+            unit.desired = unit.desired.max(desired);
+            unit.parsed.rules = Requirements::read(&file.name, &file.text).unwrap_or_default();
+            unit.signed = Arc::new(file.clone());
+            settle(&mut table, overview);
+        }
+        Self::compare(overview, files, &before, &table)
+    }
+
+    /// Predicts the removal of a unit's pin, or its move to the node `to`. Fails if the leader would reject that.
+    pub fn of_unpinning(
+        overview: &Overview,
+        files: &BTreeMap<String, SignedUnit>,
+        name: &str,
+        to: Option<&str>,
+    ) -> Result<Self, ChangeError> {
+        let mut table = settled_table(overview, files);
+        let before = table.overview();
+        table.unpin(name, to)?;
+        settle(&mut table, overview);
+        Ok(Self::compare(overview, files, &before, &table))
+    }
+
+    fn compare(
+        overview: &Overview,
+        files: &BTreeMap<String, SignedUnit>,
+        before: &Overview,
+        table: &Schedule,
+    ) -> Self {
+        let mut forecast = Self::default();
+        for (name, unit) in table.overview().units {
+            let Some(old) = before.units.get(&name) else { continue };
+            let Some((home, _)) = old.current().next() else { continue };
+            if let Some(reasons) = unit.exclusions().filter(|_| unit.current().next().is_none()) {
+                forecast.unplaced.insert(name.clone(), reasons);
+            }
+            let stays = unit.current().any(|(node, _)| node == home);
+            if stays
+                || old.global
+                || overview.pins.contains_key(&name)
+                || is_decided(&table.units[&name].signed.text)
+            {
+                continue;
+            }
+            let volumes = local_data(&name, &files[&name].text).join(", ");
+            if !volumes.is_empty() {
+                forecast.stranded.insert(name.clone(), format!("{name} keeps data on {home} ({volumes})"));
+            }
+        }
+        forecast
+    }
+}
+
+/// The table after the moves that are already due, which a forecast must not attribute to a change.
+fn settled_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>) -> Schedule {
     let mut table = drained_table(overview, files, &[]);
     table.uses_pins = true;
-    // The replacements are not the cause of moves that are already due.
     settle(&mut table, overview);
-    let before = table.overview();
-    for &file in replacements {
-        let unit = Arc::make_mut(table.units.entry(file.name.clone()).or_default());
-        unit.desired = unit.desired.max(desired);
-        unit.parsed.rules = Requirements::read(&file.name, &file.text).unwrap_or_default();
-        unit.signed = Arc::new(file.clone());
-        settle(&mut table, overview);
-    }
-    let after = table.overview();
-    let describe = |(name, unit): (&String, &UnitView)| {
-        let (home, _) = unit.current().next()?;
-        let stays = after.units.get(name)?.current().any(|(node, _)| node == home);
-        if stays
-            || unit.global
-            || overview.pins.contains_key(name)
-            || is_decided(&table.units.get(name)?.signed.text)
-        {
-            return None;
-        }
-        let volumes = local_data(name, &files.get(name)?.text).join(", ");
-        (!volumes.is_empty()).then(|| format!("{name} keeps data on {home} ({volumes})"))
-    };
-    before.units.iter().filter_map(describe).collect()
+    table
 }
 
 /// Runs the planner until no unit moves any more.

@@ -94,7 +94,7 @@ pub(in crate::cli::fleet) fn run(
         update.or(submissions.get(name)).map(|next| &*next.unit).or(stored.get(name))
     };
     let texts: Vec<&SignedUnit> = units.iter().filter_map(file).collect();
-    pins::before_deployment(cluster, &overview, &stored, &texts, options.desired)?;
+    pins::before_deployment(cluster, &overview, &stored, &texts, options.desired, output)?;
     pins::before_submission(cluster, &overview, &texts, output)?;
     // The fallbacks are signed now, so that a rollback needs no passphrase.
     let all =
@@ -209,12 +209,10 @@ impl Deployment<'_> {
                     .find(is_there)
                     .map(|other| format!("it has {other} (Conflicts)"))
             };
-            let immovable = || {
-                let mut replaced = self.overview.pins.keys().filter(|other| rules.takes_place_of(other));
-                replaced.find(is_there).map(|other| format!("{other} is pinned to it (Replaces)"))
-            };
-            let reason = rules.objection(&machine.machine_id, &machine.metadata);
-            Some(format!("{node}: {}", reason.or_else(peer).or_else(rival).or_else(immovable)?))
+            Some(format!(
+                "{node}: {}",
+                rules.objection(&machine.machine_id, &machine.metadata).or_else(peer).or_else(rival)?
+            ))
         };
         match self.overview.machines.iter().map(objection).collect::<Option<Vec<_>>>() {
             Some(reasons) => Err(fault(

@@ -5,12 +5,13 @@ pub(super) mod control;
 pub(super) mod deploy;
 pub(super) mod drain;
 mod interruption;
-pub(super) mod pins;
+mod pins;
 mod progress;
 pub(super) mod refusal;
 mod rollout;
 pub(super) mod setup;
 pub(super) mod signers;
+pub(super) mod unpin;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,18 +1,13 @@
-//! `fleet unpin`, and the checks that keep other commands from separating a unit from its data.
+//! The checks that keep commands from separating a unit from its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::drain::find_node;
-use super::progress::finish;
-use super::{Backend, Cluster};
-use crate::cli::fleet::machines::MachineArgs;
-use crate::cli::fleet::units::WaitArgs;
-use crate::cli::{EXIT_FINE, Output};
+use super::Cluster;
+use crate::cli::Output;
 use crate::hint::{causes, fault};
-use crate::model::fleet::schedule::whole_name;
 use crate::model::scheduler::change::Change;
-use crate::model::scheduler::forecast::stranded_by_deployment;
+use crate::model::scheduler::forecast::Forecast;
 use crate::model::scheduler::overview::Overview;
 use crate::model::scheduler::requirements::{HOSTNAME_KEY, Requirements};
 use crate::model::scheduler::rows::{Phase, Presence, SignedUnit};
@@ -25,82 +20,30 @@ const RULE_ADVICE: &str = "Add Pinned=true to [X-Fleet], or Pinned=false if the 
 const MOVE_ADVICE: &str =
     "To keep it, stop the unit, copy the data, and run `corediscover fleet unpin UNIT --to HOST --force`";
 
-#[derive(clap::Args)]
-pub(in crate::cli::fleet) struct Args {
-    /// Name or file of the unit.
-    unit: String,
-    /// Pin the unit to this machine instead, for example after you have restored its data there.
-    #[arg(long, value_name = "HOST")]
-    to: Option<String>,
-    /// Continue even if the unit's machine still works.
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    wait: WaitArgs,
-}
-
-pub(in crate::cli::fleet) fn unpin(
-    machines: &MachineArgs,
-    args: &Args,
-    output: &mut Output,
-) -> anyhow::Result<u8> {
-    let (wait, names) = (args.wait.duration()?, [whole_name(&args.unit)]);
-    let [name] = &names;
-    let mut backend = Backend::open(machines, output)?;
-    let cluster = backend.cluster()?;
-    let overview = cluster.overview()?;
-    let to = args.to.as_ref().map(|host| find_node(&cluster, &overview, host)).transpose()?;
-    let pin = overview.pins.get(name).ok_or_else(|| {
-        fault(
-            format!("{name} is not pinned, or the agent is too old to report pins"),
-            "`corediscover explain UNIT` on a member shows a unit's pin",
-        )
-    })?;
-    if let Some(node) = to.as_ref().filter(|node| !overview.pinnable.contains(*node)) {
-        return Err(fault(
-            format!("{node} reports no disk marker, so it cannot run pinned units"),
-            "upgrade it with `corediscover fleet up`",
-        ));
-    }
-    let may_move = match &to {
-        Some(node) => *node != pin.node,
-        None => cluster.files(&names)?.values().any(has_rule),
-    };
-    if may_move && pin.problem.is_none() && !args.force {
-        return Err(fault(
-            format!("nothing was changed: {} still has the data of {name}", pin.node),
-            "add --force to let the unit start on another machine. Its data is not copied",
-        ));
-    }
-    cluster.change(vec![Change::Unpin { name: name.clone(), to: to.clone() }])?;
-    output.data(
-        &to.map_or_else(|| format!("Unpinned {name}\n"), |node| format!("Pinned {name} to {node}\n")),
-    )?;
-    if may_move {
-        output.note(&format!("note: no data was copied from {}", pin.node));
-    }
-    if overview.units.contains_key(name) {
-        finish(&cluster, &names, "unpin", wait, output)
-    } else {
-        Ok(EXIT_FINE)
-    }
-}
-
 fn rules(unit: &SignedUnit) -> Requirements {
     Requirements::read(&unit.name, &unit.text).unwrap_or_default()
 }
 
-fn has_rule(unit: &SignedUnit) -> bool {
+pub(super) fn has_rule(unit: &SignedUnit) -> bool {
     rules(unit).pinned
 }
 
-/// Fails if bringing `units` to the state `desired` would move any unit away from its data.
+pub(super) fn all_files(
+    cluster: &Cluster<'_>,
+    overview: &Overview,
+) -> anyhow::Result<BTreeMap<String, SignedUnit>> {
+    cluster.files(&overview.units.keys().cloned().collect::<Vec<_>>())
+}
+
+/// Fails if bringing `units` to the state `desired` would move any unit away from its data, or leave a running one
+/// of them without a machine. Warns about the other units that would lose their machines.
 pub(super) fn before_deployment(
     cluster: &Cluster<'_>,
     overview: &Overview,
     stored: &BTreeMap<String, SignedUnit>,
     units: &[&SignedUnit],
     desired: Phase,
+    output: &mut Output,
 ) -> anyhow::Result<()> {
     let may_cause_moves = |unit: &SignedUnit| {
         let new = rules(unit);
@@ -110,10 +53,10 @@ pub(super) fn before_deployment(
     if !units.iter().copied().any(may_cause_moves) {
         return Ok(());
     }
-    let names: Vec<String> = overview.units.keys().cloned().collect();
-    let risks = stranded_by_deployment(overview, &cluster.files(&names)?, units, desired);
+    let forecast = Forecast::of_deployment(overview, &all_files(cluster, overview)?, units, desired);
+    let risks: Vec<String> = forecast.stranded.into_values().collect();
     if risks.is_empty() {
-        return Ok(());
+        return check_unplaced(overview, units, &forecast.unplaced, output);
     }
     Err(fault(
         format!(
@@ -124,6 +67,27 @@ pub(super) fn before_deployment(
          fleet unload UNIT`, copy its data to HOST, and run `corediscover fleet start --replace FILE`. \
          If the data is shared or not needed, add Pinned=false to its [X-Fleet] instead",
     ))
+}
+
+fn check_unplaced(
+    overview: &Overview,
+    units: &[&SignedUnit],
+    unplaced: &BTreeMap<String, String>,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let mut requested = units.iter().filter_map(|unit| unplaced.get_key_value(&unit.name));
+    if let Some((name, reasons)) =
+        requested.find(|(name, _)| overview.units[*name].desired == Phase::Launched)
+    {
+        return Err(fault(
+            format!("nothing was changed, because the new rules would stop {name}: {reasons}"),
+            "correct the [X-Fleet] section, or first move the units that the reasons name",
+        ));
+    }
+    for (name, reasons) in unplaced {
+        output.note(&format!("WARNING: {name} loses its machine because of the new rules, and {reasons}"));
+    }
+    Ok(())
 }
 
 /// Warns about data that these units could leave behind, and makes sure that the cluster honours `Pinned=true`.
@@ -195,7 +159,7 @@ pub(super) fn before_unloading(
 
 /// Returns `names` and the units that follow them with `MachineOf=`, directly or through others. Each unit maps to
 /// the one in `names` that decides its machine.
-fn with_followers<'a>(
+pub(super) fn with_followers<'a>(
     files: &'a BTreeMap<String, SignedUnit>,
     names: &'a [String],
 ) -> BTreeMap<&'a String, &'a String> {

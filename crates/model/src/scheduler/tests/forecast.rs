@@ -1,14 +1,19 @@
 //! The forecasts name the units that a drain leaves behind, and the data that new rules leave behind.
 
+use std::collections::BTreeMap;
+
 use super::Cluster;
-use crate::scheduler::forecast::{stranded_by_deployment, stranded_data, unmovable};
+use crate::scheduler::forecast::{Forecast, stranded_data, unmovable};
 use crate::scheduler::rows::{Drain, Phase, SignedUnit};
+
+fn files_of(cluster: &Cluster) -> BTreeMap<String, SignedUnit> {
+    cluster.table().units.iter().map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed))).collect()
+}
 
 /// Compares the forecast with the drain, and returns the names of the units that stay.
 fn left_behind(mut cluster: Cluster, drained: &[&str]) -> Vec<String> {
     let overview = cluster.table().overview();
-    let units = cluster.table().units.iter();
-    let files = units.map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed))).collect();
+    let files = files_of(&cluster);
     let nodes: Vec<String> = drained.iter().map(|node| (*node).to_owned()).collect();
     let predicted: Vec<String> = unmovable(&overview, &files, &nodes).into_keys().collect();
     for node in drained {
@@ -57,8 +62,7 @@ fn new_rules_that_separate_units_from_their_data_are_reported() {
     cluster.start("db", &format!("MachineMetadata=hostname=b\n{DATA}"));
     cluster.start("log", &format!("MachineOf=db.service\n{DATA}"));
     cluster.start("web", "MachineOf=db.service");
-    let units = cluster.table().units.iter();
-    let files = units.map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed))).collect();
+    let files = files_of(&cluster);
     let stranded = |rules: &str| {
         let next = super::unit("db", &format!("{rules}\n{DATA}"), u64::MAX);
         stranded_data(&cluster.table().overview(), &files, &[&*next])
@@ -75,8 +79,7 @@ fn data_of_a_unit_that_must_make_room_is_reported() {
     let mut cluster = Cluster::of(&["a", "b"]);
     cluster.start("db", "[Service]\nStateDirectory=db");
     cluster.start("web", "MachineOf=db.service");
-    let units = cluster.table().units.iter();
-    let files = units.map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed))).collect();
+    let files = files_of(&cluster);
     for (name, rules, desired, moves_db) in [
         ("new", "Replaces=db.service", Phase::Launched, true),
         ("new", "Replaces=db.service", Phase::Inactive, false),
@@ -84,7 +87,44 @@ fn data_of_a_unit_that_must_make_room_is_reported() {
         ("web", "Conflicts=db.service", Phase::Loaded, false),
     ] {
         let next = super::unit(name, rules, u64::MAX);
-        let stranded = stranded_by_deployment(&cluster.table().overview(), &files, &[&*next], desired);
+        let forecast = Forecast::of_deployment(&cluster.table().overview(), &files, &[&*next], desired);
+        let stranded: Vec<String> = forecast.stranded.into_values().collect();
         assert_eq!(stranded.concat().starts_with("db.service keeps data"), moves_db, "{rules}: {stranded:?}");
     }
+}
+
+fn move_pin(cluster: &Cluster) -> Forecast {
+    Forecast::of_unpinning(&cluster.table().overview(), &files_of(cluster), "db.service", Some("a")).unwrap()
+}
+
+#[test]
+fn moving_a_pin_reports_the_followers_that_lose_their_data_or_their_machine() {
+    let mut cluster = Cluster::with_pinned_unit();
+    cluster.start("web", "MachineOf=db.service");
+    assert_eq!(move_pin(&cluster), Forecast::default());
+    cluster.start("log", "MachineOf=web.service\n[Service]\nStateDirectory=log");
+    cluster.start("backup", "MachineOf=db.service\nPinned=true");
+    let forecast = move_pin(&cluster);
+    assert_eq!(
+        forecast.stranded.values().collect::<Vec<_>>(),
+        ["log.service keeps data on b (/var/lib/log)"]
+    );
+    assert_eq!(forecast.unplaced.keys().collect::<Vec<_>>(), ["backup.service"]);
+}
+
+#[test]
+fn moving_a_pin_reports_the_rule_that_excludes_the_new_machine() {
+    let mut cluster = Cluster::with_pinned_unit();
+    cluster.start("rival", "Replaces=db.service");
+    assert!(move_pin(&cluster).unplaced["db.service"].ends_with("it has rival.service (Replaces)"));
+}
+
+#[test]
+fn replaced_unit_that_fits_nowhere_else_is_reported() {
+    let mut cluster = Cluster::of(&["a disk=ssd", "b"]);
+    cluster.start("old", "MachineMetadata=disk=ssd");
+    let new = super::unit("new", "Replaces=old.service", u64::MAX);
+    let forecast =
+        Forecast::of_deployment(&cluster.table().overview(), &files_of(&cluster), &[&*new], Phase::Launched);
+    assert_eq!(forecast.unplaced.keys().collect::<Vec<_>>(), ["old.service"]);
 }
