@@ -7,6 +7,8 @@ use crate::wait::eventually;
 
 const COUNTER: &str = "[Unit]\nAfter=docker.service\n[Service]\nExecStartPre=-docker rm -f db\n\
     ExecStart=docker run --rm --name db -v dbdata:/data db\nExecStop=docker kill db\n[X-Fleet]\n";
+const FOLLOWER: &str =
+    "[Service]\nStateDirectory=backup\nExecStart=/bin/sleep 1d\n[X-Fleet]\nMachineOf=db.service\n";
 /// As the first process of its container, it ignores SIGTERM.
 const SLEEPER: &str = r#"CMD ["/bin/sleep","9999"]"#;
 /// Requests more time to stop, as some databases do.
@@ -74,10 +76,15 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
     witness.until(&["corediscover", "operator", "raft", "list-peers"], |text| {
         text.matches(" true ").count() == 3 && !text.contains(&removed.name)
     });
+    operator.write("backup.service", FOLLOWER);
+    operator.run("fleetctl start backup");
     home.power_off();
     assert_has(&until_status(&format!("db.service waits for {name}")), "corediscover fleet unpin db.service");
+    let unpin = format!("fleetctl --machines {0} unpin db --to {0}", witness.name);
+    assert_has(&operator.expect(1, &unpin), &format!("backup.service keeps data on {name}"));
     home.power_on();
     assert_eq!(increment(home), "4");
+    operator.run("fleetctl destroy backup");
 
     // The machine keeps its name and machine-id, but Docker's disk is blank until it is mounted again.
     home.run(&["mount", "-t", "tmpfs", "blank", "/var/lib/docker/volumes"]);
@@ -96,9 +103,6 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
 
 /// Moves the counter as the manual describes, first with a rule and a running follower in the way.
 fn move_with_a_follower(operator: &Workstation, home: &Machine, target: &Machine) {
-    let follower =
-        "[Service]\nStateDirectory=backup\nExecStart=/bin/sleep 1d\n[X-Fleet]\nMachineOf=db.service\n";
-    operator.write("backup.service", follower);
     operator.write("db.service", &format!("{COUNTER}Pinned=true\nMachineMetadata=hostname={}\n", home.name));
     operator.run("fleetctl start backup; fleetctl stop db; fleetctl load --replace db");
     let unpin = format!("fleetctl unpin db --to {} --force", target.name);

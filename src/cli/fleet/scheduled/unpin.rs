@@ -23,7 +23,7 @@ pub(in crate::cli::fleet) struct Args {
     /// Pin the unit to this machine instead, for example after you have restored its data there.
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
-    /// Continue even if the unit's machine still works.
+    /// Continue even if the unit's machine still works, or if units that follow it had data on a lost machine.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -60,10 +60,12 @@ pub(in crate::cli::fleet) fn run(
     if may_move && pin.problem.is_none() && !args.force {
         return Err(fault(
             format!("nothing was changed: {} still has the data of {name}", pin.node),
-            "add --force to let the unit start on another machine. Its data is not copied",
+            "stop the unit, copy its data to the new machine, and repeat this command with --force. The command does \
+             not copy any data",
         ));
     }
-    let warnings = if may_move { check_move(&cluster, &overview, name, to.as_deref())? } else { Vec::new() };
+    let warnings =
+        if may_move { check_move(&cluster, &overview, name, to.as_deref(), args.force)? } else { Vec::new() };
     cluster.change(vec![Change::Unpin { name: name.clone(), to: to.clone() }])?;
     output.data(
         &to.map_or_else(|| format!("Unpinned {name}\n"), |node| format!("Pinned {name} to {node}\n")),
@@ -81,19 +83,25 @@ pub(in crate::cli::fleet) fn run(
     }
 }
 
-/// Fails if the move would leave the unit without a machine, or restart a running unit without its data. Otherwise
+/// Fails if the move would leave the unit without a machine, or start another unit without its data. Otherwise
 /// it returns warnings about the other units that are affected.
 fn check_move(
     cluster: &Cluster<'_>,
     overview: &Overview,
     name: &str,
     to: Option<&str>,
+    force: bool,
 ) -> anyhow::Result<Vec<String>> {
     let (files, pin) = (all_files(cluster, overview)?, &overview.pins[name]);
     let mut forecast = Forecast::of_unpinning(overview, &files, name, to)?;
-    // If the old machine or its disk is lost, the units are already down, and nothing may delay their recovery.
-    if pin.problem.is_none() {
-        refuse_harm(overview, &forecast, name)?;
+    // If the old machine or its disk is lost, the unit is already down, and a new pin cannot make that worse.
+    if let Some(reasons) = forecast.unplaced.remove(name).filter(|_| pin.problem.is_none()) {
+        return Err(fault(
+            format!("nothing was changed, because {name} would stay down. After the move, {reasons}"),
+            "if the reason names another unit, unload or move that unit. If a rule ties this unit to its old \
+             machine, stop the unit, remove the rule from its file, and run `corediscover fleet load --replace \
+             FILE`. Then repeat this command",
+        ));
     }
     let names = [name.to_owned()];
     let mut warnings = Vec::new();
@@ -104,8 +112,8 @@ fn check_move(
             Some(own) if Some(own.node.as_str()) != to => {
                 forecast.unplaced.remove(follower);
                 warnings.push(format!(
-                    "{follower} follows {name}, but stays pinned to {}. To move it too, copy its data, and run \
-                     `corediscover fleet unpin {} --to {} --force`",
+                    "{follower} follows {name}, but stays pinned to {}, so it cannot run. To move it too, wait until \
+                     it has stopped, copy its data, and run `corediscover fleet unpin {} --to {} --force`",
                     own.node,
                     quote(follower),
                     to.unwrap_or("HOST")
@@ -118,7 +126,10 @@ fn check_move(
             _ => {}
         }
     }
-    forecast.unplaced.remove(name);
+    let is_lost = pin.problem.is_some();
+    if !(is_lost && force) {
+        check_stranded(overview, &forecast, is_lost)?;
+    }
     warnings.extend(
         forecast.stranded.values().map(|location| format!("{location}, which is not copied when it moves")),
     );
@@ -128,14 +139,8 @@ fn check_move(
     Ok(warnings)
 }
 
-fn refuse_harm(overview: &Overview, forecast: &Forecast, name: &str) -> anyhow::Result<()> {
-    if let Some(reasons) = forecast.unplaced.get(name) {
-        return Err(fault(
-            format!("nothing was changed, because {name} would stay down after the move: {reasons}"),
-            "if the reason names another unit, unload or move that unit first. To change this unit's rules, stop \
-             it, edit its file, and run `corediscover fleet load --replace FILE`",
-        ));
-    }
+/// Fails if the move would start another unit without its data. `is_lost` means that the old machine or disk is gone.
+fn check_stranded(overview: &Overview, forecast: &Forecast, is_lost: bool) -> anyhow::Result<()> {
     let running =
         forecast.stranded.iter().filter(|(other, _)| overview.units[*other].desired == Phase::Launched);
     let (names, locations): (Vec<&str>, Vec<&str>) =
@@ -143,14 +148,19 @@ fn refuse_harm(overview: &Overview, forecast: &Forecast, name: &str) -> anyhow::
     if names.is_empty() {
         return Ok(());
     }
-    Err(fault(
-        format!(
-            "nothing was changed, because other units would move too, and restart without their data:\n  {}",
-            locations.join("\n  ")
-        ),
+    let hint = if is_lost {
+        "restore that data on the new machine too, unless it is gone for good, and repeat this command with --force".to_owned()
+    } else {
         format!(
             "run `corediscover fleet stop {}`, copy that data too, and repeat this command",
             command_line(&names)
+        )
+    };
+    Err(fault(
+        format!(
+            "nothing was changed, because other units would move too, and start without their data:\n  {}",
+            locations.join("\n  ")
         ),
+        hint,
     ))
 }
