@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{EXIT_FAILED, EXIT_FINE, Output, Usage};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, Usage};
 use crate::hint::{self, fault};
 use crate::host::address;
 use crate::model::address::{AddressSource, CandidateAddress, Verdict, choose, interface_name};
@@ -48,7 +48,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             "candidates": considered.iter().map(candidate).collect::<Vec<_>>(),
         });
         output.data(&format!("{document:#}\n"))?;
-        return Ok(if chosen.is_ok() { EXIT_FINE } else { EXIT_FAILED });
+        return Ok(if chosen.is_ok() { EXIT_SUCCESS } else { EXIT_FAILED });
     }
     match chosen {
         Ok(choice) => {
@@ -58,7 +58,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             for other in choice.considered.iter().filter(|candidate| candidate.verdict != Verdict::Chosen) {
                 output.note(&format!("not chosen: {other}"));
             }
-            Ok(EXIT_FINE)
+            Ok(EXIT_SUCCESS)
         }
         Err(refusal) => {
             output.note(&hint::report(&address::refused(refusal)));

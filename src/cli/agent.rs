@@ -8,7 +8,7 @@ use clap::ArgAction;
 use super::arguments::path_or_nothing;
 use super::consul_flags::ConsulFlags;
 use super::wan_flags::WanFlags;
-use super::{EXIT_FINE, Output, Usage, block_on, settings_file, signals};
+use super::{EXIT_SUCCESS, Output, Usage, block_on, settings_file, signals};
 use crate::agent::config::{
     AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment,
     Settings, Source, parse_file, read_paths,
@@ -344,7 +344,7 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
         let stop = signals::stop_request(move || hangup.ask())?;
         Box::pin(Agent::start(settings, Birth::ByGossip, source)).await?.run_until(stop).await
     })?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 #[cfg(test)]

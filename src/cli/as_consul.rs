@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::{CommandLine, EXIT_FAILED, EXIT_FINE, Output};
+use super::{CommandLine, EXIT_FAILED, EXIT_SUCCESS, Output};
 
 /// Exit code for a missing or unknown command.
 const EXIT_UNKNOWN: u8 = 127;
@@ -74,7 +74,7 @@ pub(super) fn answer(error: &clap::Error, args: &[String], output: &mut Output) 
             return Ok(EXIT_FAILED);
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Returns the innermost subcommand in `args`, or `None` if the first word is not a command.

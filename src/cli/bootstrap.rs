@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context as _, bail};
 
 use super::local_agent::{CheckedFlags, LocalAgent};
-use super::{EXIT_FINE, Output, Usage, block_on, signals};
+use super::{EXIT_SUCCESS, Output, Usage, block_on, signals};
 use crate::agent::config::Fragment;
 use crate::bootstrap::version::Space;
 use crate::bootstrap::{self, Api, CLAIM_TTL, ClaimStore, Embedded, Etcd, Settings, Tls, User, keys};
@@ -204,7 +204,7 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
         };
         tasks.run_until(stopped).await
     })?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn settings(args: &Args, address: IpAddr, name: String) -> anyhow::Result<Settings> {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, READ_INSTANCES, explain, note_filtering};
 use super::output::listed;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source, table};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source, table};
 
 /// Number of spaces between a service and its tags, as in Consul's output.
 const TAGS_GAP: usize = 6;
@@ -131,7 +131,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
     };
     output.data(&text)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 async fn services_of(

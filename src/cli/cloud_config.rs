@@ -1,7 +1,7 @@
 //! `corediscover cloud-config`: prints user-data for new CoreOS machines.
 
 use super::spec_args::{Request, SpecArgs};
-use super::{EXIT_FINE, Output};
+use super::{EXIT_SUCCESS, Output};
 use crate::model::provision::cloud_config::{cloud_config, needs_discovery};
 use crate::model::provision::draft::Draft;
 use crate::model::provision::etcd::Url;
@@ -32,5 +32,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             );
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

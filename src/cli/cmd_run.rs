@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use super::{EXIT_FINE, Output, Usage, block_on};
+use super::{EXIT_SUCCESS, Output, Usage, block_on};
 use crate::hint::{WithHint as _, fault};
 use crate::host::docker_bridge;
 use crate::model::provision::binary::parse_image;
@@ -72,7 +72,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let line = if args.secure { run.secure_line() } else { run.line() };
     let line = line.hint("put the value in a file and pass it to docker with --env-file").map_err(usage)?;
     output.data(&line)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Gets the bridge address from Docker, falling back to the kernel because Docker is rarely reachable from

@@ -3,7 +3,7 @@
 use clap::{CommandFactory as _, ValueEnum};
 use clap_complete::generate;
 
-use super::{CommandLine, EXIT_FINE, NAME, Output};
+use super::{CommandLine, EXIT_SUCCESS, NAME, Output};
 
 /// Arguments of `completions`.
 #[derive(clap::Args)]
@@ -38,5 +38,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let mut script = Vec::new();
     generate(clap_complete::Shell::from(args.shell), &mut CommandLine::command(), NAME, &mut script);
     output.bytes(&script)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

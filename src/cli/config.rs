@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::connection::{ConnectionArgs, explain};
 use super::output::listed;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source};
 use crate::client::{Reply, escape};
 use crate::model::api::go;
 use crate::model::hcl;
@@ -165,7 +165,7 @@ fn list(
         &format!("Error listing config entries for kind {kind:?}"),
     )?;
     output.data(&entries.iter().map(|entry| format!("{}\n", listed(&entry.name))).collect::<String>())?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn read(connection: &ConnectionArgs, entry: &Entry, output: &mut Output) -> anyhow::Result<u8> {
@@ -177,7 +177,7 @@ fn read(connection: &ConnectionArgs, entry: &Entry, output: &mut Output) -> anyh
     let found = block_on(async { Ok(client.get(&path, &query).await.and_then(Reply::accepted)) })?;
     let found = explain(found, &format!("Error reading config entry {}/{}", entry.kind, entry.name))?;
     output.bytes(&[&go::indent(&found.body)[..], b"\n"].concat())?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn write(
@@ -213,7 +213,7 @@ fn write(
         return Ok(EXIT_FAILED);
     }
     output.data(&format!("Config entry written: {label}\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn delete(
@@ -238,7 +238,7 @@ fn delete(
         return Ok(EXIT_FAILED);
     }
     output.data(&format!("Config entry deleted: {label}\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Reads an entry from a file, or from standard input for `-`.

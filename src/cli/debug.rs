@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use super::connection::{ConnectionArgs, explain};
 use super::monitor;
 use super::signals::ForwardedSignals;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, Parts, Reply};
 use crate::hint::{WithHint as _, causes};
 use crate::host::files::{MODE_PRIVATE, create_private_folder, write_atomic};
@@ -98,7 +98,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         pack(dir, Path::new(&result))?;
     }
     output.data(&format!("    Saved debug archive: {result}\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 impl CapturePlan {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::spec_args::read_spec_file;
-use super::{EXIT_FAILED, EXIT_FINE, Output, Usage};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, Usage};
 use crate::hint::WithHint as _;
 use crate::model::provision::diff::unified;
 use crate::model::provision::format::Format;
@@ -56,7 +56,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             unified(&names.0, &spec_file::print(&old, format)?, &names.1, &spec_file::print(&new, format)?);
     }
     output.data(&text)?;
-    Ok(if args.exit_code && !text.is_empty() { EXIT_FAILED } else { EXIT_FINE })
+    Ok(if args.exit_code && !text.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS })
 }
 
 fn read(path: &Path, format: Format) -> anyhow::Result<Spec> {

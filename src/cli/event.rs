@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use serde::Deserialize;
 
 use super::connection::{ConnectionArgs, accepted};
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, usage_of};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};
 use crate::client::escape;
 use crate::model::regexp;
 
@@ -80,7 +80,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fired: FiredEvent =
         serde_json::from_slice(&reply.body).context("cannot parse the agent's response")?;
     output.data(&format!("Event ID: {}\n", fired.id))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn check(args: &Args) -> Result<(), String> {

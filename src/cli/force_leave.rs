@@ -1,7 +1,7 @@
 //! `corediscover force-leave`: marks a failed member as having left.
 
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on, usage_of};
+use super::{EXIT_SUCCESS, Output, block_on, usage_of};
 use crate::client::{Reply, escape};
 
 /// Arguments of `force-leave`.
@@ -32,5 +32,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         args.prune.then_some(("prune", "")).into_iter().chain(args.wan.then_some(("wan", "1"))).collect();
     let answer = block_on(async { Ok(client.put(&path, &query, "").await.and_then(Reply::accepted)) })?;
     explain(answer, "Error force leaving")?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -1,7 +1,7 @@
 //! `corediscover ignition`: prints user-data for new Flatcar or Fedora CoreOS machines.
 
 use super::spec_args::{Request, SpecArgs};
-use super::{EXIT_FINE, Output};
+use super::{EXIT_SUCCESS, Output};
 use crate::model::provision::draft::Draft;
 use crate::model::provision::format::Format;
 use crate::model::provision::ignition::{Version, ignition};
@@ -29,5 +29,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         output.data(&ignition(&made.spec, args.version)?)?;
         made.note_etcd(output);
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use anyhow::Context as _;
 
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on};
+use super::{EXIT_SUCCESS, Output, block_on};
 
 /// Arguments of `info`.
 #[derive(clap::Args)]
@@ -27,7 +27,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         serde_json::from_value(own["Stats"].clone()).context("cannot parse the agent's Stats")?;
     if args.json {
         output.data(&(serde_json::to_string_pretty(&sections)? + "\n"))?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     let mut text = String::new();
     for (name, values) in &sections {
@@ -37,5 +37,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     output.data(&text)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -1,7 +1,7 @@
 //! `corediscover join`: makes the agent join a cluster through other agents.
 
 use super::connection::ConnectionArgs;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, usage_of};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};
 use crate::client::{ClientError, escape};
 use crate::hint::{HINT_PREFIX, split_answer};
 
@@ -52,5 +52,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         return Ok(EXIT_FAILED);
     }
     output.data(&format!("Successfully joined cluster by contacting {joined} nodes.\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

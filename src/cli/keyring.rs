@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde::Deserialize;
 
 use super::connection::{ConnectionArgs, accepted, explain};
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source, usage_of};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source, usage_of};
 use crate::client::{KeyChange, Reply};
 
 /// Largest relay factor that Consul accepts.
@@ -119,7 +119,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.local_client()?;
     let query: &[(&str, &str)] = if args.force { &[("force", "")] } else { &[] };
     let answer = block_on(async { Ok(client.change_key(change, &key, query).await) })?;
-    Ok(if accepted(answer, "error", output)?.is_some() { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if accepted(answer, "error", output)?.is_some() { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 fn list(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -140,7 +140,7 @@ fn list(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     output.data(&text)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn print(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -156,7 +156,7 @@ fn print(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         return Ok(output.refuse("the agent did not report a primary key"));
     };
     output.data(&format!("{key}\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn set_plain_text(args: &Args, choice: PlainText, output: &mut Output) -> anyhow::Result<u8> {
@@ -169,5 +169,5 @@ fn set_plain_text(args: &Args, choice: PlainText, output: &mut Output) -> anyhow
     let answer = block_on(async { Ok(client.put(&path, &[], "").await.and_then(Reply::accepted)) })?;
     explain(answer, "Error changing the keyring")?;
     output.data(text)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

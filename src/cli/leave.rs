@@ -1,7 +1,7 @@
 //! `corediscover leave`: makes the agent leave the cluster gracefully and stop.
 
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on};
+use super::{EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, ClientError};
 use crate::hint::fault;
 
@@ -18,7 +18,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     request(&args.connection.local_client()?, args.force, output)?;
     output.data("Graceful leave complete\n")?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Makes the agent leave, and prints its warning.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde_json::json;
 
-use super::{EXIT_FAILED, EXIT_FINE, Output};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::hint::{WithHint as _, fault};
 use crate::model::provision::lint::{Finding, Language, Severity, Source, original};
 
@@ -73,7 +73,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let findings = original(&source.with_mark());
         let lines: String = findings.iter().map(|finding| format!("{}\n", finding.original())).collect();
         output.data(&lines)?;
-        return Ok(if findings.is_empty() { EXIT_FINE } else { EXIT_FAILED });
+        return Ok(if findings.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED });
     }
     let language = source.language.name();
     let mut findings = source.lint();
@@ -93,7 +93,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     let fails = |finding: &Finding| args.strict || finding.severity == Severity::Error;
-    Ok(if findings.iter().any(fails) { EXIT_FAILED } else { EXIT_FINE })
+    Ok(if findings.iter().any(fails) { EXIT_FAILED } else { EXIT_SUCCESS })
 }
 
 fn as_json(name: &str, language: &str, findings: &[Finding]) -> serde_json::Value {

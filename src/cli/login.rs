@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on};
+use super::{EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, ClientError, Reply};
 use crate::hint::fault;
 use crate::host::files::{MODE_PRIVATE, read_at_most, write_atomic};
@@ -91,12 +91,12 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
         return Err(error.context("Error writing token to file sink"));
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 pub(crate) fn logout(args: &LogoutArgs) -> anyhow::Result<u8> {
     delete_token(&args.connection.client_with_given_token()?, &args.connection)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn read_bearer(path: &Path) -> anyhow::Result<Secret> {

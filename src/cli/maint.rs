@@ -4,7 +4,7 @@ use anyhow::Context as _;
 
 use super::connection::{ConnectionArgs, explain};
 use super::output::listed;
-use super::{EXIT_FINE, Output, block_on};
+use super::{EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, Reply};
 use crate::model::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
@@ -44,7 +44,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         if args.enable || args.disable { change(&args, &client).await } else { list(&client, node).await }
     })?;
     output.data(&text)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 async fn change(args: &Args, client: &Client) -> anyhow::Result<String> {

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::CommandFactory as _;
 use clap_mangen::Man;
 
-use super::{CommandLine, EXIT_FINE, NAME, Output};
+use super::{CommandLine, EXIT_SUCCESS, NAME, Output};
 use crate::hint::WithHint as _;
 use crate::host::files::{MODE_PUBLIC, write_atomic};
 use crate::model::version::VERSION;
@@ -25,7 +25,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     program.build();
     let Some(dir) = args.directory else {
         output.bytes(&render(&page(program))?)?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     };
     std::fs::create_dir_all(&dir)
         .with_context(|| format!("cannot create the directory {}", dir.display()))
@@ -38,7 +38,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         write_atomic(&path, &render(&page)?, MODE_PUBLIC).hint("choose a writable directory")?;
         output.data(&format!("{}\n", path.display()))?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn page(command: clap::Command) -> Man {

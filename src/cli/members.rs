@@ -1,7 +1,7 @@
 //! `corediscover members`: lists the cluster's gossip members.
 
 use super::connection::{ConnectionArgs, explain, note_filtering};
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, table};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};
 use crate::client::Member;
 use crate::hint::HINT_PREFIX;
 use crate::model::regexp;
@@ -75,7 +75,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     } else {
         output.data(&standard(&members, args.as_consul))?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Returns Consul's name for a status number in `/v1/agent/members`.

@@ -68,7 +68,6 @@ mod spec_args;
 mod spec_key;
 mod status;
 mod sysext;
-mod table;
 mod template;
 mod tls;
 mod tls_options;
@@ -90,6 +89,8 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS, EXIT_USAGE, Usage};
+use corediscover_model::table;
 
 use crate::host::own_user;
 pub(crate) use output::Output;
@@ -98,12 +99,6 @@ pub(crate) use template::fuzz_template_config;
 
 /// Name of the binary.
 const NAME: &str = "corediscover";
-/// The command succeeded.
-pub(crate) const EXIT_FINE: u8 = 0;
-/// The command failed.
-pub(crate) const EXIT_FAILED: u8 = 1;
-/// The command line was invalid.
-pub(crate) const EXIT_USAGE: u8 = 2;
 
 /// Service discovery for machines with systemd and Docker, compatible with Consul.
 #[derive(Parser)]
@@ -371,16 +366,6 @@ fn as_in_go(error: &std::io::Error) -> String {
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut letters = text.chars();
     letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
-}
-
-/// An error context that makes the command exit with code 2, for usage errors.
-#[derive(Debug)]
-pub(crate) struct Usage(pub(crate) &'static str);
-
-impl std::fmt::Display for Usage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.0)
-    }
 }
 
 /// Runs an async command to completion.

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::connection::{ConnectionArgs, explain};
 use super::signals::ForwardedSignals;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 
 /// API path of the log stream.
 pub(super) const PATH: &str = "/v1/agent/monitor";
@@ -36,12 +36,12 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     block_on(async {
         let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         let mut log = tokio::select! {
-            _ = signals.next() => return Ok(EXIT_FINE),
+            _ = signals.next() => return Ok(EXIT_SUCCESS),
             log = client.stream(PATH, &query) => explain(log, what)?,
         };
         loop {
             let part = tokio::select! {
-                _ = signals.next() => return Ok(EXIT_FINE),
+                _ = signals.next() => return Ok(EXIT_SUCCESS),
                 part = log.next() => part,
             };
             let Ok(Some(part)) = part else { break };

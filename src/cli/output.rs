@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use anyhow::Context as _;
+use corediscover_host::console::Console;
 
 use super::table::visible;
 use super::template::EXIT_FLAGS;
@@ -141,5 +142,23 @@ impl Output {
             Err(failure) if failure.kind() == ErrorKind::BrokenPipe => ExitCode::from(EXIT_BROKEN_PIPE),
             Err(_) => ExitCode::FAILURE,
         }
+    }
+}
+
+impl Console for Output {
+    fn data(&mut self, text: &str) -> anyhow::Result<()> {
+        Output::data(self, text)
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        Output::bytes(self, bytes)
+    }
+
+    fn note(&mut self, text: &str) {
+        Output::note(self, text);
+    }
+
+    fn verbatim_note(&mut self, text: &str) {
+        Output::verbatim_note(self, text);
     }
 }

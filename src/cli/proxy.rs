@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::arguments::path_or_nothing;
 use super::connection::ConnectionArgs;
-use super::{EXIT_FINE, block_on, lock, logging, settings_file, signals};
+use super::{EXIT_SUCCESS, block_on, lock, logging, settings_file, signals};
 use crate::hint::WithHint as _;
 use crate::model;
 use crate::model::acl::MachineToken;
@@ -112,7 +112,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         tracing::warn!("cannot remove {}: {error}", dir.display());
     }
     ended?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Parses a domain that may be empty, like [`path_or_nothing`] for paths.

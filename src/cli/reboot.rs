@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::arguments::path_or_nothing;
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on, logging, settings_file};
+use super::{EXIT_SUCCESS, Output, block_on, logging, settings_file};
 use crate::client::{Client, ClientError, Reply};
 use crate::hint::causes;
 use crate::host::{self, program};
@@ -174,5 +174,5 @@ fn release(client: &Client, output: &mut Output) -> anyhow::Result<u8> {
         Some(node) => output.data(&format!("The other machines no longer wait for {node}\n"))?,
         None => output.note("no machine holds the reboot lock: nothing to release"),
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

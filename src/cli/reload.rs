@@ -1,7 +1,7 @@
 //! `corediscover reload`: reloads the agent's configuration.
 
 use super::connection::ConnectionArgs;
-use super::{EXIT_FINE, Output};
+use super::{EXIT_SUCCESS, Output};
 
 /// Arguments of `reload`.
 #[derive(clap::Args)]
@@ -13,5 +13,5 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     args.connection.order("/v1/agent/reload", "Error reloading")?;
     output.data("Configuration reload triggered\n")?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

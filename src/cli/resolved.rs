@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::arguments::path_or_nothing;
 use super::table::lay_out;
-use super::{EXIT_FAILED, EXIT_FINE, Output, Usage, settings_file};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, Usage, settings_file};
 use crate::hint::fault;
 use crate::model::provision::in_force::VARIABLE;
 use crate::model::provision::spec::{DnsPort, Domain};
@@ -183,7 +183,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
         ResolvedCommand::Status(args) => return print_status(args, output),
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
@@ -213,7 +213,7 @@ fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
             output.note(&format!("hint: {advice}"));
         }
     }
-    Ok(if found.works() { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if found.works() { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 fn tell(changes: &[String], notes: &[String], output: &mut Output) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use serde::Deserialize;
 
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, usage_of};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};
 use crate::hint::HINT_PREFIX;
 use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
 
@@ -97,5 +97,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         "Estimated {} <-> {} rtt: {millis:.3} ms (using {kind} coordinates)\n",
         nodes[0], nodes[1]
     ))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::arguments::path_or_nothing;
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on, logging, settings_file, source};
+use super::{EXIT_SUCCESS, Output, block_on, logging, settings_file, source};
 use crate::client::{Client, Reply};
 use crate::hint::{causes, fault};
 use crate::host::files::read_text;
@@ -90,12 +90,12 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             logging::start("info")?;
             match block_on(crate::scheduler::run(&client, &first_signer))? {}
         }
-        Command::StopExclusive => block_on(crate::scheduler::stop_exclusive_units()).map(|()| EXIT_FINE),
+        Command::StopExclusive => block_on(crate::scheduler::stop_exclusive_units()).map(|()| EXIT_SUCCESS),
         Command::Request(connection) => {
             let request: Request =
                 serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;
             output.data(&request.send(&connection.local_client()?)?)?;
-            Ok(EXIT_FINE)
+            Ok(EXIT_SUCCESS)
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 
 use super::spec_args::SpecArgs;
-use super::{EXIT_FINE, Output, Usage, block_on, logging, signals};
+use super::{EXIT_SUCCESS, Output, Usage, block_on, logging, signals};
 use crate::hint::{WithHint as _, fault};
 use crate::model::architecture::Architecture;
 use crate::model::provision::etcd::Url;
@@ -55,7 +55,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         tasks.start("provision server", provision_server::run(bound, tasks.stop_token()));
         tasks.run_until(stop_request).await
     })?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn own_binary() -> anyhow::Result<PathBuf> {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on};
+use super::{EXIT_SUCCESS, Output, block_on};
 use crate::agent::config::read_paths;
 use crate::client::{Reply, escape};
 use crate::hint::fault;
@@ -183,7 +183,7 @@ fn register(connection: &ConnectionArgs, services: &[Value], output: &mut Output
         explain(registered, &format!("Error registering service {name:?}"))?;
         output.data(&format!("Registered service: {name}\n"))?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn deregister(connection: &ConnectionArgs, services: &[Value], output: &mut Output) -> anyhow::Result<u8> {
@@ -197,7 +197,7 @@ fn deregister(connection: &ConnectionArgs, services: &[Value], output: &mut Outp
         explain(gone, &format!("Error deregistering service {id:?}"))?;
         output.data(&format!("Deregistered service: {id}\n"))?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use super::spec_key::KeySource;
 use super::wan_args::WanArgs;
-use super::{EXIT_FINE, Output, Usage};
+use super::{EXIT_SUCCESS, Output, Usage};
 use crate::hint::{WithHint as _, advise, fault};
 use crate::host::files::{self, MODE_PUBLIC};
 use crate::model::names::Datacenter;
@@ -323,7 +323,7 @@ pub(super) fn print(
         output.data(&made.text(text))?;
         made.note_etcd(output);
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Writes files to a directory, creating it if necessary, and prints their paths.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 use super::spec_args::{Request, SpecArgs, write_files};
-use super::{EXIT_FINE, Output};
+use super::{EXIT_SUCCESS, Output};
 use crate::hint::{WithHint as _, fault};
 use crate::model::architecture::Architecture;
 use crate::model::provision::draft::Draft;
@@ -76,7 +76,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         ));
         made.note_etcd(output);
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Copies `program`, or else the running binary, into the tree, under a temporary name until the copy is complete.

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use super::{EXIT_FAILED, EXIT_FINE, Output};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
 use crate::host::tls::{Authority, CertificateRequest, Issued, new_authority};
 
@@ -170,5 +170,5 @@ fn save(issued: &Issued, files: &[String; 2], output: &mut Output) -> anyhow::Re
     write_atomic(Path::new(key), issued.key.as_bytes(), MODE_PRIVATE)?;
     write_atomic(Path::new(certificate), issued.certificate.as_bytes(), MODE_PUBLIC)?;
     output.data(&format!("==> Saved {certificate}\n==> Saved {key}\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

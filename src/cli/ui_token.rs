@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FINE, Output, block_on};
+use super::{EXIT_SUCCESS, Output, block_on};
 use crate::client::Reply;
 use crate::hint::fault;
 use crate::host;
@@ -77,5 +77,5 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     output.note(&format!(
         "note: this token can {access} everything for {ttl}; `corediscover acl token delete -accessor-id {accessor}` revokes it"
     ));
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::connection::{ConnectionArgs, USUAL_ADDRESS, explain};
-use super::{EXIT_FINE, Output, block_on, leave, settings_file, status};
+use super::{EXIT_SUCCESS, Output, block_on, leave, settings_file, status};
 use crate::agent::consensus::FOLDER as RAFT_FOLDER;
 use crate::agent::{PEERS_FILE, reset_data};
 use crate::client::{Address, Client};
@@ -154,7 +154,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
         drop(std::fs::remove_dir(dir));
     }
     remove_program(output)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Fails if the machine has data that the rest of the cluster needs. A running server is replaced.

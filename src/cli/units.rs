@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::spec_args::{Request, SpecArgs, write_files};
-use super::{EXIT_FINE, Output, Usage};
+use super::{EXIT_SUCCESS, Output, Usage};
 use crate::hint::fault;
 use crate::model::provision::draft::Draft;
 use crate::model::provision::format::{Format, OutputFile};
@@ -55,7 +55,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let files = files.into_iter().map(|file| OutputFile { path: file.name.to_owned(), text: file.text });
         write_files(&out, &made, files.collect(), output)?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Selects the files named in `only`, or all files if it is empty. Fails on an unknown name.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::spec_args::{Request, SpecArgs, write_files};
-use super::{EXIT_FINE, Output, Usage, spec_key};
+use super::{EXIT_SUCCESS, Output, Usage, spec_key};
 use crate::hint::WithHint as _;
 use crate::host::files::{MODE_PRIVATE, write_atomic};
 use crate::model::provision::draft::Draft;
@@ -55,5 +55,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             output.data(&format!("{}\n", path.display()))?;
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::agent::config::{Dialect, Settings, read_paths};
 use crate::hint;
 
@@ -68,5 +68,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if !args.quiet {
         output.data("Configuration is valid!\n")?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -1,6 +1,6 @@
 //! `corediscover version`: prints the version, in Consul's format when invoked as `consul`.
 
-use super::{EXIT_FINE, Output};
+use super::{EXIT_SUCCESS, Output};
 use crate::model::version::{CONSUL_VERSION, REVISION, VERSION};
 
 /// Arguments of `version`.
@@ -33,5 +33,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         format!("corediscover {VERSION} (compatible with clients of Consul {CONSUL_VERSION})\n")
     };
     output.data(&text)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

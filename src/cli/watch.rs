@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::connection::{ConnectionArgs, explain};
 use super::signals::ForwardedSignals;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::agent::watches::{INDEX_VARIABLE, Post, input};
 use crate::client::{Client, ClientError, Reply};
 use crate::hint::{HINT_PREFIX, causes};
@@ -142,7 +142,7 @@ async fn follow(
     loop {
         let question = follower.question();
         let reply = tokio::select! {
-            _ = signals.next() => return Ok(EXIT_FINE),
+            _ = signals.next() => return Ok(EXIT_SUCCESS),
             reply = client.watch(&question, query) => reply,
         };
         let pause = match take(&mut follower, reply) {
@@ -168,7 +168,7 @@ async fn follow(
             }
         };
         tokio::select! {
-            _ = signals.next() => return Ok(EXIT_FINE),
+            _ = signals.next() => return Ok(EXIT_SUCCESS),
             () = tokio::time::sleep(pause) => {}
         }
     }
@@ -192,10 +192,10 @@ async fn tell(
     let failure = match target {
         Target::Output => {
             output.bytes(&[&go::indent(&change.json)[..], b"\n"].concat())?;
-            return Ok(Some(EXIT_FINE));
+            return Ok(Some(EXIT_SUCCESS));
         }
         Target::Url(post) => tokio::select! {
-            _ = signals.next() => return Ok(Some(EXIT_FINE)),
+            _ = signals.next() => return Ok(Some(EXIT_SUCCESS)),
             sent = post.send(change) => sent.err().map(|error| causes(&error)),
         },
         Target::Command(line) => {
@@ -216,7 +216,7 @@ async fn tell(
             match ended {
                 Err(signal) => {
                     running.end(signal, GRACE).await;
-                    return Ok(Some(EXIT_FINE));
+                    return Ok(Some(EXIT_SUCCESS));
                 }
                 Ok(Ok(status)) => handler::failure(status),
                 Ok(Err(error)) => Some(error.to_string()),

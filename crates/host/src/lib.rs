@@ -5,6 +5,7 @@ pub mod address;
 pub mod agent_user;
 pub mod bounded;
 pub mod clock;
+pub mod console;
 pub mod data_dir;
 pub mod descriptors;
 pub mod disk;

@@ -20,6 +20,7 @@ pub mod protection;
 pub mod protocol;
 pub mod shell;
 pub mod shuffle;
+pub mod table;
 pub mod text;
 pub mod unit_file;
 pub mod unit_name;

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::Agent;
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::table::lay_out;
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::model::acl::audit::{AuditReport, AuditedRequest};
 
 const PATH: &str = "/v1/agent/audit";
@@ -28,12 +28,12 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.clear {
         agent.delete(PATH, "Failed to clear the audit")?;
         output.note("The audit of this agent was cleared.");
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     let report: AuditReport = agent.get(PATH, "Failed to read the audit")?;
     if args.json {
         output.data(&format!("{}\n", serde_json::to_string_pretty(&report)?))?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     if !report.requests.is_empty() {
         let mut rows = vec![AuditedRequest::COLUMNS.map(str::to_owned)];
@@ -42,7 +42,7 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     let security: Value = agent.get("/v1/operator/security", "Failed to read the security mode")?;
     output.note(&summary(&report, security["Mode"].as_str().unwrap_or_default()));
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn summary(report: &AuditReport, mode: &str) -> String {

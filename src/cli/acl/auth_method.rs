@@ -9,7 +9,7 @@ use super::rows::{Pretty, labelled};
 use super::{Agent, CommonArgs};
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::table::visible;
-use crate::cli::{EXIT_FINE, Output, source};
+use crate::cli::{EXIT_SUCCESS, Output, source};
 use crate::client::escape;
 use crate::hint::WithHint as _;
 use crate::model::acl::login::JwtConfig;
@@ -151,7 +151,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         AuthMethodCommand::Delete { connection, name } => {
             Agent::new(&connection)?.delete(&path(&name), &format!("Error deleting auth method {name:?}"))?;
             output.data(&format!("Auth method {name:?} deleted successfully\n"))?;
-            Ok(EXIT_FINE)
+            Ok(EXIT_SUCCESS)
         }
         AuthMethodCommand::List { common } => {
             let agent = Agent::new(&common.connection)?;

@@ -7,7 +7,7 @@ use super::rows::{Pretty, labelled};
 use super::{Agent, CommonArgs, ID_LENGTH, whole_id};
 use crate::cli::arguments::pair;
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::client::escape;
 use crate::model::api::acl::BindingRuleRow;
 
@@ -151,7 +151,7 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let id = id.expand(&agent)?;
             agent.delete(&path(&id), &format!("Error deleting binding rule {id:?}"))?;
             output.data(&format!("Binding rule {id:?} deleted successfully\n"))?;
-            Ok(EXIT_FINE)
+            Ok(EXIT_SUCCESS)
         }
         BindingRuleCommand::List { common, method } => {
             let agent = Agent::new(&common.connection)?;

@@ -3,7 +3,7 @@
 use super::rows::Token;
 use super::{Agent, Format, Selector};
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::client::escape;
 use crate::model::acl::ANONYMOUS;
 use crate::model::api::acl::{Explanation, RuleRow, parse_permission};
@@ -57,7 +57,7 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         Format::Json => serde_json::to_string_pretty(&explanation)?,
     };
     output.listing(format!("{text}\n").as_bytes())?;
-    Ok(if explanation.allowed { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if explanation.allowed { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 fn pretty(explanation: &Explanation) -> String {

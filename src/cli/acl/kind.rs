@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 
 use super::rows::{Grants, Link, Policy, Role, Token};
 use super::{Agent, ID_LENGTH, Selector, failed, whole_id};
-use crate::cli::{EXIT_FINE, Output, usage_of};
+use crate::cli::{EXIT_SUCCESS, Output, usage_of};
 use crate::client::escape;
 
 const NO_SELECTOR: &str = "Must specify either the -id or -name parameters";
@@ -102,7 +102,7 @@ impl Agent<'_> {
         self.delete(&path::<T>(&id), &format!("Error deleting {} {id:?}", T::ONE))?;
         let (first, rest) = T::ONE.split_at(1);
         output.data(&format!("{}{rest} {id:?} deleted successfully\n", first.to_ascii_uppercase()))?;
-        Ok(EXIT_FINE)
+        Ok(EXIT_SUCCESS)
     }
 
     /// Resolves `which` to a full ID. On failure, prints the reason and returns the exit code.

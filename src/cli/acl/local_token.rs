@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use crate::cli::{EXIT_FINE, Output, token};
+use crate::cli::{EXIT_SUCCESS, Output, token};
 use crate::hint::fault;
 use crate::host::machine_tokens;
 use crate::model::acl::MachineToken;
@@ -31,5 +31,5 @@ pub(super) fn run(output: &mut Output) -> anyhow::Result<u8> {
         )
     })?;
     output.data(&format!("{}\n", credential.secret.expose()))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use self::rows::{Pretty, Token};
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source};
 use crate::client::{Client, ClientError, Query, Reply, escape};
 use crate::model::acl::rules;
 use crate::model::api::go;
@@ -130,7 +130,7 @@ impl OutputArgs {
                 output.bytes(&[&json[..], b"\n"].concat())?;
             }
         }
-        Ok(EXIT_FINE)
+        Ok(EXIT_SUCCESS)
     }
 }
 
@@ -300,7 +300,7 @@ fn set_agent_token(
         output.note("warning: the secret was empty, so the agent no longer has this token");
     }
     output.data(&format!("ACL token {kind:?} set successfully\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn translate(text: &str, output: &mut Output) -> anyhow::Result<u8> {
@@ -316,7 +316,7 @@ fn translate(text: &str, output: &mut Output) -> anyhow::Result<u8> {
         Ok(rules) => output.data(&rules)?,
         Err(error) => return Ok(failed(output, &error)),
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 #[cfg(test)]

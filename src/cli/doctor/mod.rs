@@ -25,7 +25,7 @@ use serde_json::json;
 use super::arguments::path_or_nothing;
 use super::bootstrap::EtcdArgs;
 use super::tls_options::TlsArgs;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::model::doctor::Level;
 use facts::Facts;
 pub(super) use gaps::reason_of;
@@ -85,5 +85,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         diagnosis.to_string()
     };
     output.data(&text)?;
-    Ok(if errors == 0 { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if errors == 0 { EXIT_SUCCESS } else { EXIT_FAILED })
 }

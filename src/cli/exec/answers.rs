@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cli::connection::explain;
 use crate::cli::lock::Keys;
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::client::Reply;
 use crate::hint::HINT_PREFIX;
 use crate::model::remote_exec::{Announcement, Answer};
@@ -83,7 +83,7 @@ impl<'a> Responses<'a> {
             ));
         }
         let is_fine = !self.has_failed && ended >= acknowledged;
-        Ok(if is_fine { EXIT_FINE } else { EXIT_COMMAND_FAILED })
+        Ok(if is_fine { EXIT_SUCCESS } else { EXIT_COMMAND_FAILED })
     }
 
     /// Waits for keys that have not been printed yet. Each node's keys are returned in chronological order.

@@ -7,7 +7,7 @@ mod units;
 use std::collections::BTreeMap;
 
 use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, ClientError, escape};
 use crate::hint::{advise, causes};
 use crate::model::explain::{Chain, Explanation, Kind, Link, State, Step};
@@ -94,7 +94,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         text::text(&explanation) + &units::text(&related)
     })?;
     if is_unit {
-        return Ok(if related.units.values().any(units::has_problem) { EXIT_FAILED } else { EXIT_FINE });
+        return Ok(if related.units.values().any(units::has_problem) { EXIT_FAILED } else { EXIT_SUCCESS });
     }
     // An instance of this agent seems to be missing from the catalog if the token may not read its node.
     let is_unlisted = |link: &Link| link.step == Step::Catalog && link.state == State::Missing;
@@ -107,7 +107,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     note_filtering(&client, READ_INSTANCES, output);
     let is_empty = explanation.kind == Kind::Nothing || explanation.is_query_without_result();
     if !is_empty && explanation.chains.iter().all(|chain| chain.in_dns) {
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     if let Some(why) = unseen {
         output.note(&format!("could not inspect this machine's containers: {}", causes(&why)));

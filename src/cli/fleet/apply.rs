@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::machines::{MachineArgs, time};
 use super::{Fleet, report_failure};
 use crate::cli::spec_args::read_spec_file;
-use crate::cli::{EXIT_FINE, Output, Usage};
+use crate::cli::{EXIT_SUCCESS, Output, Usage};
 use crate::fleet::on_all;
 use crate::fleet::up::{JOURNAL_LINES, LOOK_INTERVAL};
 use crate::hint::fault;
@@ -90,7 +90,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
         output.note("nothing to change: all machines already have these settings");
     }
     if args.dry_run {
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     take_over(&mut fleet, &agents, output);
     roll_out(&mut fleet, &mut agents, wait, output)?;

@@ -6,13 +6,13 @@ use serde_json::Value;
 
 use super::{Fleet, report_failure};
 use crate::cli::Output;
-use crate::cli::status::indented;
 use crate::fleet::up::{JOURNAL_LINES, LOOK_INTERVAL};
 use crate::fleet::{Machine, on_all};
 use crate::hint::fault;
 use crate::model::acl::SecurityMode;
 use crate::model::fleet::formation::{Expected, Facts, outsiders};
 use crate::model::provision::units::AGENT;
+use crate::model::table::indented;
 
 /// How long units may take to start after the cluster has formed. Some restart systemd-resolved first.
 const UNITS_WAIT: Duration = Duration::from_secs(20);

@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use super::Fleet;
 use super::machines::MachineArgs;
 use super::scheduled::{Backend, Mode, note_alarms};
-use crate::cli::{EXIT_FINE, Output, Usage};
+use crate::cli::{EXIT_SUCCESS, Output, Usage};
 use crate::fleet::Machine;
 use crate::model::fleet::requirements::Requirements;
 use crate::model::fleet::schedule::text_of;
@@ -66,7 +66,7 @@ fn collect<Row>(
         Mode::Scheduler(cluster) => {
             let overview = cluster.overview()?;
             note_alarms(&overview, output);
-            Ok((scheduled(&overview), EXIT_FINE))
+            Ok((scheduled(&overview), EXIT_SUCCESS))
         }
         Mode::Ssh(fleet) => Ok((over_ssh(fleet), fleet.code())),
     }

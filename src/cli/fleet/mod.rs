@@ -29,7 +29,7 @@ use clap::Subcommand;
 use self::machines::{MachineArgs, SelectedMachines};
 use self::scheduled::control::Operation;
 use self::scheduled::{adopt, drain, signers, unpin};
-use super::{EXIT_FAILED, EXIT_FINE, Output};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::fleet::{Machine, on_all, restore_at_signals};
 use crate::hint;
 use crate::model::fleet::schedule::Candidate;
@@ -237,7 +237,7 @@ impl Fleet {
 
     /// Returns the exit code, which is success only if no machine failed.
     fn code(&self) -> u8 {
-        if self.failed.is_empty() { EXIT_FINE } else { EXIT_FAILED }
+        if self.failed.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::machines::{MachineArgs, time};
 use super::{Fleet, report_failure};
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::model::duration;
 
 /// Arguments of `ui-token`.
@@ -32,7 +32,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
                 output.data(&secret)?;
                 let access = if args.read_only { "read" } else { "read and change" };
                 output.note(&format!("note: this token can {access} everything for {ttl}"));
-                return Ok(EXIT_FINE);
+                return Ok(EXIT_SUCCESS);
             }
             Err(error) => report_failure(&machine.target.name, &error, output),
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use self::import::{below, read};
 use super::connection::{ConnectionArgs, explain, note_filtering};
 use super::output::listed;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, source};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source};
 
 /// HTTP status for a missing key.
 const NOT_FOUND: u16 = 404;
@@ -149,7 +149,7 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
     if reply.status == NOT_FOUND {
         if get.keys || get.recurse {
             note_filtering(&client, "`key:read`", output);
-            return Ok(EXIT_FINE);
+            return Ok(EXIT_SUCCESS);
         }
         output.note(&format!("Error! No key exists at: {key}"));
         return Ok(EXIT_FAILED);
@@ -162,7 +162,7 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
         let keys: Vec<String> =
             serde_json::from_slice(&reply.body).context("cannot parse the agent's key list")?;
         output.data(&keys.iter().map(|key| format!("{}\n", listed(key))).collect::<String>())?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     let entries: Vec<Entry> =
         serde_json::from_slice(&reply.body).context("cannot parse the agent's KV entries")?;
@@ -180,7 +180,7 @@ fn run_get(get: &Get, output: &mut Output) -> anyhow::Result<u8> {
             output.bytes(&[&shown(entry, get.base64)?[..], b"\n"].concat())?;
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn shown(entry: &Entry, as_base64: bool) -> anyhow::Result<Vec<u8>> {
@@ -238,7 +238,7 @@ fn run_delete(delete: &Delete, output: &mut Output) -> anyhow::Result<u8> {
     } else {
         output.data(&format!("Success! Deleted key: {key}\n"))?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Prints a usage error and returns the failure exit code.
@@ -276,7 +276,7 @@ fn export(connection: &ConnectionArgs, prefix: &str, output: &mut Output) -> any
     exported.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))?;
     bytes.push(b'\n');
     output.listing(&bytes)?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn import(connection: &ConnectionArgs, prefix: &str, data: &str, output: &mut Output) -> anyhow::Result<u8> {
@@ -295,6 +295,6 @@ fn import(connection: &ConnectionArgs, prefix: &str, data: &str, output: &mut Ou
             explain(client.kv_put(&key, entry.value, &query).await, "Error! Failed writing data")?;
             output.data(&format!("Imported: {}\n", listed(&key)))?;
         }
-        Ok(EXIT_FINE)
+        Ok(EXIT_SUCCESS)
     })
 }

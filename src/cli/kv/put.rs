@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail};
 
 use super::{argument, decode_base64, key_of, refuse};
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FINE, Output, block_on};
+use crate::cli::{EXIT_SUCCESS, Output, block_on};
 
 #[derive(clap::Args)]
 pub(super) struct Args {
@@ -94,5 +94,5 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         return Ok(refuse(output, &condition.refused));
     }
     output.data(&format!("Success! {}: {key}\n", condition.done))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -24,7 +24,7 @@ pub(super) use self::session::Session;
 use super::connection::{ConnectionArgs, explain};
 use super::signals::ForwardedSignals;
 use super::watch::line;
-use super::{EXIT_FAILED, EXIT_FINE, Output};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::hint::{causes, fault};
 use crate::host::guard;
 use crate::host::handler::{self, GRACE, Handler, Line, Signals};
@@ -108,7 +108,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     if args.guard {
         guard::run(GRACE)?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     let mut refuse = |text: &str| {
         output.note(text);
@@ -252,7 +252,7 @@ impl LockedRun<'_> {
             Err(error) => return Ok(failed(reporter.output, "Lock cleanup failed", &error)),
         }
         let propagates = self.args.child_exit_code == Some(true);
-        Ok(if failure.is_some() && propagates { EXIT_CHILD_FAILED } else { EXIT_FINE })
+        Ok(if failure.is_some() && propagates { EXIT_CHILD_FAILED } else { EXIT_SUCCESS })
     }
 }
 

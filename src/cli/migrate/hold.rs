@@ -2,7 +2,7 @@
 
 use super::{dns, report};
 use crate::cli::table::visible;
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::hint::causes;
 use crate::migrate::model::{HOLD_MAX, Side};
 use crate::migrate::{self, Cluster, Migration};
@@ -25,7 +25,7 @@ pub(super) async fn run(migration: &Migration, machine: &str, output: &mut Outpu
     output.data(&format!(
         "Holding the services of {machine} for up to {minutes} minutes. Move it to {destination} {when}.\n"
     ))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Returns whether the machine is known to have no sessions, and prints a warning otherwise. A failed request is only a

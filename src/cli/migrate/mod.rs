@@ -11,7 +11,7 @@ use anyhow::Context as _;
 
 use super::connection::ConnectionArgs;
 use super::tls_options::TlsArgs;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, logging, token};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, logging, token};
 use crate::client::ClientError;
 use crate::hint::{WithHint as _, fault};
 use crate::migrate::model::{Options, Problem, Side, Step};
@@ -151,7 +151,7 @@ async fn copy(
             "stop the programs that write to Consul and repeat the command, or use --follow",
         ));
     }
-    Ok(if is_complete { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if is_complete { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 async fn follow(
@@ -174,7 +174,7 @@ async fn follow(
     let problems = migrate::follow(migration, state, problems, left_out).await;
     output.data(&report::problems(&problems))?;
     output.data("All machines have moved, and the new cluster has no mirrored nodes.\n")?;
-    Ok(if problems.is_empty() { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if problems.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 fn end_dry_run(
@@ -184,7 +184,7 @@ fn end_dry_run(
 ) -> anyhow::Result<u8> {
     output.data(&report::dry_run(plan, lists_all))?;
     output.data(&format!("Dry run: {} would change.\n", counted(plan.steps.len(), "item")))?;
-    Ok(if plan.problems.is_empty() { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if plan.problems.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 async fn write(
@@ -220,5 +220,5 @@ async fn finish(migration: &Migration, output: &mut Output) -> anyhow::Result<u8
             Err(error) => return Err(error),
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::Value;
 
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, ClientError, Reply};
 use crate::model::api::go;
 
@@ -124,7 +124,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             output.data("\n")?;
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn get(client: &Client, path: &str, what: &str) -> anyhow::Result<Value> {

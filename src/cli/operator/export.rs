@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::auth_methods::{self, ExportedMethod};
 use crate::cli::connection::{ConnectionArgs, TOKEN_ADVICE, explain};
-use crate::cli::{EXIT_FINE, Output, block_on};
+use crate::cli::{EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, ClientError, Query, escape};
 use crate::hint::{HINT_PREFIX, fault, split_answer};
 use crate::host::files::{MODE_PRIVATE, write_atomic};
@@ -96,7 +96,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             "the export may be incomplete: it contains only what the ACL token can read\n{HINT_PREFIX}{TOKEN_ADVICE}"
         ));
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 async fn read(client: &Client, query: Query<'_>) -> Result<ExportFile, ClientError> {

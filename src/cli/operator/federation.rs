@@ -3,7 +3,7 @@
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::output::Output;
 use crate::cli::table::{lay_out, visible};
-use crate::cli::{EXIT_FAILED, EXIT_FINE, block_on};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, block_on};
 use crate::client::Reply;
 use crate::model::federation::{PATH, Problem, Report};
 
@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         })?;
         explain(reply.and_then(Reply::accepted), "Error changing the federation")?;
         output.data(message)?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     let report: Report =
         block_on(async { explain(client.get_json(PATH, &query).await, "Error reading the datacenters") })?;
@@ -56,7 +56,7 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
             ))?;
         }
     }
-    Ok(if report.problems.iter().any(|problem| problem.is_error) { EXIT_FAILED } else { EXIT_FINE })
+    Ok(if report.problems.iter().any(|problem| problem.is_error) { EXIT_FAILED } else { EXIT_SUCCESS })
 }
 
 pub(in crate::cli) fn describe(Problem { message, cause, fix, .. }: &Problem) -> String {

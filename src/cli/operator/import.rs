@@ -11,7 +11,7 @@ use super::auth_methods;
 use super::export::{ExportFile, FORMAT};
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::table::visible;
-use crate::cli::{EXIT_FINE, Output, block_on, snapshot};
+use crate::cli::{EXIT_SUCCESS, Output, block_on, snapshot};
 use crate::client::Reply;
 use crate::model::count::counted;
 
@@ -93,7 +93,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 output.note(&format!("{name} already exists and was not changed"));
             }
         }
-        Ok(EXIT_FINE)
+        Ok(EXIT_SUCCESS)
     })
 }
 

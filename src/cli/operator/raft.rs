@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::servers;
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output, block_on, table};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};
 use crate::client::{Client, Reply};
 use crate::hint::HINT_PREFIX;
 
@@ -100,7 +100,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             output.data("Success\n")?;
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn configuration(client: &Client, connection: &ConnectionArgs) -> anyhow::Result<Value> {

@@ -2,7 +2,7 @@
 //! permanently lost.
 
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FINE, Output, Usage, block_on};
+use crate::cli::{EXIT_SUCCESS, Output, Usage, block_on};
 use crate::client::{ClientError, Reply};
 use crate::hint::{advise, fault};
 use crate::model::membership::{ROLE_SERVER, TAG_ROLE};
@@ -52,7 +52,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         output.data("Its KV store is empty: restore a backup with `corediscover operator import FILE`\n")?;
         output.data("Any ACL tokens and policies are lost too. `corediscover snapshot restore FILE` restores them with the KV store\n")?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Like [`explain`], with the steps for an agent that cannot resolve the token because the servers are lost.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::agent::membership::PORT;
 use crate::agent::{NextKey, reset_data};
-use crate::cli::{EXIT_FINE, Output, source};
+use crate::cli::{EXIT_SUCCESS, Output, source};
 use crate::hint::fault;
 use crate::model::doctor::other_cluster::NO_KEY;
 use crate::model::key_ring::ClusterKey;
@@ -58,5 +58,5 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         "The agent will start as a new machine. Its old data is in {}; remove that directory when you no longer need it\n",
         aside.display()
     ))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FINE, Output, block_on};
+use crate::cli::{EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, Reply};
 use crate::hint::fault;
 use crate::model::acl::{Level, SECURITY_PATH, SecurityMode, SecurityStatus};
@@ -38,7 +38,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     })?;
     let text = if json { serde_json::to_string_pretty(&status)? } else { describe(status) };
     output.data(&(text + "\n"))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 async fn read(client: &Client) -> anyhow::Result<SecurityStatus> {

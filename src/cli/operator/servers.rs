@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::cli::{EXIT_FINE, Output, block_on};
+use crate::cli::{EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, ClientError, Reply};
 
 /// Arguments of `operator servers`; without a subcommand it prints the current state.
@@ -75,7 +75,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             )?;
         }
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn put(client: &Client, path: &str, query: &[(&str, &str)], what: &str) -> anyhow::Result<()> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::arguments::path_or_nothing;
-use super::{EXIT_FINE, Output, Usage, settings_file, signals};
+use super::{EXIT_SUCCESS, Output, Usage, settings_file, signals};
 use crate::hint::WithHint as _;
 use crate::model::provision::in_force::VARIABLE;
 use crate::model::registration::address::bare_address;
@@ -102,7 +102,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.version {
         output.data(&format!("v{}\n", env!("CARGO_PKG_VERSION")))?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     if args.end_with_parent {
         crate::host::end_with_parent()?;
@@ -128,7 +128,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         let stop_request = signals::stop_request(signals::ignore_hangup)?;
         tasks.run_until(stop_request).await
     })?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 pub(super) fn registry_uri(args: &Args) -> anyhow::Result<RegistryUri> {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{only, open};
 use crate::cli::migrate::report::left_out;
 use crate::cli::output::listed;
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::model::catalog::tables::acl::AclAuthMethods;
 use crate::model::catalog::{Catalog, KvQuery, KvRows, ServerQuery};
 use crate::model::import::{LeftOut, Report};
@@ -71,7 +71,7 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     match text {
         Ok(text) => {
             output.data(&text)?;
-            Ok(EXIT_FINE)
+            Ok(EXIT_SUCCESS)
         }
         Err(text) => {
             output.note(&text);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use self::file_name::NamePart;
 use super::connection::{ConnectionArgs, accepted};
-use super::{EXIT_FAILED, EXIT_FINE, Output, as_in_go, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, as_in_go, block_on};
 use crate::hint::fault;
 use crate::host::files::{MODE_PRIVATE, write_atomic};
 use crate::model::snapshot_file::{self, SnapshotFileError};
@@ -84,7 +84,7 @@ fn save(
     write_atomic(&path, &reply.body, MODE_PRIVATE)
         .map_err(|error| error.context("Error writing snapshot file"))?;
     output.data(&format!("Saved and verified snapshot to index {}\n", saved.meta.index))?;
-    Ok(Ok(EXIT_FINE))
+    Ok(Ok(EXIT_SUCCESS))
 }
 
 /// Returns a hint if the file is not an intact archive. The error itself has Consul's wording, which offers no fix.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Outcome, advice_for, only, open, units};
 use crate::cli::connection::{ConnectionArgs, accepted};
 use crate::cli::migrate::report::{NAMES_MAX, left_out, list};
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output, block_on};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, Query, Reply};
 use crate::hint::{HINT_PREFIX, WithHint as _};
 use crate::host::platform::{HostPlatform, Platform as _};
@@ -114,7 +114,7 @@ async fn restore(args: &Args, bytes: Bytes, output: &mut Output) -> anyhow::Resu
             output.note(&format!(
                 "warning: units may have been skipped, and revoked tokens may work again; they cannot be listed: {error:#}"
             ));
-            return Ok(if args.units { EXIT_FAILED } else { EXIT_FINE });
+            return Ok(if args.units { EXIT_FAILED } else { EXIT_SUCCESS });
         }
     };
     warn_about_tokens(&before, &saved, output);
@@ -130,13 +130,13 @@ async fn restore(args: &Args, bytes: Bytes, output: &mut Output) -> anyhow::Resu
                 "warning: {name} was restored, and may start on an empty volume: {reason}; stop it with `corediscover fleet unload`"
             ));
         }
-        return Ok(if args.units && !at_risk.is_empty() { EXIT_FAILED } else { EXIT_FINE });
+        return Ok(if args.units && !at_risk.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS });
     }
     if args.units {
         return units::submit(&client, &before.schedule, &saved.schedule, output).await;
     }
     units::report_skipped(&before.schedule, &saved.schedule, output);
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn warn_about_datacenter(saved: &Catalog, of_consul: Option<&str>, own: Option<&str>, output: &mut Output) {

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 
 use crate::cli::table::visible;
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::client::{Client, Reply};
 use crate::hint::{HINT_PREFIX, WithHint as _};
 use crate::model::count::counted;
@@ -56,5 +56,5 @@ pub(super) async fn submit(
             "{HINT_PREFIX}check `corediscover status`, because a machine refuses a unit if it has run a later version"
         ));
     }
-    Ok(if plan.skipped.is_empty() { EXIT_FINE } else { EXIT_FAILED })
+    Ok(if plan.skipped.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED })
 }

@@ -13,7 +13,7 @@ pub(super) use self::query::{protection_of, read, read_scheduler, read_self, rea
 use super::connection::{self, ConnectionArgs};
 use super::doctor::reason_of;
 use super::members::status_text;
-use super::{EXIT_FAILED, EXIT_FINE, Output, block_on, table};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};
 use crate::client::Member;
 use crate::hint::fault;
 use crate::model::acl::{Level, SecurityMode, SecurityStatus};
@@ -22,6 +22,7 @@ use crate::model::doctor::cluster::{Disagreement, Peer, disagreements};
 use crate::model::doctor::coverage::{Gap, Reason};
 use crate::model::scheduler::overview::Overview;
 use crate::model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
+use crate::model::table::indented;
 
 /// Milliseconds within which a voter must have responded to the leader to be certainly running. Gossip needs
 /// longer to mark a stopped server as failed.
@@ -119,7 +120,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     };
     let text = if args.json { serde_json::to_string_pretty(&status)? + "\n" } else { status.text()? };
     output.data(&text)?;
-    Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_FINE })
+    Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS })
 }
 
 fn assess(
@@ -316,11 +317,6 @@ impl Status {
         text.push_str(&problems(&self.not_in_dns, self.not_in_dns_more, &self.warnings, &self.not_checked)?);
         Ok(text)
     }
-}
-
-/// Escapes a message, and indents all lines but the first, so that a line from a unit's log cannot pass for ours.
-pub(super) fn indented(message: &str) -> String {
-    message.lines().map(table::visible).collect::<Vec<_>>().join("\n    ")
 }
 
 /// Renders the end of `status` and `fleet status`. `omitted` counts the instances that `not_in_dns` lacks.

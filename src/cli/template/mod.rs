@@ -17,7 +17,7 @@ use self::draft::Draft;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) use self::draft::fuzz_template_config;
 pub(crate) use self::flags::Args;
-use super::{EXIT_FINE, Output, block_on, logging};
+use super::{EXIT_SUCCESS, Output, block_on, logging};
 use crate::hint::report;
 use crate::model::version::{CONSUL_TEMPLATE_VERSION, REVISION};
 
@@ -36,7 +36,7 @@ struct Failure(u8, anyhow::Error);
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if args.wants_version {
         output.data(&format!("consul-template v{CONSUL_TEMPLATE_VERSION} ({REVISION})\n"))?;
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     Ok(render(&args).unwrap_or_else(|Failure(code, error)| {
         output.note(&report(&error));

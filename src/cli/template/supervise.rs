@@ -14,7 +14,7 @@ use super::flags::Args;
 use super::process::Reload;
 use crate::cli::logging::Level;
 use crate::cli::signals::ForwardedSignals;
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::hint::causes;
 use crate::host::pid_file::PidFile;
 use crate::render::{Progress, Renderer, UnwrappedToken};
@@ -71,7 +71,7 @@ enum StopReason {
 pub(super) async fn run(args: &Args, draft: Draft, level: &Level) -> anyhow::Result<u8> {
     let tasks = Tasks::default();
     let spawner = tasks.spawner();
-    let mut ended = Ok(EXIT_FINE);
+    let mut ended = Ok(EXIT_SUCCESS);
     let running = async { ended = follow(args, draft, level, &spawner).await };
     Box::pin(tasks.run_until(running)).await?;
     ended
@@ -82,7 +82,7 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
     let unwrapped = UnwrappedToken::default();
     let mut prepared = PreparedRenderer::new(draft, spawner, &unwrapped, true)?;
     if is_only_parsed {
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     let _pid_file = prepared.draft.pid_file.as_deref().map(PidFile::write).transpose()?;
     let mut signals = ForwardedSignals::catch(&forwarded_signals())?;
@@ -125,7 +125,7 @@ async fn supervise(
         // The renderer finishes only with `once`. Handle pending progress before exiting, because rendering
         // the last files may still have to start the child.
         if !is_rendering && !child.is_running() && !progress.has_changed().unwrap_or(false) {
-            return Ok(StopReason::Exit(EXIT_FINE));
+            return Ok(StopReason::Exit(EXIT_SUCCESS));
         }
         tokio::select! {
             biased;
@@ -152,7 +152,7 @@ async fn supervise(
                         Err(error) => tracing::error!("{}; keeping the current configuration", causes(&error)),
                     }
                 } else if signal == Signal::TERM && !child.is_running() {
-                    return Ok(StopReason::Exit(EXIT_FINE));
+                    return Ok(StopReason::Exit(EXIT_SUCCESS));
                 } else {
                     child.signal(signal);
                 }
@@ -160,7 +160,7 @@ async fn supervise(
             code = child.ended() => {
                 let code = code?;
                 child.end(&draft.exec, signals, draft.kill_signal).await;
-                if code != EXIT_FINE {
+                if code != EXIT_SUCCESS {
                     tracing::error!("child process exited with code {code}");
                 }
                 return Ok(StopReason::Exit(code));

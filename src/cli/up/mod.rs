@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::status::{self, Status};
-use super::{EXIT_FAILED, EXIT_FINE, Output, Usage, block_on, signals};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, Usage, block_on, signals};
 use crate::hint::fault;
 use crate::model::count::counted;
 use datacenters::Datacenter;
@@ -108,7 +108,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 /// take success to mean a working cluster.
 fn asked_to_stop(is_check: bool) -> anyhow::Result<u8> {
     anyhow::ensure!(!is_check, "interrupted before the check finished");
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Combines the result of the run with the result of stopping the machines. The run's error takes precedence,
@@ -137,7 +137,7 @@ async fn watch(
         return match report {
             Ok(report) => {
                 output.data(&if args.json { report.json()? } else { report.text() })?;
-                Ok(EXIT_FINE)
+                Ok(EXIT_SUCCESS)
             }
             Err(error) => {
                 if args.json {
@@ -245,7 +245,7 @@ fn addresses(base: Ipv4Addr, machines: u8) -> anyhow::Result<Vec<Ipv4Addr>> {
 mod tests {
     use anyhow::anyhow;
 
-    use super::{EXIT_FINE, addresses, ended};
+    use super::{EXIT_SUCCESS, addresses, ended};
     use crate::hint::report;
 
     #[test]
@@ -269,7 +269,10 @@ mod tests {
         let stubborn = || Err(anyhow!("machine-1 did not stop"));
         let shown = report(&ended(Err(anyhow!("machine-2 ended")), stubborn()).unwrap_err());
         assert_eq!(shown, "error: machine-2 ended");
-        assert_eq!(report(&ended(Ok(EXIT_FINE), stubborn()).unwrap_err()), "error: machine-1 did not stop");
-        assert_eq!(ended(Ok(EXIT_FINE), Ok(())).unwrap(), EXIT_FINE);
+        assert_eq!(
+            report(&ended(Ok(EXIT_SUCCESS), stubborn()).unwrap_err()),
+            "error: machine-1 did not stop"
+        );
+        assert_eq!(ended(Ok(EXIT_SUCCESS), Ok(())).unwrap(), EXIT_SUCCESS);
     }
 }

@@ -6,7 +6,7 @@ use super::pins::before_unloading;
 use super::progress::finish;
 use super::{Cluster, check_adopted};
 use crate::cli::fleet::report_failure;
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::hint::fault;
 use crate::model::fleet::schedule::whole_name;
 use crate::model::scheduler::change::Change;
@@ -66,7 +66,7 @@ pub(in crate::cli::fleet) fn run(
     output: &mut Output,
 ) -> anyhow::Result<u8> {
     let overview = cluster.overview()?;
-    let (mut names, mut changes, mut code) = (Vec::new(), Vec::new(), EXIT_FINE);
+    let (mut names, mut changes, mut code) = (Vec::new(), Vec::new(), EXIT_SUCCESS);
     for name in units.iter().map(|unit| whole_name(unit)) {
         match operation.change(&overview, name.clone()) {
             Ok(_) if names.contains(&name) => {}
@@ -97,7 +97,7 @@ pub(in crate::cli::fleet) fn cat(
     output: &mut Output,
 ) -> anyhow::Result<u8> {
     let names: Vec<String> = units.iter().map(|unit| whole_name(unit)).collect();
-    let (overview, files, mut code) = (cluster.overview()?, cluster.files(&names)?, EXIT_FINE);
+    let (overview, files, mut code) = (cluster.overview()?, cluster.files(&names)?, EXIT_SUCCESS);
     let is_allowed =
         |key: &Vec<u8>| overview.machines.values().any(|machine| machine.signers.contains(&fingerprint(key)));
     for name in &names {

@@ -9,7 +9,7 @@ use super::{Cluster, check_adopted, pins, rollout, signers};
 use crate::cli::fleet::machines::MachineArgs;
 use crate::cli::fleet::report_failure;
 use crate::cli::fleet::units::{RequestedUnit, difference_warning};
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::hint::{WithHint as _, fault};
 use crate::model::scheduler::change::{Change, Submission};
 use crate::model::scheduler::messages::Health;
@@ -118,7 +118,7 @@ pub(in crate::cli::fleet) fn run(
                     ignored.get(name).copied(),
                 ))?;
             }
-            Ok(EXIT_FINE)
+            Ok(EXIT_SUCCESS)
         }
         Phase::Loaded => finish_with(cluster, &names, "load", options.wait, &ignored, output),
         Phase::Launched => finish_with(cluster, &names, "start", options.wait, &ignored, output),

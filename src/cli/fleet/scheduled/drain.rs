@@ -8,7 +8,7 @@ use super::progress::{Progress, progress};
 use super::{Backend, Cluster};
 use crate::cli::fleet::machines::{MachineArgs, time};
 use crate::cli::fleet::units::WaitArgs;
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::hint::fault;
 use crate::model::count::counted;
 use crate::model::duration;
@@ -70,7 +70,7 @@ pub(in crate::cli::fleet) fn drain(
     }
     let verb = if wait.is_some() { "Drained" } else { "Draining" };
     nodes.iter().try_for_each(|node| output.data(&format!("{verb} {node}\n")))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 pub(in crate::cli::fleet) fn undrain(
@@ -83,7 +83,7 @@ pub(in crate::cli::fleet) fn undrain(
     let nodes = find_nodes(&cluster, &args.hosts)?;
     set(&cluster, &nodes, Drain::Off, &[])?;
     nodes.iter().try_for_each(|node| output.data(&format!("Undrained {node}\n")))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 pub(in crate::cli::fleet) fn grace(
@@ -103,7 +103,7 @@ pub(in crate::cli::fleet) fn grace(
         cluster.change(vec![change])?;
     }
     output.data(&format!("{}\n", duration::format(Duration::from_secs(seconds))))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 fn find_nodes(cluster: &Cluster<'_>, hosts: &[String]) -> anyhow::Result<Vec<String>> {

@@ -23,7 +23,6 @@ use super::Fleet;
 use super::machines::MachineArgs;
 use crate::cli::Output;
 use crate::cli::scheduler::Request;
-use crate::cli::status::indented;
 use crate::client::Client;
 use crate::fleet::Machine;
 use crate::hint::fault;
@@ -31,6 +30,7 @@ use crate::model::scheduler::change::Change;
 use crate::model::scheduler::detail::expanded;
 use crate::model::scheduler::overview::{NAMES_MAX, Overview};
 use crate::model::scheduler::rows::SignedUnit;
+use crate::model::table::indented;
 
 /// Half of the agent's default limit for a request.
 const REQUEST_BYTES_MAX: usize = 256 << 10;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::Cluster;
 use crate::cli::fleet::report_failure;
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::hint::fault;
 use crate::model::duration;
 use crate::model::fleet::scheduled::{is_online, place};
@@ -199,7 +199,7 @@ pub(super) fn finish_with(
             let line = format!("Triggered {global}unit {name} {verb}\n");
             output.data(&qualified(line, name, ignored.get(name).copied()))?;
         }
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     };
     let (begin, mut noted) = (Instant::now(), BTreeSet::new());
     let overview = cluster.poll(wait, |overview| {
@@ -213,7 +213,7 @@ pub(super) fn finish_with(
         }
         is_done
     })?;
-    let mut code = EXIT_FINE;
+    let mut code = EXIT_SUCCESS;
     for name in names {
         let reason = match outcome(&overview, name, verb) {
             Progress::Done => {

@@ -10,7 +10,7 @@ use crate::cli::fleet::Fleet;
 use crate::cli::fleet::machines::MachineArgs;
 use crate::cli::scheduler::parse_signer;
 use crate::cli::table::lay_out;
-use crate::cli::{EXIT_FAILED, EXIT_FINE, Output};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
 use crate::fleet::Machine;
 use crate::hint::fault;
 use crate::model::scheduler::SIGNERS_FILE;
@@ -225,5 +225,5 @@ fn list(args: &MachineArgs, output: &mut Output) -> anyhow::Result<u8> {
         rows.push([key.clone(), names.get(key).map_or("-", String::as_str).to_owned(), nodes]);
     }
     output.data(&lay_out(&rows))?;
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }

@@ -6,7 +6,7 @@ use super::progress::finish;
 use super::{Backend, Cluster};
 use crate::cli::fleet::machines::MachineArgs;
 use crate::cli::fleet::units::WaitArgs;
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::hint::fault;
 use crate::model::fleet::schedule::whole_name;
 use crate::model::scheduler::change::Change;
@@ -79,7 +79,7 @@ pub(in crate::cli::fleet) fn run(
     if overview.units.contains_key(name) {
         finish(&cluster, &names, "unpin", wait, output)
     } else {
-        Ok(EXIT_FINE)
+        Ok(EXIT_SUCCESS)
     }
 }
 

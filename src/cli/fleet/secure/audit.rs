@@ -7,7 +7,7 @@ use anyhow::ensure;
 
 use super::Run;
 use crate::cli::table::lay_out;
-use crate::cli::{EXIT_FAILED, EXIT_FINE};
+use crate::cli::{EXIT_FAILED, EXIT_SUCCESS};
 use crate::hint::fault;
 use crate::model::acl::SecurityMode;
 use crate::model::acl::audit::{AuditReport, AuditedRequest};
@@ -36,7 +36,7 @@ impl Run<'_> {
         }
         let Some(table) = self.table(&reports) else {
             self.output.note("these machines have recorded no request that default deny would refuse");
-            return Ok(if missing.is_empty() { EXIT_FINE } else { EXIT_FAILED });
+            return Ok(if missing.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED });
         };
         self.output.data(&table)?;
         Ok(EXIT_FAILED)

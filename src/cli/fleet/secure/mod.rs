@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Fleet;
 use super::machines::{MachineArgs, time};
-use crate::cli::{EXIT_FINE, Output};
+use crate::cli::{EXIT_SUCCESS, Output};
 use crate::hint::{advise, fault};
 use crate::model::acl::SecurityMode;
 use crate::model::fleet::securing::{Goal, Member, Step, plan, unlisted};
@@ -86,7 +86,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     })?;
     if steps.is_empty() {
         run.output.note("nothing to change: the security mode is already `off`");
-        return Ok(EXIT_FINE);
+        return Ok(EXIT_SUCCESS);
     }
     run.announce(&steps);
     for (at, step) in steps.iter().enumerate() {
@@ -101,7 +101,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     if !args.dry_run {
         run.conclude(goal, &steps)?;
     }
-    Ok(EXIT_FINE)
+    Ok(EXIT_SUCCESS)
 }
 
 impl Run<'_> {

@@ -5,13 +5,18 @@ const GAP: usize = 2;
 
 /// Lays out rows of equal length, each ending with a newline. The last column is not padded. Invisible and
 /// control characters, which names may contain, are escaped like `\u{a0}`.
-pub(super) fn lay_out<Row: AsRef<[String]>>(rows: &[Row]) -> String {
+pub fn lay_out<Row: AsRef<[String]>>(rows: &[Row]) -> String {
     lay_out_apart(rows, GAP)
 }
 
 /// Like [`lay_out`], with `gap` spaces between columns.
-pub(super) fn lay_out_apart<Row: AsRef<[String]>>(rows: &[Row], gap: usize) -> String {
+pub fn lay_out_apart<Row: AsRef<[String]>>(rows: &[Row], gap: usize) -> String {
     aligned(rows.iter().map(AsRef::as_ref).collect(), gap)
+}
+
+/// Escapes a message, and indents all lines but the first, so that a line from a unit's log cannot pass for ours.
+pub fn indented(message: &str) -> String {
+    message.lines().map(visible).collect::<Vec<_>>().join("\n    ")
 }
 
 /// The non-generic part of [`lay_out_apart`], so that it is compiled once.
@@ -40,7 +45,7 @@ fn aligned(rows: Vec<&[String]>, gap: usize) -> String {
 }
 
 /// Escapes control and invisible characters, which could hide content or break a line.
-pub(super) fn visible(cell: &str) -> String {
+pub fn visible(cell: &str) -> String {
     let is_hidden = |letter: char| {
         letter.is_control()
             || (letter.is_whitespace() && letter != ' ')
