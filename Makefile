@@ -87,7 +87,7 @@ test:
 test-system:
 	@tests/run system PROFILE=$(SYSTEM_PROFILE)
 
-# Tests the binary that is shipped, which units/release/cargo builds only with a compiler that passes its check. The empty
+# Tests the binary that is shipped, which packaging/release/cargo builds only with a compiler that passes its check. The empty
 # filter selects all of tests/it, because `make test` has run a part of it only against a debug binary.
 release-check:
 	@tests/run release-check PROFILE=dist SYSTEM_TESTS=
@@ -267,7 +267,7 @@ doc: build-tools
 fmt:
 	cargo fmt --check
 
-STATIC_BUILD := units/release/cargo $(TRIPLE) $(PROFILE) --locked --package corediscover
+STATIC_BUILD := packaging/release/cargo $(TRIPLE) $(PROFILE) --locked --package corediscover
 BUILT := $(or $(CARGO_TARGET_DIR),target)/$(TRIPLE)/$(PROFILE)
 
 release: build-tools $(if $(CROSS),cross-tools)
@@ -291,13 +291,13 @@ image: release
 	$(call need,$(PUBLIC_AUTHORITIES):ca-certificates)
 	awk 1 $(PUBLIC_AUTHORITIES)/*.crt >target/image/root/etc/ssl/certs/ca-certificates.crt
 	ln -s /bin/docker-entrypoint.sh /bin/consul /bin/consul-template target/image/root/usr/local/bin/
-	cp units/image/agent.json target/image/root/config/
-	cp units/image/Dockerfile target/image/
+	cp packaging/image/agent.json target/image/root/config/
+	cp packaging/image/Dockerfile target/image/
 	$(SUDO) docker build --quiet --platform linux/$(DEBIAN_ARCH) --tag $(IMAGE) target/image
 
 # Builds a Debian package of the release binary: $(DEB_DIR)/corediscover_VERSION_ARCHITECTURE.deb.
 deb: release
-	units/debian/build $(RELEASE) $(DEB_DIR) $(ARCH)
+	packaging/debian/build $(RELEASE) $(DEB_DIR) $(ARCH)
 
 # Writes the files of a release page to DIST, for both architectures unless ARCH selects one. target/dist belongs to
 # the Cargo profile of that name. The directory is replaced only once all files are complete. PROFILE is ignored,
@@ -313,9 +313,10 @@ dist:
 
 dist-files: deb image
 	$(call need,mksquashfs:squashfs-tools)
-	SUDO=$(SUDO) units/release/dist $(ARCH) $(RELEASE) $(DEB_DIR)/*.deb $(IMAGE) $(DIST).new
+	SUDO=$(SUDO) packaging/release/dist $(ARCH) $(RELEASE) $(DEB_DIR)/*.deb $(IMAGE) $(DIST).new
 
-# Rewrites units/, cloud-config/, vagrant/ and the transcripts in tests/scenarios. Review the diff before you commit it.
+# Rewrites units/, packaging/debian/systemd/, cloud-config/, vagrant/ and the transcripts in tests/scenarios.
+# Review the diff before you commit it.
 regenerate: quick-tools
 	UPDATE_EXPECT=1 cargo test --locked --lib
 	UPDATE_EXPECT=1 cargo test --locked --test it -- --skip $(SYSTEM_TESTS) provision registrator::scenarios

@@ -181,12 +181,12 @@ fn deny_toml_has_only_settings_that_the_tests_enforce() {
 
 #[test]
 fn debian_copyright_file_lists_every_allowed_licence() {
-    let copyright = include_str!("../../units/debian/copyright");
+    let copyright = include_str!("../../packaging/debian/copyright");
     for licence in policy().licenses.allow {
         // Debian calls the MIT licence Expat, and ignores case in the names of licences.
         let name = if licence == "MIT" { "Expat" } else { licence.as_str() };
         let field = format!("License: {name}");
         let found = copyright.lines().any(|line| line.eq_ignore_ascii_case(&field));
-        assert!(found, "units/debian/copyright has no stanza for {licence}");
+        assert!(found, "packaging/debian/copyright has no stanza for {licence}");
     }
 }

@@ -1,4 +1,4 @@
-//! Tests that `units/release/cargo` builds the shipped binary only with a compiler that passes its check. Shell scripts
+//! Tests that `packaging/release/cargo` builds the shipped binary only with a compiler that passes its check. Shell scripts
 //! stand in for the toolchains, because the result must not depend on the Rust that is installed.
 
 use std::os::unix::fs::symlink;
@@ -14,7 +14,7 @@ struct Builder(tempfile::TempDir);
 impl Builder {
     fn new(miscompiles: bool) -> Self {
         let builder = Self(tempfile::tempdir().unwrap());
-        builder.write("units/release/cargo", include_str!("../../units/release/cargo"));
+        builder.write("packaging/release/cargo", include_str!("../../packaging/release/cargo"));
         builder.toolchain("own", miscompiles);
         for tool in ["bash", "chmod", "dirname", "mkdir", "mktemp", "rm", "uname"] {
             let mut paths = ["/usr/bin", "/bin"].into_iter().map(|dir| Path::new(dir).join(tool));
@@ -52,7 +52,7 @@ impl Builder {
     fn build(&self, profile: &str) -> (i32, String, String) {
         let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
         let mut command = bare_command("/bin/bash");
-        command.arg(self.path("units/release/cargo")).args([&triple, profile]);
+        command.arg(self.path("packaging/release/cargo")).args([&triple, profile]);
         said(&command.env("PATH", self.path("own/bin")).output().unwrap())
     }
 }

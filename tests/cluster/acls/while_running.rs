@@ -95,7 +95,7 @@ fn copy_packaged_files(machine: &Machine) {
     let home = root.path().join("root");
     fs::create_dir(&home).unwrap();
     fs::copy(binary(), home.join("corediscover")).unwrap();
-    for unit in Path::new(env!("CARGO_MANIFEST_DIR")).join("units/debian/systemd").read_dir().unwrap() {
+    for unit in Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/debian/systemd").read_dir().unwrap() {
         let unit = unit.unwrap();
         fs::copy(unit.path(), home.join(unit.file_name())).unwrap();
     }

@@ -79,7 +79,7 @@ fn committed_files_match_generated_output() {
 #[test]
 fn committed_debian_units_match_generated_output() {
     for unit in packaged_unit_files().unwrap() {
-        expect_file(&repository().join("units/debian/systemd").join(unit.name), &unit.text);
+        expect_file(&repository().join("packaging/debian/systemd").join(unit.name), &unit.text);
     }
 }
 

@@ -52,7 +52,7 @@ fn generated_files_have_only_deprecation_warnings() {
         "cloud-config",
         "units/systemd",
         "units/fleet",
-        "units/debian/systemd",
+        "packaging/debian/systemd",
         extension,
         &format!("{extension}/multi-user.target.d"),
         "vagrant/units",

@@ -24,7 +24,7 @@ const CONSUL_CONFIG: &str = "/consul/config";
 const OWN_CONFIG: &str = "/config";
 /// The image's own file in that directory, and its content.
 const DEFAULTS_FILE: &str = "/config/agent.json";
-const DEFAULTS: &str = include_str!("../../../../units/image/agent.json");
+const DEFAULTS: &str = include_str!("../../../../packaging/image/agent.json");
 const OWN_DATA: &str = "/data";
 /// A data directory that contains any of these entries has been used by an agent.
 const STATE: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];

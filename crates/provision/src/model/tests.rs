@@ -1,4 +1,4 @@
-//! Checks that the files in `units/`, `cloud-config/` and `vagrant/` match the output for default settings.
+//! Checks that the generated files in `units/`, `packaging/`, `cloud-config/` and `vagrant/` are up to date.
 //! Run with `UPDATE_EXPECT=1` to regenerate them, then review the diff.
 
 use std::path::Path;
@@ -36,7 +36,7 @@ fn documents(format: Format) -> Vec<(&'static str, Vec<OutputFile>)> {
             vec![
                 ("units/systemd", files),
                 ("units/fleet", units(unit_files(&fleet, Manager::Fleet).unwrap())),
-                ("units/debian/systemd", units(packaged_unit_files().unwrap())),
+                ("packaging/debian/systemd", units(packaged_unit_files().unwrap())),
             ]
         }
         Format::Compose => vec![("units/compose", files)],
