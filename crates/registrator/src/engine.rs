@@ -39,12 +39,12 @@ pub trait Engine: Send + Sync {
 
     /// Lists all running and paused containers and, if `with_exited` is set, stopped ones too.
     ///
-    /// The engine may cache data until an event invalidates it; with `afresh` it reads everything again.
-    async fn list(&self, with_exited: bool, afresh: bool) -> anyhow::Result<Listing>;
+    /// The engine may cache data until an event invalidates it; with `resync` it reads everything again.
+    async fn list(&self, with_exited: bool, resync: bool) -> anyhow::Result<Listing>;
 
-    /// Notifies `look_again` of every change. Returns when the event stream ends; calling it again resumes
+    /// Notifies `wake_up` of every change. Returns when the event stream ends; calling it again resumes
     /// the stream.
-    async fn follow(&self, look_again: &Notify) -> anyhow::Result<()>;
+    async fn follow(&self, wake_up: &Notify) -> anyhow::Result<()>;
 }
 
 /// An in-memory engine whose containers are set by tests.
@@ -86,7 +86,7 @@ impl FakeEngine {
         self.changed.notify_one();
     }
 
-    fn answer(&self) -> anyhow::Result<()> {
+    fn ensure_available(&self) -> anyhow::Result<()> {
         anyhow::ensure!(!*self.is_down.lock(), "the engine is down");
         Ok(())
     }
@@ -95,22 +95,22 @@ impl FakeEngine {
 #[async_trait]
 impl Engine for FakeEngine {
     async fn identity(&self) -> anyhow::Result<Identity> {
-        self.answer()?;
+        self.ensure_available()?;
         Ok(Identity { id: "twin".to_owned(), hostname: "vm".to_owned() })
     }
 
-    async fn list(&self, with_exited: bool, _afresh: bool) -> anyhow::Result<Listing> {
-        self.answer()?;
+    async fn list(&self, with_exited: bool, _resync: bool) -> anyhow::Result<Listing> {
+        self.ensure_available()?;
         let containers = self.containers.lock();
         let shown = containers.values().filter(|facts| with_exited || facts.state.offers_services());
         Ok(Listing { containers: shown.cloned().collect(), ..Listing::default() })
     }
 
-    async fn follow(&self, look_again: &Notify) -> anyhow::Result<()> {
+    async fn follow(&self, wake_up: &Notify) -> anyhow::Result<()> {
         loop {
-            self.answer()?;
+            self.ensure_available()?;
             self.changed.notified().await;
-            look_again.notify_one();
+            wake_up.notify_one();
         }
     }
 }

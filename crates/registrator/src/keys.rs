@@ -12,8 +12,8 @@ use async_trait::async_trait;
 use corediscover_model::registration::{Command, Layout, Registered, RegisteredService, Service};
 use parking_lot::Mutex;
 
+use super::one_line;
 use super::registry::{CommandError, Registry};
-use super::told;
 
 /// A key-value store that all machines share.
 #[async_trait]
@@ -192,7 +192,7 @@ impl Registry for KeyRegistry {
             | Command::Pause { .. }
             | Command::Resume { .. } => Ok(()),
         };
-        done.map_err(|error| CommandError::Failed(told(&error)))
+        done.map_err(|error| CommandError::Failed(one_line(&error)))
     }
 
     fn has_checks(&self) -> bool {

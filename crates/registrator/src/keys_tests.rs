@@ -40,7 +40,7 @@ impl KeyStore for Store {
 
     async fn put(&self, key: &str, value: &str) -> anyhow::Result<()> {
         self.set(key, value);
-        anyhow::ensure!(!*self.1.lock(), "no answer");
+        anyhow::ensure!(!*self.1.lock(), "no response");
         Ok(())
     }
 
@@ -91,7 +91,7 @@ async fn startup_removes_only_the_dead_services_of_this_machine() {
     ] {
         store.set(key, value);
     }
-    assert!(registrator(&engine, &store).look().await);
+    assert!(registrator(&engine, &store).reconcile().await);
     assert_eq!(
         store.content(),
         "/s/db/by-hand 10.0.0.1:5432, /s/nginx/vm:elsewhere:80 10.0.0.2:8001, /s/nginx/vm:lives:80 10.0.0.1:8000, \
@@ -105,23 +105,23 @@ async fn keys_follow_the_containers() {
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));
     engine.put(web("b", 8001));
-    registrator.look().await;
+    registrator.reconcile().await;
     assert_eq!(store.content(), "/s/nginx/vm:a:80 10.0.0.1:8000, /s/nginx/vm:b:80 10.0.0.1:8001");
     // An expired key is written again.
     store.0.lock().clear();
     engine.change("a", |facts| facts.state = State::Paused);
     engine.change("b", |facts| facts.state = State::Stopping);
-    registrator.look().await;
+    registrator.reconcile().await;
     assert_eq!(
         store.content(),
         "/s/nginx/vm:a:80 10.0.0.1:8000",
         "a KV store has no maintenance mode, so b is removed"
     );
     engine.change("a", |facts| facts.environment.push("SERVICE_NAME=site".to_owned()));
-    registrator.look().await;
+    registrator.reconcile().await;
     assert_eq!(store.content(), "/s/site/vm:a:80 10.0.0.1:8000");
     engine.remove("a");
-    registrator.look().await;
+    registrator.reconcile().await;
     assert_eq!(store.content(), "");
 }
 
@@ -130,11 +130,11 @@ async fn leaves_key_that_another_machine_has_taken_over() {
     let (engine, store) = (Arc::new(FakeEngine::default()), Arc::new(Store::default()));
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));
-    registrator.look().await;
+    registrator.reconcile().await;
     store.set("/s/nginx/vm:a:80", "10.0.0.2:8000");
-    registrator.look().await;
+    registrator.reconcile().await;
     engine.remove("a");
-    registrator.look().await;
+    registrator.reconcile().await;
     assert_eq!(store.content(), "/s/nginx/vm:a:80 10.0.0.2:8000");
 }
 
@@ -143,14 +143,14 @@ async fn keeps_updating_key_after_writes_without_a_response() {
     let (engine, store) = (Arc::new(FakeEngine::default()), Arc::new(Store::default()));
     let mut registrator = registrator(&engine, &store);
     engine.put(web("a", 8000));
-    assert!(registrator.look().await);
+    assert!(registrator.reconcile().await);
     *store.1.lock() = true;
     for port in [8001, 8002] {
         engine.put(web("a", port));
-        assert!(!registrator.look().await);
+        assert!(!registrator.reconcile().await);
     }
     *store.1.lock() = false;
     engine.put(web("a", 8003));
-    assert!(registrator.look().await);
+    assert!(registrator.reconcile().await);
     assert_eq!(store.content(), "/s/nginx/vm:a:80 10.0.0.1:8003");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tokio::sync::{Notify, OnceCell};
 
-use super::RETRY_LAST;
+use super::BACKOFF_MAX;
 use super::docker::DockerEngine;
 use super::engine::{Engine, Identity, Listing};
 use super::units::{offer_services, with_units};
@@ -43,18 +43,18 @@ impl Engine for LateEngine {
         self.get().await?.identity().await
     }
 
-    async fn list(&self, with_exited: bool, afresh: bool) -> anyhow::Result<Listing> {
-        self.get().await?.list(with_exited, afresh).await
+    async fn list(&self, with_exited: bool, resync: bool) -> anyhow::Result<Listing> {
+        self.get().await?.list(with_exited, resync).await
     }
 
-    async fn follow(&self, look_again: &Notify) -> anyhow::Result<()> {
+    async fn follow(&self, wake_up: &Notify) -> anyhow::Result<()> {
         // Retry silently, because the registrator has already logged that no engine responds.
         let engine = loop {
             if let Ok(engine) = self.get().await {
                 break engine;
             }
-            tokio::time::sleep(RETRY_LAST).await;
+            tokio::time::sleep(BACKOFF_MAX).await;
         };
-        engine.follow(look_again).await
+        engine.follow(wake_up).await
     }
 }

@@ -1,10 +1,22 @@
 //! Registers Docker containers and systemd units as services, without any change to the containers.
 //!
-//! The registrator repeatedly compares the desired services (`model::registration`) with those in the
+//! The registrator repeatedly compares the desired services with those in the
 //! registry, which is an agent or a key-value store, and corrects the difference. It does so on every event,
 //! every few seconds, and with exponential backoff after a failure. Lost events and restarts of the agent,
 //! the engine or this process therefore need no special handling. When the registrator stops, the services
 //! stay registered.
+//!
+//! The rules that turn a container into services are pure, and are in the crate `corediscover-registration`.
+//! This crate connects them to an [`Engine`] and a [`Registry`].
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `reconcile` | one round: list the containers, read the registry, and apply the difference |
+//! | `rules` | the naming rules that follow from the [`Settings`], and this machine's address |
+//! | `engine`, `docker`, `units`, `late` | the sources of services: Docker or Podman, systemd units, and an engine that starts later |
+//! | `registry`, `consul` | the registry's interface, and its implementation for an agent |
+//! | `keys`, `consul_keys` | a registry in a [`KeyStore`], such as etcd or Consul's KV store |
+//! | `uri` | the registry URIs of gliderlabs/registrator |
 
 mod consul;
 mod consul_keys;
@@ -15,7 +27,6 @@ mod keys;
 mod keys_tests;
 mod late;
 mod reconcile;
-mod refusals;
 mod registry;
 mod rules;
 #[cfg(test)]
@@ -50,12 +61,10 @@ pub use self::uri::{RegistryUri, RegistryUriError};
 
 /// Interval between reconciliations when no event arrives. If an agent loses its state, its services are
 /// missing for at most this long.
-const LOOK_INTERVAL: Duration = Duration::from_secs(3);
-/// Interval for reading all containers again, since Docker may drop events under load.
-const READ_AFRESH_INTERVAL: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Initial and maximum backoff after a failure. The backoff doubles each time.
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_LAST: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// When to remove the services of a stopped container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -119,8 +128,8 @@ pub async fn run(
         connected = connect(&settings, &*registry) => connected?,
         () = stop.cancelled() => return Ok(()),
     }
-    let look_again = Arc::new(Notify::new());
-    let follower = follow(Arc::clone(&engine), Arc::clone(&look_again), spawner.clone());
+    let wake_up = Arc::new(Notify::new());
+    let follower = follow(Arc::clone(&engine), Arc::clone(&wake_up), spawner.clone());
     spawner.start("docker events", follower);
     if let Some(interval) = settings.renewal {
         spawner.start("renewal", renew(Arc::clone(&registry), interval, spawner.clone()));
@@ -128,7 +137,7 @@ pub async fn run(
     tracing::info!("Listening for Docker events ...");
     let reconciler = Reconciler::new(settings, &identity, engine, registry);
     tokio::select! {
-        () = keep_equal(reconciler, &look_again) => Ok(()),
+        () = reconcile_forever(reconciler, &wake_up) => Ok(()),
         () = stop.cancelled() => Ok(()),
     }
 }
@@ -137,7 +146,7 @@ pub async fn run(
 /// error changes.
 async fn connect(settings: &Settings, registry: &dyn Registry) -> anyhow::Result<()> {
     let mut attempt = 0;
-    let mut said = None;
+    let mut logged = None;
     loop {
         if attempt == 0 || settings.retry_attempts.is_some() {
             let of = settings.retry_attempts.map_or_else(|| "-1".to_owned(), |attempts| attempts.to_string());
@@ -152,13 +161,13 @@ async fn connect(settings: &Settings, registry: &dyn Registry) -> anyhow::Result
                 return Err(error).context("cannot reach the registry");
             }
             Err(error) => {
-                let text = told(&error);
+                let message = one_line(&error);
                 if settings.retry_attempts.is_some() {
-                    tracing::warn!("{text}");
-                } else if said.as_ref() != Some(&text) {
-                    tracing::warn!("{text}; waiting until it responds");
+                    tracing::warn!("{message}");
+                } else if logged.as_ref() != Some(&message) {
+                    tracing::warn!("{message}; waiting until it responds");
                 }
-                said = Some(text);
+                logged = Some(message);
             }
         }
         attempt = attempt.saturating_add(1);
@@ -175,55 +184,55 @@ async fn renew(registry: Arc<dyn Registry>, interval: Duration, spawner: Spawner
             () = stop.cancelled() => return Ok(()),
         }
         if let Err(error) = registry.renew().await {
-            tracing::warn!("cannot renew the services, which will expire soon: {}", told(&error));
+            tracing::warn!("cannot renew the services, which will expire soon: {}", one_line(&error));
         }
     }
 }
 
 /// Formats an error and its hint on one line.
-fn told(error: &anyhow::Error) -> String {
+fn one_line(error: &anyhow::Error) -> String {
     hint::answer(error).replace('\n', "; ")
 }
 
 /// Follows the engine's events until stopped. Events missed between two streams are covered by reading all
 /// containers again.
-async fn follow(engine: Arc<dyn Engine>, look_again: Arc<Notify>, spawner: Spawner) -> anyhow::Result<()> {
+async fn follow(engine: Arc<dyn Engine>, wake_up: Arc<Notify>, spawner: Spawner) -> anyhow::Result<()> {
     let stop = spawner.stop_token();
-    let mut pause = RETRY_FIRST;
+    let mut delay = BACKOFF_MIN;
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         tokio::select! {
-            ended = engine.follow(&look_again) => if let Err(error) = ended {
-                tracing::warn!("{error:#}; reconnecting to Docker's event stream in {pause:?}");
+            ended = engine.follow(&wake_up) => if let Err(error) = ended {
+                tracing::warn!("{error:#}; reconnecting to Docker's event stream in {delay:?}");
             },
             () = stop.cancelled() => return Ok(()),
         }
-        look_again.notify_one();
-        if begun.elapsed() > RETRY_LAST {
-            pause = RETRY_FIRST;
+        wake_up.notify_one();
+        if started.elapsed() > BACKOFF_MAX {
+            delay = BACKOFF_MIN;
         }
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(delay) => {}
             () = stop.cancelled() => return Ok(()),
         }
-        pause = (pause * 2).min(RETRY_LAST);
+        delay = (delay * 2).min(BACKOFF_MAX);
     }
 }
 
-async fn keep_equal(mut reconciler: Reconciler, look_again: &Notify) {
-    let mut retry = RETRY_FIRST;
+async fn reconcile_forever(mut reconciler: Reconciler, wake_up: &Notify) {
+    let mut retry = BACKOFF_MIN;
     loop {
-        let pause = if reconciler.look().await {
-            retry = RETRY_FIRST;
-            LOOK_INTERVAL
+        let delay = if reconciler.reconcile().await {
+            retry = BACKOFF_MIN;
+            POLL_INTERVAL
         } else {
-            let pause = retry;
-            retry = (retry * 2).min(RETRY_LAST);
-            pause
+            let delay = retry;
+            retry = (retry * 2).min(BACKOFF_MAX);
+            delay
         };
         tokio::select! {
-            () = look_again.notified() => {}
-            () = tokio::time::sleep(pause) => {}
+            () = wake_up.notified() => {}
+            () = tokio::time::sleep(delay) => {}
         }
     }
 }

@@ -42,7 +42,7 @@ impl Memory {
         state.registered.services.keys().map(String::as_str).collect::<Vec<_>>().join(" ")
     }
 
-    fn answer(&self) -> anyhow::Result<()> {
+    fn ensure_available(&self) -> anyhow::Result<()> {
         let mut state = self.0.lock();
         if state.silent_for > 0 {
             state.silent_for -= 1;
@@ -55,7 +55,7 @@ impl Memory {
 #[async_trait]
 impl Registry for Memory {
     async fn ping(&self) -> anyhow::Result<String> {
-        self.answer()?;
+        self.ensure_available()?;
         Ok("here".to_owned())
     }
 
@@ -68,7 +68,7 @@ impl Registry for Memory {
     }
 
     async fn registered(&self) -> anyhow::Result<Registered> {
-        self.answer()?;
+        self.ensure_available()?;
         Ok(self.0.lock().registered.clone())
     }
 
@@ -131,17 +131,17 @@ async fn removes_dead_services_of_earlier_engine_id_but_not_foreign_ones() {
     registry.put("vm:web:80", "OLD", "");
     registry.put("other:web:80", "THEIRS", "other");
     registry.put("by-hand", "", "");
-    assert!(reconciler.look().await);
+    assert!(reconciler.reconcile().await);
     assert_eq!(registry.ids(), "by-hand other:web:80 vm:web:80");
 }
 
 #[tokio::test]
 async fn looks_up_the_address_again_when_its_token_arrives() {
     let (engine, registry, mut reconciler) = start();
-    reconciler.look().await;
+    reconciler.reconcile().await;
     *registry.0.lock() = State { address: Some("10.0.0.2"), token_replacements: 1, ..State::default() };
     engine.put(web(8000));
-    reconciler.look().await;
+    reconciler.reconcile().await;
     assert_eq!(registry.0.lock().registered.services["vm:web:80"].address, "10.0.0.2");
 }
 
@@ -149,11 +149,11 @@ async fn looks_up_the_address_again_when_its_token_arrives() {
 async fn keeps_services_that_a_second_registrator_registers_again() {
     let (_engine, registry, mut reconciler) = start();
     registry.put("vm:theirs:80", "PODMAN", "vm");
-    reconciler.look().await;
+    reconciler.reconcile().await;
     assert_eq!(registry.ids(), "");
     registry.put("vm:theirs:80", "PODMAN", "vm");
     registry.put("vm:more:80", "PODMAN", "vm");
-    reconciler.look().await;
+    reconciler.reconcile().await;
     assert_eq!(registry.ids(), "vm:more:80 vm:theirs:80");
 }
 
@@ -164,18 +164,18 @@ async fn resends_rejected_registration_only_after_a_change() {
     engine.put(web(8000));
     registry.0.lock().is_refusing = true;
     for _ in 0..3 {
-        assert!(reconciler.look().await, "nothing is left to try");
+        assert!(reconciler.reconcile().await, "nothing is left to try");
     }
     assert_eq!(registrations(), 1);
     engine.put(web(8001));
-    reconciler.look().await;
-    reconciler.look().await;
+    reconciler.reconcile().await;
+    reconciler.reconcile().await;
     assert_eq!(registrations(), 2);
     // The agent is restarted, and now accepts the service.
     registry.0.lock().silent_for = 1;
     registry.0.lock().is_refusing = false;
-    assert!(!reconciler.look().await);
-    assert!(reconciler.look().await);
+    assert!(!reconciler.reconcile().await);
+    assert!(reconciler.reconcile().await);
     assert_eq!(registry.ids(), "vm:web:80");
 }
 
@@ -186,7 +186,7 @@ async fn survey_matches_the_registrator_and_changes_nothing() {
     let before = survey(&Settings::default(), &*engine, &*registry).await.unwrap();
     assert_eq!(before.wanted.keys().collect::<Vec<_>>(), ["vm:web:80"]);
     assert_eq!(registry.ids(), "");
-    assert!(reconciler.look().await);
+    assert!(reconciler.reconcile().await);
     let after = survey(&Settings::default(), &*engine, &*registry).await.unwrap();
     assert!(after.registered.services.keys().eq(after.wanted.keys()));
 }

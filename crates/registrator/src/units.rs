@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::engine::{Engine, Identity, Listing};
-use super::told;
+use super::one_line;
 
 /// The command that lists running services, one per line, with the name as the first word. systemd reports a
 /// service that is being reloaded as `reloading` or, in later versions, `refreshing`.
@@ -51,7 +51,7 @@ struct WithUnits {
     dirs: Vec<PathBuf>,
     list: String,
     groups: &'static [&'static str],
-    known: Mutex<UnitCache>,
+    cache: Mutex<UnitCache>,
 }
 
 #[derive(Default)]
@@ -63,7 +63,7 @@ struct UnitCache {
     units: BTreeMap<String, UnitFile>,
     running: Option<(Instant, Vec<String>)>,
     /// Errors that have already been logged.
-    said: BTreeSet<String>,
+    logged: BTreeSet<String>,
 }
 
 impl WithUnits {
@@ -73,24 +73,24 @@ impl WithUnits {
         list: String,
         groups: &'static [&'static str],
     ) -> Self {
-        Self { engine, dirs, list, groups, known: Mutex::default() }
+        Self { engine, dirs, list, groups, cache: Mutex::default() }
     }
 
     /// Reads the unit files if they may have changed. Returns the names of those that declare services.
-    fn read(&self, afresh: bool) -> Vec<String> {
+    fn read(&self, resync: bool) -> Vec<String> {
         let changed = |dir: &PathBuf| std::fs::metadata(dir).and_then(|about| about.modified()).ok();
         let changed: Vec<Option<SystemTime>> = self.dirs.iter().map(changed).collect();
-        let mut known = self.known.lock();
-        if afresh || known.changed != changed {
+        let mut cache = self.cache.lock();
+        if resync || cache.changed != changed {
             let dirs: Vec<&Path> = self.dirs.iter().map(PathBuf::as_path).collect();
-            known.units = services_with(unit::OPTION, &dirs);
-            known.changed = changed;
+            cache.units = services_with(unit::OPTION, &dirs);
+            cache.changed = changed;
         }
-        known.units.keys().cloned().collect()
+        cache.units.keys().cloned().collect()
     }
 
     async fn running(&self) -> anyhow::Result<Vec<String>> {
-        let last = self.known.lock().running.clone();
+        let last = self.cache.lock().running.clone();
         if let Some((_, names)) = last.filter(|(at, _)| at.elapsed() < LIST_AGE_MAX) {
             return Ok(names);
         }
@@ -104,26 +104,26 @@ impl WithUnits {
             // unit.
             Err(error) => with_processes(self.groups).ok_or(error)?,
         };
-        self.known.lock().running = Some((Instant::now(), names.clone()));
+        self.cache.lock().running = Some((Instant::now(), names.clone()));
         Ok(names)
     }
 
     /// Returns the facts of the running units, and logs invalid lines.
     fn facts(&self, running: &[String]) -> Vec<Facts> {
-        let mut known = self.known.lock();
+        let mut cache = self.cache.lock();
         let mut found = Vec::new();
         let mut mistakes = BTreeSet::new();
         for name in running {
-            let of_template = || known.units.get(&template_of(name)?);
-            let Some(file) = known.units.get(name).or_else(of_template) else { continue };
+            let of_template = || cache.units.get(&template_of(name)?);
+            let Some(file) = cache.units.get(name).or_else(of_template) else { continue };
             let (facts, errors) = unit::read(name, &file.texts());
             mistakes.extend(errors.iter().map(|error| format!("{name}: {error}")));
             found.extend(Some(facts).filter(|facts| !facts.exposed.is_empty()));
         }
-        for mistake in mistakes.difference(&known.said) {
+        for mistake in mistakes.difference(&cache.logged) {
             tracing::warn!("{mistake}");
         }
-        known.said = mistakes;
+        cache.logged = mistakes;
         found
     }
 }
@@ -160,26 +160,26 @@ impl Engine for WithUnits {
         }
     }
 
-    async fn list(&self, with_exited: bool, afresh: bool) -> anyhow::Result<Listing> {
-        let listed = self.engine.list(with_exited, afresh).await;
-        let units = self.read(afresh);
+    async fn list(&self, with_exited: bool, resync: bool) -> anyhow::Result<Listing> {
+        let listed = self.engine.list(with_exited, resync).await;
+        let units = self.read(resync);
         if units.is_empty() {
             return listed;
         }
-        let mut listing =
-            listed.unwrap_or_else(|error| Listing { unanswered: Some(told(&error)), ..Listing::default() });
+        let mut listing = listed
+            .unwrap_or_else(|error| Listing { unanswered: Some(one_line(&error)), ..Listing::default() });
         match self.running().await {
             Ok(running) => listing.containers.extend(self.facts(&running)),
             Err(error) => {
-                let why = told(&error);
+                let why = one_line(&error);
                 listing.unreadable.extend(units.into_iter().map(|name| (name, why.clone())));
             }
         }
         Ok(listing)
     }
 
-    async fn follow(&self, look_again: &Notify) -> anyhow::Result<()> {
-        self.engine.follow(look_again).await
+    async fn follow(&self, wake_up: &Notify) -> anyhow::Result<()> {
+        self.engine.follow(wake_up).await
     }
 }
 

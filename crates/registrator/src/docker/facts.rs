@@ -123,8 +123,8 @@ mod tests {
 
     use super::{ImageInspect, facts_of, is_id_of, names_of};
 
-    fn read(answer: &str) -> Facts {
-        facts_of(serde_json::from_slice(answer.as_bytes()).unwrap())
+    fn read(response: &str) -> Facts {
+        facts_of(serde_json::from_slice(response.as_bytes()).unwrap())
     }
 
     #[test]
@@ -163,13 +163,13 @@ mod tests {
 
     #[test]
     fn restarting_container_with_nonzero_exit_code_counts_as_failed() {
-        for (answer, state, is_failure) in [
+        for (response, state, is_failure) in [
             (r#"{"State": {"Status": "restarting", "ExitCode": 1}}"#, State::Exited(1), true),
             (r#"{"State": {"Status": "restarting", "ExitCode": 0}}"#, State::Exited(0), false),
             (r#"{"State": {"Status": "created", "ExitCode": 0}}"#, State::Away, false),
         ] {
-            let found = read(answer).state;
-            assert_eq!((found, found.is_failure()), (state, is_failure), "{answer}");
+            let found = read(response).state;
+            assert_eq!((found, found.is_failure()), (state, is_failure), "{response}");
         }
     }
 

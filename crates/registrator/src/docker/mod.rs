@@ -8,7 +8,7 @@ mod facts;
 pub mod fuzz;
 mod lenient;
 mod pods;
-mod questions;
+mod queries;
 mod stopping;
 mod swarm;
 
@@ -34,7 +34,7 @@ use tokio::sync::Notify;
 
 use self::facts::{facts_of, is_id_of, names_of};
 use self::pods::{Inspected, PortAssignment, Role};
-pub use self::questions::{EngineVersion, a_container, bridge_address, version};
+pub use self::queries::{EngineVersion, a_container, bridge_address, version};
 use self::stopping::Signals;
 use super::engine::{Engine, Identity, Listing};
 
@@ -46,7 +46,7 @@ pub const SOCKET_DEFAULT: &str = "/var/run/docker.sock";
 const SOCKET_OF_PODMAN: &str = "/run/podman/podman.sock";
 /// Timeout for the start of Docker's response, in seconds. Inspecting is fast, but the engine may be under
 /// load.
-const ANSWER_SECONDS_MAX: u64 = 20;
+const TIMEOUT_SECONDS: u64 = 20;
 /// Containers inspected at the same time; more would only wait inside the engine.
 const INSPECTED_AT_ONCE: usize = 8;
 /// Prefix of the network mode `container:<id>`, in which a container shares another container's network.
@@ -60,7 +60,7 @@ pub struct DockerEngine {
     is_podman: bool,
     /// Whether the exposed ports of a pod's member are its own. Podman before 5.3 reports none or all of the pod's.
     reports_exposed_ports: bool,
-    known: Mutex<Cache>,
+    cache: Mutex<Cache>,
 }
 
 /// Cache of the containers that have had no event since they were inspected.
@@ -104,7 +104,7 @@ impl DockerEngine {
             is_podman,
             reports_exposed_ports: !is_podman
                 || pods::reports_exposed_ports(&version.version.unwrap_or_default()),
-            known: Mutex::new(Cache { last_event_nanoseconds, ..Cache::default() }),
+            cache: Mutex::new(Cache { last_event_nanoseconds, ..Cache::default() }),
         })
     }
 
@@ -125,8 +125,8 @@ impl DockerEngine {
         let image_id = container.image.clone().unwrap_or_default();
         let stop_signal = container.config.as_ref().and_then(|config| config.stop_signal.clone());
         let mut facts = facts_of(container);
-        let was_told_to_stop = self.known.lock().signals.got_stop_signal(&facts.id, stop_signal.as_deref());
-        if was_told_to_stop && facts.state == State::Running {
+        let got_stop_signal = self.cache.lock().signals.got_stop_signal(&facts.id, stop_signal.as_deref());
+        if got_stop_signal && facts.state == State::Running {
             facts.state = State::Stopping;
         }
         swarm::add_service(&self.docker, &mut facts).await?;
@@ -190,17 +190,17 @@ impl DockerEngine {
     }
 
     fn note_event(&self, event: &EventMessage) {
-        let mut known = self.known.lock();
-        known.events += 1;
-        known.last_event_nanoseconds = event.time_nano.or(known.last_event_nanoseconds);
-        known.signals.note(event);
+        let mut cache = self.cache.lock();
+        cache.events += 1;
+        cache.last_event_nanoseconds = event.time_nano.or(cache.last_event_nanoseconds);
+        cache.signals.note(event);
         let actor = event.actor.as_ref();
         let of_network = actor.and_then(|actor| actor.attributes.as_ref()?.get("container"));
         for id in actor.and_then(|actor| actor.id.as_ref()).into_iter().chain(of_network) {
-            known.facts.remove(id);
+            cache.facts.remove(id);
         }
         // A container that shares another container's network changes with it, but gets no event of its own.
-        known.facts.retain(|_, container| {
+        cache.facts.retain(|_, container| {
             !matches!(container.role, Role::Member(_))
                 && !matches!(container.facts.network, NetworkMode::Container(_))
         });
@@ -230,7 +230,7 @@ async fn open(host: &str) -> anyhow::Result<Docker> {
     } else if !host.starts_with("unix://") {
         anyhow::bail!("use unix:///path/to/socket or tcp://host:port");
     }
-    Ok(docker_client::new(host, ANSWER_SECONDS_MAX)?.negotiate_version().await?)
+    Ok(docker_client::new(host, TIMEOUT_SECONDS)?.negotiate_version().await?)
 }
 
 #[async_trait]
@@ -240,15 +240,15 @@ impl Engine for DockerEngine {
         Ok(Identity { id: info.id.unwrap_or_default(), hostname: info.name.unwrap_or_default() })
     }
 
-    async fn list(&self, with_exited: bool, afresh: bool) -> anyhow::Result<Listing> {
+    async fn list(&self, with_exited: bool, resync: bool) -> anyhow::Result<Listing> {
         // Podman omits paused and stopping containers unless all are requested.
         let options = ListContainersOptionsBuilder::default().all(with_exited || self.is_podman).build();
         let events = {
-            let mut known = self.known.lock();
-            if afresh {
-                known.facts.clear();
+            let mut cache = self.cache.lock();
+            if resync {
+                cache.facts.clear();
             }
-            known.events
+            cache.events
         };
         let listed = lenient::list(self.docker.list_containers(Some(options)).await)
             .context("cannot list the containers")?;
@@ -258,12 +258,12 @@ impl Engine for DockerEngine {
         let mut listing = Listing::default();
         let mut unknown = Vec::new();
         {
-            let mut known = self.known.lock();
+            let mut cache = self.cache.lock();
             // Podman sends no event when a container begins to stop, and none at all if journald drops them.
-            let earlier = std::mem::replace(&mut known.states, states.clone());
-            known.facts.retain(|id, _| states.contains_key(id) && states.get(id) == earlier.get(id));
+            let earlier = std::mem::replace(&mut cache.states, states.clone());
+            cache.facts.retain(|id, _| states.contains_key(id) && states.get(id) == earlier.get(id));
             for id in states.into_keys() {
-                match known.facts.get(&id) {
+                match cache.facts.get(&id) {
                     Some(container) => containers.push(container.clone()),
                     None => unknown.push(id),
                 }
@@ -274,9 +274,9 @@ impl Engine for DockerEngine {
         while let Some((inspected, id)) = inspections.next().await {
             match inspected {
                 Ok(Some(container)) => {
-                    let mut known = self.known.lock();
-                    if known.events == events {
-                        known.facts.insert(id, container.clone());
+                    let mut cache = self.cache.lock();
+                    if cache.events == events {
+                        cache.facts.insert(id, container.clone());
                     }
                     containers.push(container);
                 }
@@ -286,23 +286,23 @@ impl Engine for DockerEngine {
                 }
             }
         }
-        listing.containers = self.known.lock().pod_ports.assign(containers);
+        listing.containers = self.cache.lock().pod_ports.assign(containers);
         listing.containers.retain(|facts| with_exited || facts.state.offers_services());
         listing.containers.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(listing)
     }
 
-    async fn follow(&self, look_again: &Notify) -> anyhow::Result<()> {
+    async fn follow(&self, wake_up: &Notify) -> anyhow::Result<()> {
         let mut options = EventsOptionsBuilder::default().filters(&HashMap::from([(
             "type".to_owned(),
             vec!["container".to_owned(), "network".to_owned()],
         )]));
         let last = {
-            let mut known = self.known.lock();
+            let mut cache = self.cache.lock();
             // Docker remembers only the last 256 events, and none from before its own start.
-            known.facts.clear();
-            known.events += 1;
-            known.last_event_nanoseconds
+            cache.facts.clear();
+            cache.events += 1;
+            cache.last_event_nanoseconds
         };
         if let Some(nanoseconds) = last {
             let since = format!("{}.{:09}", nanoseconds / 1_000_000_000, nanoseconds % 1_000_000_000);
@@ -322,7 +322,7 @@ impl Engine for DockerEngine {
             };
             if is_a_change(event.action.as_deref().unwrap_or_default()) {
                 self.note_event(&event);
-                look_again.notify_one();
+                wake_up.notify_one();
             }
         }
         anyhow::bail!("Docker closed its event stream")

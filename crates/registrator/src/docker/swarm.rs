@@ -16,8 +16,8 @@ pub(super) async fn add_service(docker: &Docker, facts: &mut Facts) -> Result<()
     // An image can set the label too, and its value becomes part of a request's path.
     let is_id = |id: &&String| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let Some(id) = facts.labels.get(SERVICE_LABEL).filter(is_id) else { return Ok(()) };
-    let asked = docker.inspect_service(id, None::<InspectServiceOptions>).await;
-    match asked {
+    let response = docker.inspect_service(id, None::<InspectServiceOptions>).await;
+    match response {
         Ok(service) => {
             if is_task_of(&service, &facts.name) {
                 add(service, facts);

@@ -1,9 +1,12 @@
-//! One round of the registrator: compares containers with registered services, corrects the difference, and logs
-//! changes.
+//! One round of reconciliation: lists the containers, reads the registry, and applies the difference.
 //!
-//! Remembers what it has sent and logged, to avoid repetition. Losing this state is harmless.
+//! The state that is kept between rounds avoids repeated requests and log messages. Losing it is harmless.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod log;
+mod refusals;
+mod rivals;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,18 +16,22 @@ use corediscover_model::registration::confinement::{self, RegistryState, Trust};
 use corediscover_model::registration::diff::taken;
 use corediscover_model::registration::service::META_OWNER;
 use corediscover_model::registration::{
-    Command, DesiredService, Ownership, Registered, Remark, Rules, Service, diff, naming,
+    Command, DesiredService, Ownership, Registered, Rules, Service, diff, naming,
 };
 use tokio::time::Instant;
 
-use super::engine::{Engine, Identity, Listing};
-use super::refusals::Refusals;
-use super::registry::{CommandError, Registry};
-use super::rules::{machine_address, ownership, rules};
-use super::{Deregister, READ_AFRESH_INTERVAL, Settings, told};
+use self::log::{Failures, ProblemLog, describe, describe_registration};
+use self::refusals::Refusals;
+use self::rivals::Rivals;
+use crate::engine::{Engine, Identity, Listing};
+use crate::registry::{CommandError, Registry};
+use crate::rules::{machine_address, ownership, rules};
+use crate::{Deregister, Settings};
 
+/// Longest interval for reading all containers again, since Docker may drop events under load.
+const RESYNC_INTERVAL_MAX: Duration = Duration::from_mins(1);
 /// Interval for resending the state of a HEALTHCHECK to the agent, where it expires after five minutes.
-const HEALTH_REPEAT_INTERVAL: Duration = Duration::from_mins(1);
+const HEALTH_REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(super) struct Reconciler {
     engine: Arc<dyn Engine>,
@@ -33,30 +40,15 @@ pub(super) struct Reconciler {
     trust: Trust,
     deregister: Deregister,
     cleanup: bool,
-    afresh_interval: Duration,
+    resync: Periodic,
+    health_refresh: Periodic,
+    /// The last successful registration of each service, keyed by service ID.
     sent: BTreeMap<String, Service>,
     /// The value of [`Registry::token_replacements`] when `sent` was last cleared.
     token_replacements: u64,
     refusals: Refusals,
-    /// Services that this registrator removed although they had another owner id, mapped to that id.
-    evicted: BTreeMap<String, String>,
-    /// Owner ids of other registrators with our hostname, detected because they re-registered an evicted
-    /// service.
-    others: BTreeSet<String>,
-    said: Logged,
-    last_afresh: Option<Instant>,
-    last_repeat: Option<Instant>,
-}
-
-/// Messages that have been logged and are not repeated until they change.
-#[derive(Default)]
-struct Logged {
-    remarks: BTreeSet<(String, Remark)>,
-    /// The remarks that secure mode would add after the audit.
-    audited: BTreeSet<(String, Remark)>,
-    failure: Option<String>,
-    failures: BTreeMap<String, String>,
-    taken: BTreeSet<String>,
+    rivals: Rivals,
+    log: ProblemLog,
 }
 
 impl Reconciler {
@@ -74,200 +66,204 @@ impl Reconciler {
             trust: settings.trust,
             deregister: settings.deregister,
             cleanup: settings.cleanup,
-            afresh_interval: settings.resync.unwrap_or(READ_AFRESH_INTERVAL).min(READ_AFRESH_INTERVAL),
+            resync: Periodic::new(settings.resync.unwrap_or(RESYNC_INTERVAL_MAX).min(RESYNC_INTERVAL_MAX)),
+            health_refresh: Periodic::new(HEALTH_REFRESH_INTERVAL),
             sent: BTreeMap::new(),
             token_replacements: 0,
             refusals: Refusals::default(),
-            evicted: BTreeMap::new(),
-            others: BTreeSet::new(),
-            said: Logged::default(),
-            last_afresh: None,
-            last_repeat: None,
+            rivals: Rivals::default(),
+            log: ProblemLog::default(),
         }
     }
 
-    /// Runs one round. Returns whether everything is as desired; problems are logged and retried in the next round.
-    pub(super) async fn look(&mut self) -> bool {
-        match self.try_look().await {
-            Ok(is_equal) => {
-                if self.said.failure.take().is_some() {
-                    tracing::info!("Docker and the registry are responding again");
-                }
-                is_equal
+    /// Runs one round and logs its problems. Returns `false` if the round should be retried soon.
+    pub(super) async fn reconcile(&mut self) -> bool {
+        match self.try_reconcile().await {
+            Ok(is_settled) => {
+                self.log.round_completed();
+                is_settled
             }
             Err(error) => {
-                let text = told(&error);
-                if self.said.failure.as_ref() != Some(&text) {
-                    tracing::warn!("{text}; trying again");
-                }
-                self.said.failure = Some(text);
+                self.log.round_aborted(&error);
                 self.refusals.clear();
                 false
             }
         }
     }
 
-    async fn try_look(&mut self) -> anyhow::Result<bool> {
+    async fn try_reconcile(&mut self) -> anyhow::Result<bool> {
         let now = Instant::now();
-        let is_due = |last: Option<Instant>, interval| last.is_none_or(|last| now - last >= interval);
-        let afresh = is_due(self.last_afresh, self.afresh_interval);
-        let refresh = is_due(self.last_repeat, HEALTH_REPEAT_INTERVAL);
+        let resync = self.resync.is_due(now);
+        let refresh_health = self.health_refresh.is_due(now);
 
-        let listing = self.engine.list(self.deregister == Deregister::OnSuccess, afresh).await?;
-        if afresh {
+        let with_exited = self.deregister == Deregister::OnSuccess;
+        let listing = self.engine.list(with_exited, resync).await?;
+        if resync {
             tracing::debug!("Syncing services on {} containers", listing.containers.len());
-            self.last_afresh = Some(now);
+            self.resync.mark_done(now);
         }
-        // Read the registered services after the containers, so that the service list is at least as recent
-        // as the container list.
+        // The registry is read second, so that its state is at least as recent as the list of containers.
         let state = self.registry.state().await?;
-        let replacements = self.registry.token_replacements();
-        if std::mem::replace(&mut self.token_replacements, replacements) != replacements {
-            // The agent syncs a service and its checks with the token of their registration.
-            tracing::info!("the ACL token was replaced; registering all services again");
-            self.sent.clear();
-            self.refusals.clear();
-            // If the previous token could not read the agent's address, this one came from the host name.
-            self.rules.machine_address = None;
-        }
-        if self.rules.forced_address.is_none() && (afresh || self.rules.machine_address.is_none()) {
-            let found = machine_address(&*self.registry, &self.rules.hostname).await?;
-            if found != self.rules.machine_address
-                && let Some(address) = found.as_deref().filter(|address| is_loopback(address))
-            {
-                tracing::warn!(
-                    "services are registered at the agent's address {address}, which only this machine can reach; use \
-                     -ip to set another address"
-                );
-            }
-            self.rules.machine_address = found;
-        }
-        self.notice_others(&state.registered);
-        let ownership = self.ownership(&listing);
-        let mut wanted = self.wanted(&listing, &state, &ownership);
-        let registered = state.registered;
-        if !self.registry.has_checks() {
-            let bare = |(id, wanted): (String, DesiredService)| Some((id, wanted.without_checks()?));
-            wanted = wanted.into_iter().filter_map(bare).collect();
-        }
-        self.say_taken(&registered, &ownership);
-        let commands = diff(&wanted, &registered, &self.sent, &ownership, refresh);
-        let mut is_equal = listing.unreadable.is_empty();
-        let mut failed: BTreeMap<String, String> = listing
-            .unreadable
-            .iter()
-            .map(|(id, why)| (format!("inspection of {id}"), format!("{why}; trying again")))
-            .collect();
-        if let Some(why) = &listing.unanswered {
-            let why = format!("{why}; services are left unchanged until the containers can be listed");
-            failed.insert("listing of the containers".to_owned(), why);
-        }
+        self.reset_if_token_replaced();
+        self.update_machine_address(resync).await?;
+
+        let commands = self.plan(&listing, &state, refresh_health);
+        let mut outcome = Outcome::of_listing(&listing);
         for command in commands {
-            // A service that could not be registered cannot be put into maintenance.
-            if let Command::Pause { id, .. } = &command
-                && failed.contains_key(&register(id))
-                && !registered.services.contains_key(id)
-            {
-                continue;
-            }
-            let what = describe(&command);
-            if let Some(why) = self.refusals.reason(&what, &command, now) {
-                failed.insert(what, why.to_owned());
-                continue;
-            }
-            match self.registry.carry_out(&command).await {
-                Ok(()) => self.remember(command, &registered),
-                Err(CommandError::Refused(why)) => {
-                    let why = format!("{why}; not trying again until the container or the agent changes");
-                    self.refusals.add(what.clone(), &command, why.clone(), now);
-                    failed.insert(what, why);
-                }
-                Err(CommandError::Failed(why)) => {
-                    failed.insert(what, format!("{why}; trying again"));
-                    is_equal = false;
-                }
-            }
+            self.apply(command, &state.registered, now, &mut outcome).await;
         }
-        self.refusals.keep_only(&failed);
-        self.say_failures(failed);
-        if refresh && is_equal {
-            self.last_repeat = Some(now);
+        self.refusals.keep_only(&outcome.failures);
+        self.log.failures(outcome.failures);
+        if outcome.needs_retry {
+            return Ok(false);
+        }
+        if refresh_health {
+            self.health_refresh.mark_done(now);
         }
         // A token that arrived during this round may reveal another address.
-        Ok(is_equal && self.registry.token_replacements() == replacements)
+        Ok(self.registry.token_replacements() == self.token_replacements)
     }
 
-    /// Returns the services that the registry's security mode allows, and logs why others are missing.
-    fn wanted(
+    /// Causes all services to be registered again after a change of the ACL token, because the agent syncs a service
+    /// and its checks with the token of their registration.
+    fn reset_if_token_replaced(&mut self) {
+        let replacements = self.registry.token_replacements();
+        if replacements == self.token_replacements {
+            return;
+        }
+        tracing::info!("the ACL token was replaced; registering all services again");
+        self.token_replacements = replacements;
+        self.sent.clear();
+        self.refusals.clear();
+        // If the previous token could not read the agent's address, the address came from the host name.
+        self.rules.machine_address = None;
+    }
+
+    /// Looks up this machine's address while it is unknown and at every resync, unless `-ip` overrides it.
+    async fn update_machine_address(&mut self, resync: bool) -> anyhow::Result<()> {
+        let is_current = self.rules.machine_address.is_some() && !resync;
+        if is_current || self.rules.forced_address.is_some() {
+            return Ok(());
+        }
+        let found = machine_address(&*self.registry, &self.rules.hostname).await?;
+        if found != self.rules.machine_address
+            && let Some(address) = found.as_deref().filter(|address| is_loopback(address))
+        {
+            tracing::warn!(
+                "services are registered at the agent's address {address}, which only this machine can reach; use \
+                 -ip to set another address"
+            );
+        }
+        self.rules.machine_address = found;
+        Ok(())
+    }
+
+    /// Returns the commands that make the registry match the containers.
+    fn plan(&mut self, listing: &Listing, state: &RegistryState, refresh_health: bool) -> Vec<Command> {
+        let registered = &state.registered;
+        self.rivals.detect(registered, &self.rules.hostname);
+        if state.mode == SecurityMode::On {
+            self.forget_replaced_services(registered);
+        }
+        let ownership = self.ownership(listing);
+        let desired = self.desired_services(listing, state, &ownership);
+        self.log.takeovers(taken(registered, &self.sent, &ownership).map(str::to_owned).collect());
+        diff(&desired, registered, &self.sent, &ownership, refresh_health)
+    }
+
+    /// Forgets the services that have lost their owner ID, so that they are not removed with their containers. An
+    /// agent in secure mode always stores metadata, so someone else must have replaced them.
+    fn forget_replaced_services(&mut self, registered: &Registered) {
+        self.sent.retain(|id, _| {
+            registered.services.get(id).is_none_or(|service| service.meta.contains_key(META_OWNER))
+        });
+    }
+
+    /// Determines which registered services this round may change or remove.
+    fn ownership(&self, listing: &Listing) -> Ownership {
+        let failed = listing
+            .containers
+            .iter()
+            .filter(|container| self.deregister == Deregister::OnSuccess && container.state.is_failure());
+        let running = listing.containers.iter().filter(|container| container.state.offers_services());
+        Ownership {
+            others: self.rivals.owners().clone(),
+            // Cleanup removes services without our owner id if no running container has their name. Skip it
+            // while a container cannot be inspected or listed, because that name is then unknown.
+            cleanup: self.cleanup && listing.unreadable.is_empty() && listing.unanswered.is_none(),
+            only_units: listing.unanswered.is_some(),
+            kept_containers: failed
+                .map(|container| container.short_id().to_owned())
+                .chain(listing.unreadable.keys().cloned())
+                .collect(),
+            running_names: running.map(|container| container.name.clone()).collect(),
+            ..ownership(&self.rules)
+        }
+    }
+
+    /// Returns the containers' services as far as the registry allows and supports them, and logs the remarks about
+    /// the containers.
+    fn desired_services(
         &mut self,
         listing: &Listing,
         state: &RegistryState,
         ownership: &Ownership,
     ) -> BTreeMap<String, DesiredService> {
         let confined = || confinement::wanted(&listing.containers, &self.rules, self.trust, state, ownership);
-        let (wanted, remarks) = if state.mode == SecurityMode::On {
-            // This agent stores metadata, so someone else has replaced a service that lacks ours. It must not be
-            // removed with the container.
-            let services = &state.registered.services;
-            self.sent.retain(|id, _| services.get(id).is_none_or(|held| held.meta.contains_key(META_OWNER)));
+        let (desired, remarks) = if state.mode == SecurityMode::On {
             confined()
         } else {
             naming::wanted(&listing.containers, &self.rules)
         };
         if state.mode == SecurityMode::Audit {
-            let audited = &confined().1 - &remarks;
-            for (container, remark) in audited.difference(&self.said.audited) {
-                tracing::warn!("after the audit: {container} {remark}");
+            let (_, confined_remarks) = confined();
+            self.log.audit_remarks(&confined_remarks - &remarks);
+        }
+        self.log.remarks(remarks);
+        if self.registry.has_checks() {
+            return desired;
+        }
+        desired.into_iter().filter_map(|(id, service)| Some((id, service.without_checks()?))).collect()
+    }
+
+    /// Sends a command to the registry unless it is certain to fail, and adds any failure to `outcome`.
+    async fn apply(
+        &mut self,
+        command: Command,
+        registered: &Registered,
+        now: Instant,
+        outcome: &mut Outcome,
+    ) {
+        // A service that could not be registered cannot be put into maintenance.
+        if let Command::Pause { id, .. } = &command
+            && outcome.failures.contains_key(&describe_registration(id))
+            && !registered.services.contains_key(id)
+        {
+            return;
+        }
+        let operation = describe(&command);
+        if let Some(reason) = self.refusals.reason(&operation, &command, now) {
+            outcome.failures.insert(operation, reason.to_owned());
+            return;
+        }
+        match self.registry.carry_out(&command).await {
+            Ok(()) => self.record_success(command, registered),
+            Err(CommandError::Refused(error)) => {
+                let reason = format!("{error}; not trying again until the container or the agent changes");
+                self.refusals.add(operation.clone(), &command, reason.clone(), now);
+                outcome.failures.insert(operation, reason);
             }
-            self.said.audited = audited;
-        }
-        self.say_remarks(remarks);
-        wanted
-    }
-
-    fn ownership(&self, listing: &Listing) -> Ownership {
-        let failed = listing
-            .containers
-            .iter()
-            .filter(|facts| self.deregister == Deregister::OnSuccess && facts.state.is_failure());
-        let running = listing.containers.iter().filter(|facts| facts.state.offers_services());
-        Ownership {
-            others: self.others.clone(),
-            // Cleanup removes services without our owner id if no running container has their name. Skip it
-            // while a container cannot be inspected or listed, because that name is then unknown.
-            cleanup: self.cleanup && listing.unreadable.is_empty() && listing.unanswered.is_none(),
-            only_units: listing.unanswered.is_some(),
-            kept_containers: failed
-                .map(|facts| facts.short_id().to_owned())
-                .chain(listing.unreadable.keys().cloned())
-                .collect(),
-            running_names: running.map(|facts| facts.name.clone()).collect(),
-            ..ownership(&self.rules)
+            Err(CommandError::Failed(error)) => outcome.add_transient(operation, &error),
         }
     }
 
-    /// Detects another registrator with our hostname, such as one for a second engine on this machine. If its
-    /// services were removed as leftovers of an earlier engine, it will have registered them again.
-    fn notice_others(&mut self, registered: &Registered) {
-        for (id, owner) in &self.evicted {
-            let held = registered.services.get(id).and_then(|held| held.meta.get(META_OWNER));
-            if held == Some(owner) && self.others.insert(owner.clone()) {
-                tracing::warn!(
-                    "another registrator with the hostname {} uses this agent, and has registered {id}; its services are left \
-                     alone. Give one of the two a different -hostname",
-                    self.rules.hostname
-                );
-            }
-        }
-    }
-
-    fn remember(&mut self, command: Command, registered: &Registered) {
+    fn record_success(&mut self, command: Command, registered: &Registered) {
         match command {
-            Command::Register(wanted) => {
-                let id = &wanted.service.id;
-                let word = if self.sent.contains_key(id) { "refreshed" } else { "added" };
-                tracing::info!("{word}: {} {id}", wanted.container);
-                self.sent.insert(id.clone(), wanted.service);
+            Command::Register(desired) => {
+                let id = &desired.service.id;
+                let verb = if self.sent.contains_key(id) { "refreshed" } else { "added" };
+                tracing::info!("{verb}: {} {id}", desired.container);
+                self.sent.insert(id.clone(), desired.service);
             }
             Command::Deregister { id, container } => {
                 if let Some(container) = container {
@@ -277,10 +273,7 @@ impl Reconciler {
                     tracing::info!("{id} removed");
                 }
                 self.sent.remove(&id);
-                let owner = registered.services.get(&id).and_then(|held| held.meta.get(META_OWNER));
-                if let Some(owner) = owner.filter(|owner| **owner != self.rules.owner) {
-                    self.evicted.insert(id, owner.clone());
-                }
+                self.rivals.record_removal(id, registered, &self.rules.owner);
             }
             Command::UpdateCheck { id, status, .. } => tracing::debug!("{}: {id}", status.as_str()),
             Command::RemoveCheck { id } => tracing::debug!("removed check: {id}"),
@@ -288,50 +281,52 @@ impl Reconciler {
             Command::Resume { id } => tracing::info!("resumed: {id}"),
         }
     }
+}
 
-    fn say_remarks(&mut self, remarks: BTreeSet<(String, Remark)>) {
-        for (container, remark) in remarks.difference(&self.said.remarks) {
-            if remark.is_ignored() && !matches!(remark, Remark::Confined { .. }) {
-                tracing::info!("ignored: {container} {remark}");
-            } else {
-                tracing::warn!("{container} {remark}");
-            }
+/// The failures of a round that ran to its end.
+#[derive(Default)]
+struct Outcome {
+    failures: Failures,
+    needs_retry: bool,
+}
+
+impl Outcome {
+    /// Collects the failures to list and inspect the containers.
+    fn of_listing(listing: &Listing) -> Self {
+        let mut outcome = Self::default();
+        for (id, error) in &listing.unreadable {
+            outcome.add_transient(format!("inspection of {id}"), error);
         }
-        self.said.remarks = remarks;
+        if let Some(error) = &listing.unanswered {
+            let message = format!("{error}; services are left unchanged until the containers can be listed");
+            outcome.failures.insert("listing of the containers".to_owned(), message);
+        }
+        outcome
     }
 
-    fn say_failures(&mut self, failed: BTreeMap<String, String>) {
-        for (what, why) in &failed {
-            if self.said.failures.get(what) != Some(why) {
-                tracing::warn!("{what} failed: {why}");
-            }
-        }
-        self.said.failures = failed;
-    }
-
-    fn say_taken(&mut self, registered: &Registered, ownership: &Ownership) {
-        let taken: BTreeSet<String> = taken(registered, &self.sent, ownership).map(str::to_owned).collect();
-        for id in taken.difference(&self.said.taken) {
-            tracing::warn!(
-                "another registrator has taken over {id}; to run two registrators, give one of them a different -hostname"
-            );
-        }
-        self.said.taken = taken;
+    /// Adds a failure that an early retry may resolve.
+    fn add_transient(&mut self, operation: String, error: &str) {
+        self.failures.insert(operation, format!("{error}; trying again"));
+        self.needs_retry = true;
     }
 }
 
-fn register(id: &str) -> String {
-    format!("register {id}")
+/// The schedule of work that is due in the first round, and then one interval after it was last done.
+struct Periodic {
+    interval: Duration,
+    last_done: Option<Instant>,
 }
 
-/// Describes the command for the log, in the wording of gliderlabs/registrator.
-fn describe(command: &Command) -> String {
-    match command {
-        Command::Register(wanted) => register(&wanted.service.id),
-        Command::Deregister { id, .. } => format!("deregister {id}"),
-        Command::UpdateCheck { id, .. } => format!("update of check {id}"),
-        Command::RemoveCheck { id } => format!("removal of check {id}"),
-        Command::Pause { id, .. } => format!("enabling maintenance for {id}"),
-        Command::Resume { id } => format!("disabling maintenance for {id}"),
+impl Periodic {
+    fn new(interval: Duration) -> Self {
+        Self { interval, last_done: None }
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        self.last_done.is_none_or(|last| now - last >= self.interval)
+    }
+
+    fn mark_done(&mut self, now: Instant) {
+        self.last_done = Some(now);
     }
 }

@@ -18,27 +18,27 @@ pub(super) struct Refusals(BTreeMap<String, Refusal>);
 struct Refusal {
     /// The rejected service; `None` for commands other than registrations.
     service: Option<Service>,
-    why: String,
+    reason: String,
     at: Instant,
 }
 
 impl Refusals {
     /// Returns the reason why the registry would reject the command again, or `None` if the command should be
     /// sent.
-    pub(super) fn reason(&self, what: &str, command: &Command, now: Instant) -> Option<&str> {
-        let refusal = self.0.get(what)?;
+    pub(super) fn reason(&self, operation: &str, command: &Command, now: Instant) -> Option<&str> {
+        let refusal = self.0.get(operation)?;
         let is_same = refusal.service.as_ref() == service_of(command);
-        (is_same && now - refusal.at < TRY_AGAIN_INTERVAL).then_some(refusal.why.as_str())
+        (is_same && now - refusal.at < TRY_AGAIN_INTERVAL).then_some(refusal.reason.as_str())
     }
 
     /// Records that the registry has rejected the command.
-    pub(super) fn add(&mut self, what: String, command: &Command, why: String, at: Instant) {
-        self.0.insert(what, Refusal { service: service_of(command).cloned(), why, at });
+    pub(super) fn add(&mut self, operation: String, command: &Command, reason: String, at: Instant) {
+        self.0.insert(operation, Refusal { service: service_of(command).cloned(), reason, at });
     }
 
     /// Forgets every command whose description is not in `failed`.
     pub(super) fn keep_only(&mut self, failed: &BTreeMap<String, String>) {
-        self.0.retain(|what, _| failed.contains_key(what));
+        self.0.retain(|operation, _| failed.contains_key(operation));
     }
 
     /// Forgets every rejection, because the registry may have changed.
