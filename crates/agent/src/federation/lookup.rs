@@ -1,4 +1,7 @@
-//! Finds the rows for another agent's DNS name, and fails prepared queries over to other datacenters.
+//! Lookups of nodes, services and prepared queries across datacenters.
+//!
+//! `serve` responds to another agent, which needs the rows for a DNS name or for a failover. `fail_over` sends such
+//! lookups to other datacenters when a prepared query finds no local instance.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
@@ -8,7 +11,7 @@ use corediscover_model::acl::Secret;
 use corediscover_model::catalog::tables::prepared_queries::{
     PreparedQueries, PreparedQuery, ServiceQuery, Source,
 };
-use corediscover_model::catalog::{Instance, Selection, Status, key_of};
+use corediscover_model::catalog::{Catalog, Instance, Selection, Status, key_of};
 use corediscover_model::federation::{RemoteRow, RemoteRows};
 use corediscover_model::limits::Repeats;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -19,12 +22,13 @@ use crate::acl::{Caller, Denied, Readable};
 use crate::handle::{AgentHandle, Topic};
 use crate::rpc::encode;
 
-/// Interval at which a followed prepared query runs. Its result also depends on other datacenters.
-const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a blocking lookup runs a prepared query again. Its result also depends on other datacenters,
+/// whose changes cannot be watched.
+const QUERY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after a change, which limits the work for a service that changes constantly.
 const CHANGE_DELAY: Duration = Duration::from_millis(20);
 /// The number of instances from which a lookup would delay other tasks.
-const INSTANCES_MANY: usize = 1000;
+const LARGE_SERVICE_INSTANCES: usize = 1000;
 
 /// The result of a failover.
 #[derive(Default)]
@@ -33,9 +37,9 @@ pub(crate) struct FailedOver {
     pub(crate) found: Option<RemoteRows>,
     /// The number of datacenters that were tried.
     pub(crate) tried: u64,
-    /// Those that responded.
+    /// The datacenters that responded.
     pub(crate) responded: Vec<String>,
-    /// Those that did not respond.
+    /// The datacenters that did not respond.
     pub(crate) failed: Vec<String>,
 }
 
@@ -56,14 +60,15 @@ impl Federation {
             let lookup =
                 Lookup { subject, token: token.clone(), known: None, held_from: None, wait: Duration::ZERO };
             result.tried += 1;
-            match self.call(datacenter, Call::Lookup(Box::new(lookup))).await {
-                Ok(Reply::Rows { rows, .. }) => {
-                    result.responded.push(datacenter.to_owned());
-                    result.found = Some(rows);
-                }
-                _ => result.failed.push(datacenter.to_owned()),
-            }
-            if result.found.as_ref().is_some_and(|found| !found.rows.is_empty()) {
+            let reply = self.call(datacenter, Call::Lookup(Box::new(lookup))).await;
+            let Ok(Reply::Rows { rows: found, .. }) = reply else {
+                result.failed.push(datacenter.to_owned());
+                continue;
+            };
+            let has_instances = !found.rows.is_empty();
+            result.responded.push(datacenter.to_owned());
+            result.found = Some(found);
+            if has_instances {
                 break;
             }
         }
@@ -72,115 +77,166 @@ impl Federation {
 
     /// Whether the query names a datacenter that has joined.
     pub(crate) fn may_fail_over(&self, query: &ServiceQuery) -> bool {
-        !query.failover.order(&self.table().others.keys().cloned().collect::<Vec<_>>()).is_empty()
+        let joined: Vec<_> = self.table().others.keys().cloned().collect();
+        !query.failover.order(&joined).is_empty()
     }
 }
 
+/// Serves a lookup as a blocking query. Returns the rows as soon as their digest differs from the one that the caller
+/// has, or `Reply::Unchanged` when the lookup times out.
 pub(super) async fn serve(agent: &AgentHandle, lookup: Lookup) -> Outcome {
     let deadline = Instant::now() + lookup.wait;
-    let (topic, polls) = match &lookup.subject {
+    let (topic, needs_polling) = match &lookup.subject {
         Subject::Node(name) => (Topic::Node(key_of(name)), false),
         Subject::Service(name) => (Topic::Service(key_of(name)), false),
-        _ => (Topic::Servers, true),
+        Subject::Query(_) | Subject::Failover(_) | Subject::Instances { .. } => (Topic::Servers, true),
     };
     let mut changes = agent.replica.watch(topic);
     loop {
-        let caller = caller(agent, &lookup.token).await?;
-        let rows = match &lookup.subject {
-            Subject::Query(name) | Subject::Failover(name) => Box::pin(execute(agent, name, &lookup)).await?,
-            subject => find(agent, &caller, subject).await?,
-        };
-        let mut hasher = DefaultHasher::new();
-        encode(&rows).map_err(Failure::other)?.hash(&mut hasher);
-        if lookup.known != Some(hasher.finish()) {
-            return Ok(Reply::Rows { digest: hasher.finish(), rows });
+        let caller = resolve_token(agent, &lookup.token).await?;
+        let rows = read_rows(agent, &caller, &lookup).await?;
+        let digest = digest_of(&rows)?;
+        if lookup.known != Some(digest) {
+            return Ok(Reply::Rows { digest, rows });
         }
+        // Many lookups can block at once, so they must not hold their rows in memory.
         drop(rows);
         tokio::select! {
             biased;
             () = sleep_until(deadline) => return Ok(Reply::Unchanged),
             () = changes.changed() => {}
-            () = sleep(QUERY_INTERVAL), if polls => {}
+            () = sleep(QUERY_POLL_INTERVAL), if needs_polling => {}
             () = Box::pin(agent.acl.changed(&caller)) => {}
         }
         sleep(CHANGE_DELAY).await;
     }
 }
 
-/// A token that does not exist here counts as the anonymous one. A failure would make DNS keep the rows that a
-/// revoked token could read.
-async fn caller(agent: &AgentHandle, token: &Secret) -> Result<Caller, Failure> {
-    match Box::pin(agent.acl.remote_caller(token.clone())).await {
-        Err(Denied::NotFound) => Box::pin(agent.acl.remote_caller(Secret::default())).await,
-        caller => caller,
-    }
-    .map_err(Failure::other)
+fn digest_of(rows: &RemoteRows) -> Result<u64, Failure> {
+    let mut hasher = DefaultHasher::new();
+    encode(rows).map_err(Failure::other)?.hash(&mut hasher);
+    Ok(hasher.finish())
 }
 
-/// Executes a prepared query. Fails if it finds nothing while the caller's instances cannot be checked.
-async fn execute(agent: &AgentHandle, name: &str, lookup: &Lookup) -> Result<RemoteRows, Failure> {
+/// Resolves a token, and treats an unknown token as anonymous. If the lookup failed instead, the caller would keep
+/// serving the cached rows that a revoked token could read.
+async fn resolve_token(agent: &AgentHandle, token: &Secret) -> Result<Caller, Failure> {
+    let resolved = match Box::pin(agent.acl.remote_caller(token.clone())).await {
+        Err(Denied::NotFound) => Box::pin(agent.acl.remote_caller(Secret::default())).await,
+        resolved => resolved,
+    };
+    resolved.map_err(Failure::other)
+}
+
+async fn read_rows(agent: &AgentHandle, caller: &Caller, lookup: &Lookup) -> Result<RemoteRows, Failure> {
+    match &lookup.subject {
+        Subject::Node(name) => Ok(node_rows(agent, caller, name)),
+        Subject::Service(name) => service_rows(agent, caller, InstanceFilter::NotCritical(name), false).await,
+        Subject::Instances { query, with_checks } => {
+            service_rows(agent, caller, InstanceFilter::Query(query), *with_checks).await
+        }
+        Subject::Query(name) | Subject::Failover(name) => {
+            Box::pin(prepared_query_rows(agent, name, lookup)).await
+        }
+    }
+}
+
+/// Executes a prepared query of this datacenter, and fails over if it finds no local instance.
+async fn prepared_query_rows(
+    agent: &AgentHandle,
+    name: &str,
+    lookup: &Lookup,
+) -> Result<RemoteRows, Failure> {
     let catalog = agent.replica.snapshot();
     let Some(query) = catalog.table::<PreparedQueries>().resolve(name).map_err(Failure::other)? else {
         return Ok(RemoteRows::default());
     };
     let token = if query.token.is_empty() { lookup.token.clone() } else { query.token.as_str().into() };
-    let subject = Subject::Instances { query: Box::new(query.service.clone()), with_checks: false };
-    let mut found = if matches!(lookup.subject, Subject::Query(_)) {
-        find(agent, &caller(agent, &token).await?, &subject).await?
-    } else {
+    let mut found = if matches!(lookup.subject, Subject::Failover(_)) {
+        // The caller has already searched this datacenter.
         RemoteRows::default()
+    } else {
+        let caller = resolve_token(agent, &token).await?;
+        service_rows(agent, &caller, InstanceFilter::Query(&query.service), false).await?
     };
     if found.rows.is_empty() {
-        let result = agent.federation.fail_over(&query.service, &token, false).await;
-        found = result.found.unwrap_or(found);
-        if found.rows.is_empty() && lookup.held_from.as_ref().is_some_and(|name| result.failed.contains(name))
-        {
+        let failover = agent.federation.fail_over(&query.service, &token, false).await;
+        found = failover.found.unwrap_or(found);
+        // If the caller's cached instances are in a datacenter that did not respond, they may still be healthy. An
+        // error makes the caller keep them, whereas an empty result would replace them.
+        let cached_datacenter_failed =
+            lookup.held_from.as_ref().is_some_and(|datacenter| failover.failed.contains(datacenter));
+        if found.rows.is_empty() && cached_datacenter_failed {
             return Err(Failure::Unreachable);
         }
     }
     Ok(RemoteRows { ttl: query.dns.ttl.clone(), ..found })
 }
 
-async fn find(agent: &AgentHandle, caller: &Caller, subject: &Subject) -> Result<RemoteRows, Failure> {
-    let found = |rows| RemoteRows { datacenter: agent.identity.datacenter.clone(), rows, ttl: String::new() };
+/// Returns the node's row, or no rows if the node does not exist or the caller may not read it.
+fn node_rows(agent: &AgentHandle, caller: &Caller, name: &str) -> RemoteRows {
+    let selection = Selection::Node(key_of(name));
+    let readable = Readable::new(agent.replica.snapshot(), caller.permissions(), &selection);
+    let row = readable.node(name).map(RemoteRow::of_node);
+    in_this_datacenter(agent, row.into_iter().collect())
+}
 
-    let whole = agent.replica.snapshot();
-    let readable = |selection| Readable::new(whole.clone(), caller.permissions(), &selection);
-    let (service, query, with_checks) = match subject {
-        Subject::Node(name) => {
-            return Ok(found(
-                readable(Selection::Node(key_of(name)))
-                    .node(name)
-                    .map(RemoteRow::of_node)
-                    .into_iter()
-                    .collect(),
-            ));
-        }
-        Subject::Service(name) => (name, None, false),
-        Subject::Instances { query, with_checks } => (&query.service, Some(query), *with_checks),
-        Subject::Query(_) | Subject::Failover(_) => return Err(Failure::NoPath),
-    };
-    let is_long = whole.service(service).is_some_and(|row| row.instances.len() >= INSTANCES_MANY);
-    compute(is_long, || {
-        let catalog = readable(Selection::Service(key_of(service)));
-        let mut instances: Vec<Instance<'_>> = match query {
-            Some(query) => PreparedQuery { service: (**query).clone(), ..PreparedQuery::default() }
-                .run(&catalog, &Source { agent: "", client: None, near: "", seed: 0 }),
-            None => {
-                catalog.instances(service).filter(|instance| instance.status() != Status::Critical).collect()
-            }
-        };
+/// Returns a row for each instance that passes the filter and that the caller may read.
+async fn service_rows(
+    agent: &AgentHandle,
+    caller: &Caller,
+    filter: InstanceFilter<'_>,
+    with_checks: bool,
+) -> Result<RemoteRows, Failure> {
+    let catalog = agent.replica.snapshot();
+    let service = filter.service();
+    let is_large = catalog.service(service).is_some_and(|row| row.instances.len() >= LARGE_SERVICE_INSTANCES);
+    compute(is_large, || {
+        let readable = Readable::new(catalog, caller.permissions(), &Selection::Service(key_of(service)));
+        let mut instances = filter.select(&readable);
         // A fixed order keeps the digest stable. The receiver shuffles the rows.
         instances.sort_by_key(|instance| (&instance.node().node, &instance.service.id));
-        if with_checks {
+        let rows = if with_checks {
+            // Each row repeats its node's checks, so the limit on repeated data applies.
             Repeats::default().health(&instances).map_err(Failure::other)?;
-        }
-        Ok(found(
-            instances
-                .iter()
-                .map(if with_checks { RemoteRow::with_checks } else { RemoteRow::with_status })
-                .collect(),
-        ))
+            instances.iter().map(RemoteRow::with_checks).collect()
+        } else {
+            instances.iter().map(RemoteRow::with_status).collect()
+        };
+        Ok(in_this_datacenter(agent, rows))
     })
     .await
+}
+
+fn in_this_datacenter(agent: &AgentHandle, rows: Vec<RemoteRow>) -> RemoteRows {
+    RemoteRows { datacenter: agent.identity.datacenter.clone(), rows, ttl: String::new() }
+}
+
+/// Selects instances of one service.
+enum InstanceFilter<'a> {
+    /// The instances of the named service that have no critical check.
+    NotCritical(&'a str),
+    /// The instances that match a prepared query.
+    Query(&'a ServiceQuery),
+}
+
+impl InstanceFilter<'_> {
+    fn service(&self) -> &str {
+        match *self {
+            Self::NotCritical(service) => service,
+            Self::Query(query) => &query.service,
+        }
+    }
+
+    fn select<'c>(&self, catalog: &'c Catalog) -> Vec<Instance<'c>> {
+        match *self {
+            Self::NotCritical(service) => {
+                catalog.instances(service).filter(|instance| instance.status() != Status::Critical).collect()
+            }
+            Self::Query(query) => {
+                let prepared = PreparedQuery { service: query.clone(), ..PreparedQuery::default() };
+                prepared.run(catalog, &Source { agent: "", client: None, near: "", seed: 0 })
+            }
+        }
+    }
 }
