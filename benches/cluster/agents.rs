@@ -65,7 +65,7 @@ impl Agent {
     /// Sends a PUT, which must succeed.
     pub(crate) async fn put(&self, path: &str, body: &str) -> Result<()> {
         if http::once(self.address, "PUT", path, body.as_bytes()).await.is_none() {
-            bail!("PUT {path} failed: {}", self.process.said());
+            bail!("PUT {path} failed: {}", self.process.captured_output());
         }
         Ok(())
     }
@@ -101,7 +101,7 @@ impl Cluster {
     /// Waits until these agents agree on the leader and have every node in their catalog.
     pub(crate) async fn form(agents: Vec<Agent>) -> Result<Self> {
         let formed = eventually("a cluster has formed", async || formed(&agents).await).await;
-        let leader = formed.with_context(|| agents[0].process.said())?;
+        let leader = formed.with_context(|| agents[0].process.captured_output())?;
         Ok(Self { agents, leader })
     }
 

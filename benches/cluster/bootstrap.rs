@@ -69,7 +69,7 @@ async fn round(place: &Sandbox) -> Result<(Duration, Duration)> {
         anyhow::ensure!(
             Instant::now() < end,
             "machines without a leader: {}",
-            machines[waiting[0]].process.said()
+            machines[waiting[0]].process.captured_output()
         );
         if claimed.is_none() {
             let options = GetOptions::new().with_prefix().with_count_only();

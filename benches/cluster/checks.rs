@@ -36,7 +36,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
         let ill = http::once(agent.address, "GET", "/v1/agent/checks?filter=Status!=passing", b"").await?;
         (ill == b"{}").then_some(())
     });
-    passed.await.with_context(|| agent.process.said())?;
+    passed.await.with_context(|| agent.process.captured_output())?;
     tokio::time::sleep(SETTLE).await;
     let (before, start) = (fine_cpu(agent.process.id())?, Instant::now());
     tokio::time::sleep(INTERVAL).await;

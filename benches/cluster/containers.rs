@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use tokio::net::UdpSocket;
 
 use super::agents::Cluster;
-use super::birth::median;
+use super::bootstrap::median;
 use super::latency::ANSWER_BYTES;
 use super::lookup::query;
 use super::place::{START_TIMEOUT, Sandbox};
@@ -56,7 +56,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     let (mut running, mut ordered) = (Vec::new(), Vec::new());
     for number in 0..=SAMPLES {
         let times = sample(&cluster, &network, &format!("{network}-{number}")).await;
-        let times = times.with_context(|| registrator.said())?;
+        let times = times.with_context(|| registrator.captured_output())?;
         // Discard the first sample: the registrator may still have been starting.
         if number > 0 {
             running.push(times.0);

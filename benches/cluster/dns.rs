@@ -75,18 +75,18 @@ pub(crate) async fn ask(name: &str, target: &Target, queries: &str, time: Durati
     let seconds = time.as_secs().max(1).to_string();
     dnsperf(target, queries, "1").await?;
     let before = process::cpu(&target.processes)?;
-    let said = dnsperf(target, queries, &seconds).await?;
+    let printed = dnsperf(target, queries, &seconds).await?;
     let used = process::cpu(&target.processes)?.saturating_sub(before);
     let number = |title: &str| -> Result<f64> {
-        let line = said.lines().find_map(|line| line.trim().strip_prefix(title));
+        let line = printed.lines().find_map(|line| line.trim().strip_prefix(title));
         let word = line.and_then(|rest| rest.split_whitespace().next());
-        word.with_context(|| format!("the output of dnsperf lacks {title}\n{said}"))?
+        word.with_context(|| format!("the output of dnsperf lacks {title}\n{printed}"))?
             .parse()
-            .context(said.clone())
+            .context(printed.clone())
     };
     let answered = number("Queries completed:")?;
-    if !said.contains(&format!("NOERROR {answered} (")) {
-        bail!("unexpected DNS response codes: {said}");
+    if !printed.contains(&format!("NOERROR {answered} (")) {
+        bail!("unexpected DNS response codes: {printed}");
     }
     let rate = number("Queries per second:")?;
     Ok(Figure::noted(name, used.as_secs_f64() * 1e6 / answered, format!("{rate:.0}/s")))
@@ -101,9 +101,9 @@ async fn dnsperf(target: &Target, queries: &str, seconds: &str) -> Result<String
         .output()
         .await
         .context("cannot run dnsperf")?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
-        bail!("dnsperf failed: {said}{}", String::from_utf8_lossy(&output.stderr));
+        bail!("dnsperf failed: {printed}{}", String::from_utf8_lossy(&output.stderr));
     }
-    Ok(said)
+    Ok(printed)
 }

@@ -36,7 +36,7 @@ impl Etcd {
     pub(crate) async fn start(place: &Sandbox, count: usize) -> Result<Self> {
         let started = Self::spawn(place, count)?;
         let leader = eventually("etcd has a leader", async || leader(&started).await).await;
-        let leader = leader.with_context(|| started[0].1.said())?;
+        let leader = leader.with_context(|| started[0].1.captured_output())?;
         Ok(Self { members: started, leader })
     }
 
@@ -111,7 +111,7 @@ pub(crate) struct StaleGets {
 impl Client for StaleGets {
     async fn request(&mut self) -> Result<()> {
         let options = GetOptions::new().with_serializable();
-        let answer = self.connection.get(self.key, Some(options)).await?;
-        answer.kvs().first().context("the key does not exist").map(drop)
+        let response = self.connection.get(self.key, Some(options)).await?;
+        response.kvs().first().context("the key does not exist").map(drop)
     }
 }

@@ -8,7 +8,7 @@ use etcd_client::EventType;
 use tokio::net::UdpSocket;
 
 use super::agents::Cluster;
-use super::birth::median;
+use super::bootstrap::median;
 use super::etcd::{self, Etcd};
 use super::http::{self, Connection};
 use super::lookup::query;
@@ -66,13 +66,13 @@ pub(crate) async fn until_answered(agent: &mut Connection, name: &str, at: Ipv4A
         anyhow::Ok(())
     };
     let resolve = async {
-        let mut answer = [0; ANSWER_BYTES];
+        let mut response = [0; ANSWER_BYTES];
         loop {
             ensure!(start.elapsed() < DEADLINE, "{name} is not in DNS within {DEADLINE:?}");
             socket.send(&query).await?;
-            let length = tokio::time::timeout(DEADLINE, socket.recv(&mut answer)).await??;
+            let length = tokio::time::timeout(DEADLINE, socket.recv(&mut response)).await??;
             // ANCOUNT, RFC 1035 §4.1.1.
-            if length > 8 && answer[6..8] != [0, 0] {
+            if length > 8 && response[6..8] != [0, 0] {
                 return Ok(start.elapsed());
             }
         }
@@ -92,13 +92,13 @@ async fn etcd_watch(place: &Sandbox) -> Result<f64> {
     for _ in 0..SAMPLES {
         let start = Instant::now();
         let put = async { writer.put("name", "value", None).await.map_err(anyhow::Error::from) };
-        let told = async {
-            let answer = stream.message().await?.context("the watch has ended")?;
-            let told = answer.events().iter().any(|event| event.event_type() == EventType::Put);
-            ensure!(told, "the watch did not report the put");
+        let notified = async {
+            let response = stream.message().await?.context("the watch has ended")?;
+            let notified = response.events().iter().any(|event| event.event_type() == EventType::Put);
+            ensure!(notified, "the watch did not report the put");
             Ok(start.elapsed())
         };
-        let (_, time) = tokio::try_join!(put, told)?;
+        let (_, time) = tokio::try_join!(put, notified)?;
         times.push(time);
     }
     Ok(median(times).as_secs_f64() * 1e3)

@@ -85,8 +85,8 @@ struct Sessions {
 
 impl Client for Sessions {
     async fn request(&mut self) -> Result<()> {
-        let answer = self.connection.exchange(&http::bytes("PUT", CREATE, SESSION)).await?;
-        let created: BTreeMap<String, String> = serde_json::from_slice(answer)?;
+        let response = self.connection.exchange(&http::bytes("PUT", CREATE, SESSION)).await?;
+        let created: BTreeMap<String, String> = serde_json::from_slice(response)?;
         let session = created.get("ID").context("the response has no session ID")?;
         let key = &self.key;
         for path in [
@@ -94,8 +94,8 @@ impl Client for Sessions {
             format!("/v1/kv/{key}?release={session}"),
             format!("/v1/session/destroy/{session}"),
         ] {
-            let answer = self.connection.exchange(&http::bytes("PUT", &path, b"")).await?;
-            ensure!(answer == b"true", "PUT {path}: {}", String::from_utf8_lossy(answer));
+            let response = self.connection.exchange(&http::bytes("PUT", &path, b"")).await?;
+            ensure!(response == b"true", "PUT {path}: {}", String::from_utf8_lossy(response));
         }
         Ok(())
     }

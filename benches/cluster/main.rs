@@ -8,7 +8,7 @@
 //! Usage: `corediscover-bench [--seconds N] [--only TEXT]… [PART]…`, where the parts are [`PARTS`], [`CHURN`] and [`SCALE`].
 
 mod agents;
-mod birth;
+mod bootstrap;
 mod checks;
 mod consul;
 mod containers;
@@ -130,7 +130,7 @@ async fn bench(arguments: &[String]) -> Result<()> {
             "reads" => reads::measure(&place, seconds).await,
             "security" => security::measure(&place, seconds).await,
             "datacenters" => datacenters::measure(&place, seconds).await,
-            "birth" => birth::measure(&place).await,
+            "birth" => bootstrap::measure(&place).await,
             "latency" => latency::measure(&place).await,
             "waiting" => waiting::measure(&place).await,
             "checks" => checks::measure(&place).await,

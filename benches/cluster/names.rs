@@ -37,8 +37,10 @@ pub(crate) async fn peers(place: &Sandbox) -> Result<Vec<NameServer>> {
     let peers = vec![knot(place)?, unbound(place)?];
     for peer in &peers {
         let listens = async || TcpStream::connect((peer.address, PORT)).await.ok();
-        let said = |error: anyhow::Error| error.context(format!("{}: {}", peer.name, peer.process.said()));
-        eventually("a name server listens", listens).await.map_err(said)?;
+        let with_output = |error: anyhow::Error| {
+            error.context(format!("{}: {}", peer.name, peer.process.captured_output()))
+        };
+        eventually("a name server listens", listens).await.map_err(with_output)?;
     }
     Ok(peers)
 }

@@ -39,7 +39,7 @@ impl Running {
     }
 
     /// The last lines of the process's output.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn captured_output(&self) -> String {
         super::place::tail(&self.log)
     }
 }

@@ -70,12 +70,12 @@ async fn compare(proxies: &[Proxy; 2], title: &str, peer: Peer, time: Duration) 
     let mut ids = Vec::new();
     for Proxy { address, process } in proxies {
         let answers = async || http::once(*address, "GET", "/", b"").await;
-        eventually("a proxy responds", answers).await.with_context(|| process.said())?;
+        eventually("a proxy responds", answers).await.with_context(|| process.captured_output())?;
         ids.push(family(process.id())?);
     }
     let rounds = Rounds::run(ROUNDS, time, async |which, time| {
         let Proxy { address, process } = &proxies[which];
-        reads::read(*address, "/", &ids[which], time).await.with_context(|| process.said())
+        reads::read(*address, "/", &ids[which], time).await.with_context(|| process.captured_output())
     })
     .await?;
     let row = |what: &str, unit, better: Better, value: fn(&Load) -> f64| {

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures_util::future::{join, try_join_all};
 
 use super::agents::Agent;
-use super::birth::median;
+use super::bootstrap::median;
 use super::http::{self, Connection};
 use super::place::Sandbox;
 use super::process::{memory_left, part_of_memory, thread_cpu};
@@ -158,7 +158,7 @@ async fn all_pass(agents: &[Agent], began: Instant) -> Result<()> {
         ensure!(
             began.elapsed() < START_DEADLINE,
             "only {passing} agents are healthy: {}",
-            agents[0].process.said()
+            agents[0].process.captured_output()
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -170,8 +170,8 @@ async fn all_know_all(agents: &[Agent], began: Instant) -> Result<()> {
     for agent in agents {
         loop {
             let body = http::once(agent.address, "GET", "/v1/agent/self", b"").await.unwrap_or_default();
-            let told: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-            let members = &told["Stats"]["serf_lan"];
+            let agent_self: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+            let members = &agent_self["Stats"]["serf_lan"];
             if members["members"] == all && members["failed"] == "0" {
                 break;
             }
@@ -179,7 +179,7 @@ async fn all_know_all(agents: &[Agent], began: Instant) -> Result<()> {
                 began.elapsed() < START_DEADLINE,
                 "{} does not see all members: {members}: {}",
                 agent.address,
-                agent.process.said()
+                agent.process.captured_output()
             );
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -60,8 +60,8 @@ fn key_and_certificates(place: &Sandbox) -> Result<Value> {
     let dir = place.dir("certificates")?;
     for words in [&["ca", "create"][..], &["cert", "create", "-server"]] {
         let output = Command::new(corediscover()?).arg("tls").args(words).current_dir(&dir).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`tls {}` failed: {said}", words.join(" "));
+        let printed = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "`tls {}` failed: {printed}", words.join(" "));
     }
     Ok(json!({
         "encrypt": KEY,

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::agents::Cluster;
-use super::birth::median;
+use super::bootstrap::median;
 use super::place::{Sandbox, eventually};
 use super::process::{Running, corediscover, cpu};
 use super::resources::{SETTLE, name, register};
@@ -66,13 +66,17 @@ async fn one(place: &Sandbox, cluster: &Cluster) -> Result<Duration> {
     change(cluster, "changing", FIRST_PORT).await?;
     let process = start(place, cluster, &[template(&["changing".to_owned()], &file)])?;
     let begun = eventually("a template is written", async || has(&file, FIRST_PORT).then_some(())).await;
-    begun.with_context(|| process.said())?;
+    begun.with_context(|| process.captured_output())?;
     let mut times = Vec::new();
     for port in FIRST_PORT + 1..=FIRST_PORT + SAMPLES {
         let start = Instant::now();
         change(cluster, "changing", port).await?;
         while !has(&file, port) {
-            ensure!(start.elapsed() < DEADLINE, "not written within {DEADLINE:?}: {}", process.said());
+            ensure!(
+                start.elapsed() < DEADLINE,
+                "not written within {DEADLINE:?}: {}",
+                process.captured_output()
+            );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         times.push(start.elapsed());
@@ -95,7 +99,7 @@ async fn many(place: &Sandbox, cluster: &Cluster) -> Result<f64> {
         .collect();
     let process = start(place, cluster, &templates)?;
     let all = async || (0..TEMPLATES).all(|number| file(number).exists()).then_some(());
-    eventually("all templates are written", all).await.with_context(|| process.said())?;
+    eventually("all templates are written", all).await.with_context(|| process.captured_output())?;
     tokio::time::sleep(SETTLE).await;
 
     let (before, start) = (cpu(&[process.id()])?, Instant::now());
@@ -106,7 +110,11 @@ async fn many(place: &Sandbox, cluster: &Cluster) -> Result<f64> {
         tokio::time::sleep(CHANGE_INTERVAL).await;
     }
     let (used, elapsed) = (cpu(&[process.id()])?.saturating_sub(before), start.elapsed());
-    ensure!(has(&file(service / SERVICES_EACH), port), "the last change is not written: {}", process.said());
+    ensure!(
+        has(&file(service / SERVICES_EACH), port),
+        "the last change is not written: {}",
+        process.captured_output()
+    );
     Ok(used.as_secs_f64() / elapsed.as_secs_f64() * 100.0)
 }
 

@@ -6,11 +6,11 @@ use crate::ignition::apply;
 use crate::machines::{Machine, Network};
 use crate::released::ProvisionServer;
 use crate::story::{until_agreed, until_resolved};
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 
 #[test]
 fn machines_provisioned_by_ignition_form_a_cluster_without_etcd() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(3);
     let machines: Vec<Machine> = (1..=4).map(|number| Machine::blank(&network, number)).collect();
     let all: Vec<&Machine> = machines.iter().collect();

@@ -11,7 +11,7 @@ use crate::machines::{Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;
 use crate::story::{create_http_image, import_busybox, until_agreed, until_resolved, until_resolver_is};
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// The documentation page under test.
 const PAGE: &str = "docs/provision.md";
@@ -120,7 +120,7 @@ impl Site {
 
 #[test]
 fn documented_commands_turn_blank_machines_into_a_cluster() {
-    tell_failures_at_once();
+    print_panics_at_once();
     by_cloud_init();
     let site = by_ignition();
     // Provisioning over SSH does not use the etcd that is running on the workstation.

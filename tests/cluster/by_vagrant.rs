@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::by_manual::way;
 use crate::machines::block_removals;
 use crate::released::binary;
-use crate::wait::{TIMEOUT, eventually, tell_failures_at_once};
+use crate::wait::{TIMEOUT, eventually, print_panics_at_once};
 
 /// The directory of the Vagrantfile in docs/provision.md.
 const FOLDER: &str = "desk";
@@ -95,7 +95,7 @@ fn alive(text: &str) -> usize {
 
 #[test]
 fn vagrant_can_start_halt_and_destroy_a_cluster() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let workspace = Workspace::new();
     workspace.run_shell(&way("Vagrant"));
     let members = "/opt/bin/corediscover members";

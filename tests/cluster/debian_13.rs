@@ -10,7 +10,7 @@ use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;
 use crate::story::{create_http_image, until_resolved};
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 const FLEET: &str = "/root/corediscover fleet --accept-new --user core --identity /root/key";
 /// If OpenSSL read this configuration, it would load the `legacy.so` module and lose all ciphers that SSH
@@ -20,7 +20,7 @@ const OPENSSL_CONF: &str =
 
 #[test]
 fn fleet_up_and_health_checks_resolve_host_names() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(14);
     let machines = [1, 2, 3].map(|number| Machine::of_image(DEBIAN_13, &network, number));
     let [one, two, three] = &machines;

@@ -8,9 +8,6 @@ mod acls;
 mod by_ignition;
 mod by_manual;
 mod by_vagrant;
-#[allow(dead_code, reason = "only `soak` uses it here")]
-#[path = "../it/support/chance.rs"]
-mod chance;
 mod debian_13;
 mod deployments;
 #[allow(dead_code, reason = "the other tests use the rest of it")]
@@ -25,6 +22,9 @@ mod machines;
 mod matrix;
 mod over_ssh;
 mod package;
+#[allow(dead_code, reason = "only `soak` uses it here")]
+#[path = "../it/support/random.rs"]
+mod random;
 mod reboots;
 mod released;
 mod shell;

@@ -13,7 +13,7 @@ use crate::growing::{
 };
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::released::binary;
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// Debian's Vagrant package has the private key that the image accepts, in a versioned subdirectory of this
 /// path.
@@ -28,7 +28,7 @@ pub(crate) fn vagrant_key() -> Vec<u8> {
 
 #[test]
 fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(2);
     let mut machines: Vec<Machine> = (1..=5).map(|number| Machine::blank(&network, number)).collect();
     for machine in &machines {

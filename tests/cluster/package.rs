@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::story::cluster_ids;
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// The output directory of `make deb`, which contains only the package.
 const FOLDER: &str = "target/debian";
@@ -82,7 +82,7 @@ fn until_key_is_kept(machine: &Machine) {
 
 #[test]
 fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(12);
     let machine = Machine::blank(&network, 1);
     let root = tempfile::tempdir().unwrap();

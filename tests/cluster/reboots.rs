@@ -10,7 +10,7 @@ use crate::machines::{Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary};
 use crate::story::{RequestLoop, create_http_image, until_agreed, until_resolved};
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 const PROGRAM: &str = "/opt/bin/corediscover";
 const NAME: &str = "redis.service.consul";
@@ -63,7 +63,7 @@ fn change_dns_port(machines: &[&Machine]) {
 
 #[test]
 fn all_machines_reboot_after_an_update_without_failed_dns_queries() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(13);
     let machines: Vec<Machine> = (1..=3).map(|number| Machine::blank(&network, number)).collect();
     let [one, two, three] = &machines[..] else { panic!("three machines") };

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::machines::{BRIDGE, Machine, Network, TIMEOUT, daemon_json};
 use crate::released::{ProvisionServer, corediscover};
 use crate::soak;
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// The path of the binary in the user-data.
 const INSTALLED: &str = "/opt/bin/corediscover";
@@ -175,7 +175,7 @@ fn print_elapsed(what: &str, since: Instant) {
 
 #[test]
 fn cluster_from_shared_user_data_survives_reboots_and_failures() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(1);
     let machines: Vec<Machine> = (1..=3).map(|number| Machine::blank(&network, number)).collect();
     let [one, two, three] = &machines[..] else { panic!("three machines") };

@@ -5,7 +5,7 @@ mod polling;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use polling::{TIMEOUT, tell_failures_at_once};
+pub(crate) use polling::{TIMEOUT, print_panics_at_once};
 
 /// Minimum delay between two probes.
 const DELAY_MIN: Duration = Duration::from_millis(100);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::registrator::engine::Engine;
 use crate::support::machine::{Machine, TIMEOUT, exchange};
-use crate::support::{Running, corediscover, eventually, said};
+use crate::support::{Running, corediscover, decode_output, eventually};
 
 /// The secret of the first management token.
 pub(crate) const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
@@ -159,7 +159,7 @@ fn commands_read_their_token_from_a_file() {
             if token {
                 program.env("CONSUL_HTTP_TOKEN_FILE", &file);
             }
-            said(&program.output().unwrap())
+            decode_output(&program.output().unwrap())
         };
         let (_, out, error) = run(true);
         assert!(out.contains(right) && !error.contains("denied"), "{command:?}: {out}{error}");
@@ -176,7 +176,7 @@ fn commands_read_their_token_from_a_file() {
         let mut program = corediscover();
         program.args(["operator", "export"]).arg(machine.home().join(file));
         program.env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string()).env("CONSUL_HTTP_TOKEN", token);
-        said(&program.output().unwrap())
+        decode_output(&program.output().unwrap())
     };
     let (code, _, error) = export("", "part.json");
     assert!(code == 0 && error.contains("only what the ACL token can read"), "{error}");
@@ -202,7 +202,7 @@ fn status_does_not_report_servers_hidden_by_acls_as_dead() {
     manage(&machine, "PUT", "/v1/acl/token", &json!({"SecretID": WEB.0, "Policies": [{"Name": "look"}]}));
     let mut program = corediscover();
     program.arg("status").env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
-    let (_, out, error) = said(&program.env("CONSUL_HTTP_TOKEN", WEB.0).output().unwrap());
+    let (_, out, error) = decode_output(&program.env("CONSUL_HTTP_TOKEN", WEB.0).output().unwrap());
     assert!(
         out.contains("lacks `node` read for some machines") && !out.contains("not alive in gossip"),
         "{out}{error}"
@@ -221,7 +221,7 @@ fn exec_needs_only_the_documented_permissions() {
     let mut program = corediscover();
     program.args(["exec", "-wait=500ms", "true"]).env("CONSUL_HTTP_TOKEN", WEB.0);
     let (_, out, error) =
-        said(&program.env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string()).output().unwrap());
+        decode_output(&program.env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string()).output().unwrap());
     assert_eq!(out, "0 / 0 node(s) completed / acknowledged\n", "{error}");
 }
 
@@ -251,7 +251,7 @@ fn lock_needs_only_kv_and_session_permissions() {
         program.args(["lock", "job", "echo number=$COREDISCOVER_FENCING_TOKEN"]);
         program.env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string()).env("CONSUL_HTTP_TOKEN", token);
         // Simulate running inside another `lock` command, which would have set this variable.
-        said(&program.env("COREDISCOVER_FENCING_TOKEN", "1").output().unwrap())
+        decode_output(&program.env("COREDISCOVER_FENCING_TOKEN", "1").output().unwrap())
     };
     assert_eq!(lock(WEB.0), (0, "number=\n".to_owned(), String::new()));
     let (code, output, errors) = lock(MANAGEMENT);

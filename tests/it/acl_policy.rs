@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::acl::{MANAGEMENT, ask, instances, manage};
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{corediscover, eventually, said};
+use crate::support::{corediscover, decode_output, eventually};
 
 const ENCRYPT: [&str; 2] = ["-hcl", r#"encrypt = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=""#];
 
@@ -49,7 +49,7 @@ fn await_status(machine: &Machine, text: &str) {
     eventually(TIMEOUT, &format!("`status` prints: {text}"), || {
         let mut command = corediscover();
         command.arg("status").env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
-        let (_, report, _) = said(&command.env("CONSUL_HTTP_TOKEN", MANAGEMENT).output().unwrap());
+        let (_, report, _) = decode_output(&command.env("CONSUL_HTTP_TOKEN", MANAGEMENT).output().unwrap());
         report.contains(text).then_some(())
     });
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::checks::expect;
 use crate::support::machine::{Machine, TIMEOUT, formed};
-use crate::support::{Running, bare_command, eventually, loopback, said, shell};
+use crate::support::{Running, bare_command, decode_output, eventually, loopback, shell};
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const P521: &str = "ec -pkeyopt ec_paramgen_curve:P-521";
@@ -26,7 +26,7 @@ impl Files {
     }
 
     fn output(&self, line: &str) -> (i32, String, String) {
-        said(&shell(self.0.path(), line).output().unwrap())
+        decode_output(&shell(self.0.path(), line).output().unwrap())
     }
 
     #[track_caller]

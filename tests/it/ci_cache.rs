@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use corediscover::host::files::{MODE_PUBLIC, write_atomic};
 
-use crate::support::said;
+use crate::support::decode_output;
 
 /// The steps of `.ci/run` that use the cache, followed by both kinds of build.
 const SCRIPT: &str = r#"
@@ -63,7 +63,8 @@ impl Home {
         command.env("XDG_CACHE_HOME", self.path("cache")).env("PROFILE", "release");
         // `make test-it` runs as root, which must not leave files in the user's Cargo directory.
         command.env("CARGO_HOME", self.path("cargo"));
-        let (code, stdout, stderr) = said(&command.current_dir(self.path("checkout")).output().unwrap());
+        let (code, stdout, stderr) =
+            decode_output(&command.current_dir(self.path("checkout")).output().unwrap());
         assert_eq!((code, stdout), (0, output.repeat(2)), "{stderr}");
         stderr
     }

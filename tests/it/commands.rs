@@ -9,7 +9,7 @@ use corediscover::host::files::write_atomic;
 use nix::sys::signal::Signal;
 
 use crate::support::machine::{Machine, TIMEOUT, formed};
-use crate::support::{Running, bare_command, binary, eventually, said};
+use crate::support::{Running, bare_command, binary, decode_output, eventually};
 
 /// A script that logs the signals it receives. After a stop signal it keeps running until the file `may-exit`
 /// exists, so a test can verify that it gets time to shut down. It also exits when the test's directory is
@@ -251,7 +251,7 @@ mod system {
             let mut command = fixture.command("unshare", &["--mount", "sh", "-c", hide, "sh", &program]);
             let output =
                 command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
-            let (code, stdout, stderr) = said(&output);
+            let (code, stdout, stderr) = decode_output(&output);
             assert_eq!((code, stdout.as_str()), (0, "ran\n"), "{arguments:?}: {stderr}");
         }
     }

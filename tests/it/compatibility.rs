@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::cli::{commands, help};
 use crate::docs::flags_of_help;
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{corediscover, eventually, said};
+use crate::support::{corediscover, decode_output, eventually};
 
 const PAGE: &str = include_str!("../../docs/compatibility.md");
 /// The state of features that corediscover rejects.
@@ -80,7 +80,7 @@ fn command_table_matches_the_cli() {
     for (command, state) in &table {
         assert_eq!(commands.contains(command), state != UNSUPPORTED, "`{command}` is documented as: {state}");
         if state == UNSUPPORTED {
-            let (code, _, errors) = said(&corediscover().args(command.split(' ')).output().unwrap());
+            let (code, _, errors) = decode_output(&corediscover().args(command.split(' ')).output().unwrap());
             assert_eq!(code, 1, "{command}: {errors}");
             assert!(errors.starts_with(&format!("error: `{command}` is not supported: ")), "{errors}");
             assert!(errors.contains("\nhint: "), "{errors}");
@@ -104,7 +104,7 @@ fn agent_flag_table_matches_the_help() {
     let listed: BTreeSet<String> = shown.map(|(flag, _)| flag.trim_start_matches('-').to_owned()).collect();
     assert_eq!(listed, flags_of_help(&["agent".to_owned()]));
     let text = help(&["agent"]);
-    let errors = |line: &[&str]| said(&corediscover().arg("agent").args(line).output().unwrap()).2;
+    let errors = |line: &[&str]| decode_output(&corediscover().arg("agent").args(line).output().unwrap()).2;
     for (flag, state) in table.iter().filter(|(_, state)| !is_shown(state)) {
         assert!(!text.contains(&format!("-{flag} ")), "{flag} appears in the help");
         let given = format!("{flag}=true");

@@ -8,7 +8,7 @@ use corediscover::model::version::CONSUL_VERSION;
 use regex::Regex;
 
 use crate::support::machine::{Machine, exchange, formed};
-use crate::support::{TIMEOUT, binary, eventually, loopback, said};
+use crate::support::{TIMEOUT, binary, decode_output, eventually, loopback};
 use Difference::{Effect, Stderr, Stdout};
 
 /// How a command's behaviour differs from the recording.
@@ -265,7 +265,7 @@ fn play(recorded: &str, agent: Ipv4Addr) {
         let mut shell = Command::new("sh");
         shell.args(["-c", line]).current_dir(dir.path()).stdin(Stdio::null()).env_clear();
         shell.env("PATH", &path).env("CONSUL_HTTP_ADDR", format!("{agent}:8500"));
-        said(&shell.output().unwrap())
+        decode_output(&shell.output().unwrap())
     };
     let mut wrong = Vec::new();
     let steps = steps(recorded);
@@ -310,8 +310,8 @@ fn play_with_acls(recorded: &str, tokens: &str) {
     eventually(TIMEOUT, "the anonymous token exists", || {
         let anonymous = "X-Consul-Token: anonymous\r\n";
         let path = "/v1/acl/token/self";
-        let answer = exchange(machine.socket(8500), "GET", path, anonymous, b"", TIMEOUT)?;
-        (answer.0 == 200).then_some(())
+        let response = exchange(machine.socket(8500), "GET", path, anonymous, b"", TIMEOUT)?;
+        (response.0 == 200).then_some(())
     });
     play(recorded, machine.address);
 }

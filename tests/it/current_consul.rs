@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::acl::{MANAGEMENT, ask, manage};
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{eventually, said, shell};
+use crate::support::{decode_output, eventually, shell};
 
 const PAGE: &str = include_str!("../../docs/compatibility.md");
 const SECRET: &str = "22222222-2222-4222-8222-222222222222";
@@ -63,7 +63,7 @@ fn configuration_keys_work_or_are_reported_as_having_no_effect() {
         file["data_dir"] = "data".into();
         file["bind_addr"] = "127.0.0.1".into();
         let line = format!("echo '{file}' >agent.json; corediscover validate agent.json");
-        let (code, _, errors) = said(&shell(dir.path(), &line).output().unwrap());
+        let (code, _, errors) = decode_output(&shell(dir.path(), &line).output().unwrap());
         assert_eq!((code, errors.contains("these keys have no effect")), (0, !works), "{key}: {errors}");
     }
 }

@@ -6,8 +6,8 @@ use std::process::Stdio;
 use serde_json::json;
 
 use crate::manual::lines;
+use crate::support::decode_output;
 use crate::support::machine::{Machine, formed};
-use crate::support::said;
 
 /// The flags that enable remote execution on an agent.
 const ENABLE_EXEC: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
@@ -52,7 +52,7 @@ fn documented_exec_examples_run() {
         shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut typed = shell.spawn().unwrap();
         typed.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-        let (code, text, errors) = said(&typed.wait_with_output().unwrap());
+        let (code, text, errors) = decode_output(&typed.wait_with_output().unwrap());
         assert_eq!(code, 0, "{line}: {text}{errors}");
         text
     };

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::acl::{MANAGEMENT, ask, instances, manage};
 use crate::formats::copy;
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{corediscover, eventually, said};
+use crate::support::{corediscover, decode_output, eventually};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-2");
 /// A token whose role can write the service `web` and the KV entries under `web/`.
@@ -78,8 +78,9 @@ fn release_0_2_snapshot_file_is_restored_completely() {
     let mut restore = corediscover();
     restore.args(["snapshot", "restore", &format!("{FIXTURES}/backup.snap")]);
     restore.env("CONSUL_HTTP_ADDR", server.socket(8500).to_string());
-    let (code, _, error) =
-        said(&restore.env("CONSUL_HTTP_TOKEN", first["SecretID"].as_str().unwrap()).output().unwrap());
+    let (code, _, error) = decode_output(
+        &restore.env("CONSUL_HTTP_TOKEN", first["SecretID"].as_str().unwrap()).output().unwrap(),
+    );
     assert_eq!(code, 0, "{error}");
     assert_has_all_data(&server);
     assert_eq!(instances(&server, MANAGEMENT, "mail"), Some(1));

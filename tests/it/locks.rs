@@ -19,9 +19,9 @@ fn put(machine: &Machine, path: &str, body: &str) -> Option<String> {
 
 fn session(machine: &Machine) -> String {
     let body = r#"{"TTL": "10s", "LockDelay": "0s", "Checks": []}"#;
-    let answer = eventually(TIMEOUT, "a session is created", || put(machine, "/v1/session/create", body));
-    let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
-    answer["ID"].as_str().unwrap().to_owned()
+    let response = eventually(TIMEOUT, "a session is created", || put(machine, "/v1/session/create", body));
+    let response: serde_json::Value = serde_json::from_str(&response).unwrap();
+    response["ID"].as_str().unwrap().to_owned()
 }
 
 #[test]

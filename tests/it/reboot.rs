@@ -55,8 +55,8 @@ fn status_warns_about_a_machine_that_never_returns_from_reboot() {
     let asks = br#"{"client_params": {"group": "default", "id": "lost"}}"#;
     eventually(TIMEOUT, "the machine may reboot", || {
         let header = "fleet-lock-protocol: true\r\n";
-        let answer = exchange(lost.socket(8500), "POST", "/v1/pre-reboot", header, asks, TIMEOUT)?;
-        (answer.0 == 200).then_some(())
+        let response = exchange(lost.socket(8500), "POST", "/v1/pre-reboot", header, asks, TIMEOUT)?;
+        (response.0 == 200).then_some(())
     });
     lost.kill();
 

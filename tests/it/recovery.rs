@@ -73,8 +73,8 @@ fn recovery_on_two_servers_forms_only_one_successor() {
     }
     let order = ["operator", "recover", "-cluster", &old];
     eventually(TIMEOUT, "one of the servers recovers the cluster", || {
-        let told = machines.iter().map(|machine| machine.command(&order)).collect::<Vec<_>>();
-        told.iter().any(|(code, ..)| *code == 0).then_some(())
+        let outcomes = machines.iter().map(|machine| machine.command(&order)).collect::<Vec<_>>();
+        outcomes.iter().any(|(code, ..)| *code == 0).then_some(())
     });
     let new = eventually(TIMEOUT, "both servers are in the same successor cluster", || {
         let [one, other] = [0, 1].map(|number| cluster_of(&machines[number], &machines[number]));

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::acl::{MANAGEMENT, ask, manage};
 use crate::formats::copy;
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{corediscover, eventually, said};
+use crate::support::{corediscover, decode_output, eventually};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/release-0.3");
 /// A global token that can write the KV entries under `web/`.
@@ -51,7 +51,7 @@ fn send(machine: &Machine, token: &str, method: &str, path: &str, body: &Value) 
 fn run(machine: &Machine, token: &str, arguments: &[&str]) -> String {
     let mut command = corediscover();
     command.args(arguments).env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
-    let (code, output, errors) = said(&command.env("CONSUL_HTTP_TOKEN", token).output().unwrap());
+    let (code, output, errors) = decode_output(&command.env("CONSUL_HTTP_TOKEN", token).output().unwrap());
     assert_eq!(code, 0, "{arguments:?}: {output}{errors}");
     output
 }

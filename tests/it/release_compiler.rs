@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use corediscover::host::files::write_atomic;
 
-use crate::support::{bare_command, said};
+use crate::support::{bare_command, decode_output};
 
 /// A copy of the script in its own directory, and a `PATH` without rustup and micromamba.
 struct Builder(tempfile::TempDir);
@@ -53,7 +53,7 @@ impl Builder {
         let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
         let mut command = bare_command("/bin/bash");
         command.arg(self.path("packaging/release/cargo")).args([&triple, profile]);
-        said(&command.env("PATH", self.path("own/bin")).output().unwrap())
+        decode_output(&command.env("PATH", self.path("own/bin")).output().unwrap())
     }
 }
 

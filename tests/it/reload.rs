@@ -45,8 +45,8 @@ fn reload_by_http_command_or_sighup_applies_changed_services() {
     until_found(&machine, &["one", "two", "other"], &[]);
 
     write(dir.path(), &["two"]);
-    let told = machine.command(&["reload"]);
-    assert_eq!(told, (0, "Configuration reload triggered\n".to_owned(), String::new()));
+    let outcome = machine.command(&["reload"]);
+    assert_eq!(outcome, (0, "Configuration reload triggered\n".to_owned(), String::new()));
     until_found(&machine, &["two", "other"], &["one"]);
 
     write(dir.path(), &["three"]);

@@ -29,8 +29,8 @@ pub(crate) fn cluster(servers: usize, clients: usize, flags: &[&str]) -> Vec<Mac
     for machine in &machines {
         eventually(TIMEOUT, "every member has a cluster tag", || {
             let members = machine.get("/v1/agent/members")?;
-            let told = members.as_array()?.iter().all(|member| member["Tags"]["cluster"].is_string());
-            told.then_some(())
+            let all_tagged = members.as_array()?.iter().all(|member| member["Tags"]["cluster"].is_string());
+            all_tagged.then_some(())
         });
     }
     machines
@@ -177,8 +177,8 @@ fn assert_replaced_while_leaving(leaving: &Machine, others: &[Machine]) {
     assert!(!log.contains("no other machine replaced this server"), "{log}");
     let line = until_replacement_is_logged(others.iter().chain([leaving]), leaving);
     assert!(line.contains("why=it is leaving"), "{line}");
-    let said = others.iter().chain([leaving]).map(Machine::log).collect::<String>();
-    assert!(!said.contains("audit: a server was added"), "{said}");
+    let printed = others.iter().chain([leaving]).map(Machine::log).collect::<String>();
+    assert!(!printed.contains("audit: a server was added"), "{printed}");
 }
 
 #[test]

@@ -130,10 +130,10 @@ async fn client_writes_through_any_server_and_keeps_its_replica_without_servers(
     assert_eq!(client.propose(Command::KvWrite(write)).await.unwrap(), Reply::Bool(false));
     let query = KvQuery::Get { key: "k".to_owned() };
     let read = ServerRead::new(ServerQuery::Keys(query.clone()), ReadMode::Default);
-    let (answer, freshness) = client.read(read).await.unwrap();
+    let (response, freshness) = client.read(read).await.unwrap();
     assert!(
-        matches!(&answer.rows.clone().into_keys(), KvRows::Entries(entries) if entries[0].value == "v"),
-        "{answer:?}"
+        matches!(&response.rows.clone().into_keys(), KvRows::Entries(entries) if entries[0].value == "v"),
+        "{response:?}"
     );
     assert!(freshness.known_leader);
     assert!(replica.load().kv_query(&query).rows.is_empty(), "KV entries must not be replicated to clients");

@@ -11,7 +11,7 @@ use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::{Value, json};
 
 use crate::support::machine::{Machine, TIMEOUT, formed};
-use crate::support::{bare_command, built, corediscover, eventually, said};
+use crate::support::{bare_command, built, corediscover, decode_output, eventually};
 
 /// The first message that an agent of release 0.1 sends.
 const OLD_HELLO: &[u8] = include_bytes!("../fixtures/protocol-1/rpc/hello.of-nobody");
@@ -40,7 +40,7 @@ impl Authority {
     }
 
     pub(crate) fn saved_by(&self, command: &mut Command) -> Vec<PathBuf> {
-        let (code, printed, errors) = said(&command.current_dir(self.0.path()).output().unwrap());
+        let (code, printed, errors) = decode_output(&command.current_dir(self.0.path()).output().unwrap());
         assert_eq!(code, 0, "{errors}");
         printed.lines().map(|line| self.path(line.strip_prefix("==> Saved ").unwrap())).collect()
     }
@@ -170,7 +170,7 @@ fn logs_expired_certificate_and_loads_its_replacement_on_reload() {
 #[test]
 fn peer_without_the_encryption_key_gets_a_key_needed_error() {
     let dir = tempfile::tempdir().unwrap();
-    let (code, key, errors) = said(&corediscover().arg("keygen").output().unwrap());
+    let (code, key, errors) = decode_output(&corediscover().arg("keygen").output().unwrap());
     assert_eq!(code, 0, "{errors}");
     let file = configuration(&dir.path().join("key.json"), &json!({ "encrypt": key.trim() }));
     let server = Machine::agent("server", &["-server", "-bootstrap", "-config-file", &file]).started();
@@ -183,17 +183,17 @@ fn peer_without_the_encryption_key_gets_a_key_needed_error() {
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let length = u32::try_from(OLD_HELLO.len()).unwrap().to_be_bytes();
     stream.write_all(&[&length, OLD_HELLO].concat()).unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    assert!(answer.contains("key needed") && !answer.contains("server"), "{answer:?}");
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    let response = String::from_utf8_lossy(&response).into_owned();
+    assert!(response.contains("key needed") && !response.contains("server"), "{response:?}");
 }
 
 #[test]
 fn private_keys_have_mode_600_and_ca_is_never_overwritten() {
     let ours = Authority::new();
     let again = corediscover().args(["tls", "ca", "create"]).current_dir(ours.0.path()).output().unwrap();
-    assert_eq!(said(&again), (1, String::new(), "consul-agent-ca.pem already exists.\n".to_owned()));
+    assert_eq!(decode_output(&again), (1, String::new(), "consul-agent-ca.pem already exists.\n".to_owned()));
     let files = ours.make(&["cert", "create", "-server", "-dc", "ams", "-node", "s1"]);
     assert_eq!(files, ["ams-server-consul-0.pem", "ams-server-consul-0-key.pem"].map(|name| ours.path(name)));
     assert_eq!(
@@ -208,6 +208,6 @@ fn private_keys_have_mode_600_and_ca_is_never_overwritten() {
         assert_eq!(mode, if is_key { 0o600 } else { 0o644 }, "{}", entry.path().display());
     }
     let none = corediscover().args(["tls", "cert", "create"]).current_dir(ours.0.path()).output().unwrap();
-    let (code, _, errors) = said(&none);
+    let (code, _, errors) = decode_output(&none);
     assert_eq!((code, errors.as_str()), (2, "Please provide either -server, -client, or -cli\n"));
 }

@@ -59,10 +59,10 @@ fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
 
     // Recovery is rejected while the server is reachable.
     let [_, look, recover, import] = lines("One or two machines");
-    let told = client.types(&look).2;
-    let (_, cluster) = told.split_once("operator recover -cluster ").unwrap();
+    let refusal = client.types(&look).2;
+    let (_, cluster) = refusal.split_once("operator recover -cluster ").unwrap();
     let cluster = &cluster[..36];
-    assert!(told.contains("no KV entries") && told.contains("-force"), "{told}");
+    assert!(refusal.contains("no KV entries") && refusal.contains("-force"), "{refusal}");
     let recover = recover.replace("ID", cluster);
     let (code, _, error) = client.types(&recover);
     assert!(code == 1 && error.contains("nothing to recover"), "{error}");

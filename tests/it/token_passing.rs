@@ -7,7 +7,7 @@ use std::os::unix::fs::chown;
 use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{Running, eventually, loopback, said, shell};
+use crate::support::{Running, decode_output, eventually, loopback, shell};
 
 pub(crate) const KEY: &str = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
 
@@ -119,7 +119,7 @@ mod system {
             "COREDISCOVER_DATA_DIR=. corediscover kv get -http-addr {} a",
             listener.local_addr().unwrap()
         );
-        let (code, _, errors) = said(&shell(dir.path(), &line).output().unwrap());
+        let (code, _, errors) = decode_output(&shell(dir.path(), &line).output().unwrap());
         assert!(code == 1 && errors.contains("does not belong to the agent's user (UID 4321)"), "{errors}");
         let mut received = String::new();
         listener.accept().unwrap().0.read_to_string(&mut received).unwrap();

@@ -55,10 +55,10 @@ impl Up {
     }
 
     fn log(&self) -> std::path::PathBuf {
-        self.scratch.path().join("said")
+        self.scratch.path().join("output")
     }
 
-    fn said(&self) -> String {
+    fn captured_output(&self) -> String {
         std::fs::read_to_string(self.log()).unwrap()
     }
 
@@ -80,7 +80,7 @@ impl Up {
     #[track_caller]
     fn assert_cleaned_up(&self) {
         assert_eq!(self.processes(), Vec::<u32>::new());
-        let files: Vec<_> = list(self.scratch.path()).into_iter().filter(|name| name != "said").collect();
+        let files: Vec<_> = list(self.scratch.path()).into_iter().filter(|name| name != "output").collect();
         assert!(files.is_empty(), "{files:?}");
     }
 
@@ -117,19 +117,19 @@ fn documented_commands_use_one_local_datacenter_from_another() {
     let [start, register, dig, put, report] = crate::manual::lines("Two datacenters on one machine");
     let up = Up::new();
     let mut process = up.start(&start.split(' ').skip(2).collect::<Vec<_>>());
-    eventually(TIMEOUT, "up is ready", || up.said().contains("Ctrl-C stops").then_some(()));
+    eventually(TIMEOUT, "up is ready", || up.captured_output().contains("Ctrl-C stops").then_some(()));
     let second = Ipv4Addr::from_bits(up.base.to_bits() + 256).to_string();
     let home = tempfile::tempdir().unwrap();
     for (line, expected) in [(register, "Registered"), (dig, &second), (put, "Success"), (report, "dc2")] {
         let line = line.replace("127.0.1.1", &up.base.to_string()).replace("127.0.2.1", &second);
         eventually(TIMEOUT, &line, || {
             let (code, text, _) =
-                crate::support::said(&crate::support::shell(home.path(), &line).output().unwrap());
+                crate::support::decode_output(&crate::support::shell(home.path(), &line).output().unwrap());
             (code == 0 && text.contains(expected)).then_some(())
         });
     }
     process.signal(Signal::SIGINT);
-    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.captured_output());
 }
 
 #[test]
@@ -175,9 +175,9 @@ fn a_failed_check_names_the_problem_and_cleans_up() {
         assert!(errors.contains(text), "{arguments:?}: {errors}");
         assert!(errors.contains("hint: ") || errors.contains("try '--help'"), "{arguments:?}: {errors}");
     }
-    let (code, _, errors) = up.run(&["--data-dir", "/proc/no/folder"]);
+    let (code, _, errors) = up.run(&["--data-dir", "/proc/no/directory"]);
     assert_eq!(code, Some(1));
-    assert!(errors.contains("/proc/no/folder") && errors.contains("hint: "), "{errors}");
+    assert!(errors.contains("/proc/no/directory") && errors.contains("hint: "), "{errors}");
     up.assert_cleaned_up();
 }
 
@@ -189,8 +189,12 @@ fn interrupted_check_fails() {
     let mut process = up.start(&["--check", "--no-docker", "--etcd", &nobody]);
     eventually(TIMEOUT, "the machines start", || (up.processes().len() == 4).then_some(()));
     process.signal(Signal::SIGINT);
-    assert_eq!(process.exit_code(TIMEOUT), Some(1), "{}", up.said());
-    assert!(up.said().contains("interrupted before the check finished"), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(1), "{}", up.captured_output());
+    assert!(
+        up.captured_output().contains("interrupted before the check finished"),
+        "{}",
+        up.captured_output()
+    );
     up.assert_cleaned_up();
 }
 
@@ -199,9 +203,11 @@ fn reports_why_the_cluster_does_not_form() {
     let up = Up::new();
     let nobody = format!("http://{}:1", up.base);
     let mut process = up.start(&["--no-docker", "--etcd", &nobody]);
-    eventually(TIMEOUT, "the reason is shown", || up.said().contains("cannot be used").then_some(()));
+    eventually(TIMEOUT, "the reason is shown", || {
+        up.captured_output().contains("cannot be used").then_some(())
+    });
     process.signal(Signal::SIGINT);
-    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.captured_output());
     up.assert_cleaned_up();
 }
 
@@ -223,7 +229,7 @@ fn cluster_stops_when_its_terminal_is_closed() {
     // Keep stdin open, as it would be on a real terminal.
     command.stdin(Stdio::piped()).stdout(File::create(up.log()).unwrap());
     let mut terminal = Running::start("script", &mut command);
-    eventually(TIMEOUT, "up is ready", || up.said().contains("Ready after ").then_some(()));
+    eventually(TIMEOUT, "up is ready", || up.captured_output().contains("Ready after ").then_some(()));
     terminal.kill();
     eventually(TIMEOUT, "the machines exit", || up.processes().is_empty().then_some(()));
     up.assert_cleaned_up();
@@ -235,18 +241,20 @@ fn up_works_with_a_real_etcd_and_stops_on_interrupt() {
     let up = Up::new();
     // This also runs the registrator if Docker is available.
     let mut process = up.start(&["--etcd", &etcd.url()]);
-    eventually(TIMEOUT, "up is ready", || up.said().contains("Ctrl-C stops the cluster.").then_some(()));
+    eventually(TIMEOUT, "up is ready", || {
+        up.captured_output().contains("Ctrl-C stops the cluster.").then_some(())
+    });
     assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 3);
-    let said = up.said();
+    let printed = up.captured_output();
     let last = up.last_address();
-    assert!(said.contains("Ready after ") && said.contains("machine-3"), "{said}");
-    let page = said.split_whitespace().find(|word| word.ends_with("/ui/"));
-    assert_eq!(page, Some(format!("http://{}:8500/ui/", up.base).as_str()), "{said}");
+    assert!(printed.contains("Ready after ") && printed.contains("machine-3"), "{printed}");
+    let page = printed.split_whitespace().find(|word| word.ends_with("/ui/"));
+    assert_eq!(page, Some(format!("http://{}:8500/ui/", up.base).as_str()), "{printed}");
     assert_eq!(request((up.base, 8500).into(), "GET", "/ui/", b"").unwrap().0, 200);
 
     // The suggested commands work unchanged.
     let commands: Vec<&str> =
-        said.lines().map(str::trim).filter(|line| line.contains(&last.to_string())).collect();
+        printed.lines().map(str::trim).filter(|line| line.contains(&last.to_string())).collect();
     for word in ["members", "status"] {
         let line = commands.iter().find(|line| line.contains(&format!(" {word} "))).unwrap();
         let output = Command::new("sh").args(["-c", line]).output().unwrap();
@@ -254,14 +262,17 @@ fn up_works_with_a_real_etcd_and_stops_on_interrupt() {
         assert!(String::from_utf8_lossy(&output.stdout).contains("machine-2"), "{line}");
     }
     let body = br#"{"Name": "web", "Port": 80}"#;
-    let answer = request((up.base, 8500).into(), "PUT", "/v1/agent/service/register", body);
-    assert_eq!(answer.unwrap().0, 200);
+    let response = request((up.base, 8500).into(), "PUT", "/v1/agent/service/register", body);
+    assert_eq!(response.unwrap().0, 200);
     eventually(TIMEOUT, "the service is in the table", || {
-        up.said().lines().any(|line| line.starts_with("web ") && line.ends_with(" 1")).then_some(())
+        up.captured_output()
+            .lines()
+            .any(|line| line.starts_with("web ") && line.ends_with(" 1"))
+            .then_some(())
     });
 
     process.signal(Signal::SIGINT);
-    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.captured_output());
     up.assert_cleaned_up();
     assert_eq!(etcd.pairs("/consul.io/bootstrap/machines").len(), 0, "the claims must be released");
 }
@@ -273,12 +284,12 @@ fn machines_stop_when_up_is_killed_and_their_data_can_be_reused() {
     let dir = data.path().join("kept").display().to_string();
     let arguments = ["--no-docker", "--data-dir", &dir];
     let mut process = up.start(&arguments);
-    eventually(TIMEOUT, "up is ready", || up.said().contains("Ready after ").then_some(()));
-    let said = up.said();
-    let first_leader = said.lines().find(|line| line.starts_with("Leader ")).unwrap();
+    eventually(TIMEOUT, "up is ready", || up.captured_output().contains("Ready after ").then_some(()));
+    let printed = up.captured_output();
+    let first_leader = printed.lines().find(|line| line.starts_with("Leader ")).unwrap();
     assert!(
-        !first_leader.starts_with("Leader none") || said.starts_with("The cluster is not ready"),
-        "{said}"
+        !first_leader.starts_with("Leader none") || printed.starts_with("The cluster is not ready"),
+        "{printed}"
     );
     let running = up.processes();
     assert!(running.len() == 4 && running.contains(&process.id()), "up and three machines: {running:?}");
@@ -288,11 +299,11 @@ fn machines_stop_when_up_is_killed_and_their_data_can_be_reused() {
     eventually(TIMEOUT, "the machines exit", || up.processes().is_empty().then_some(()));
 
     let mut process = up.start(&arguments);
-    eventually(TIMEOUT, "up is ready again", || up.said().contains("Ready after ").then_some(()));
+    eventually(TIMEOUT, "up is ready again", || up.captured_output().contains("Ready after ").then_some(()));
     let got = request((up.last_address(), 8500).into(), "GET", "/v1/kv/kept?raw", b"").unwrap();
     assert_eq!((got.0, got.2.as_slice()), (200, &b"value"[..]));
     process.signal(Signal::SIGTERM);
-    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.said());
+    assert_eq!(process.exit_code(TIMEOUT), Some(0), "{}", up.captured_output());
     up.assert_cleaned_up();
     assert!(Path::new(&dir).join("machine-1").is_dir(), "an explicit --data-dir must be kept");
 }

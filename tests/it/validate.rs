@@ -1,6 +1,6 @@
 //! Tests that `validate` finds the settings with which an agent would not start.
 
-use crate::support::{said, shell};
+use crate::support::{decode_output, shell};
 
 const WAN: &str = "server = true\nretry_join_wan = [\"127.0.0.2\"]";
 const KEY: &str = r#"encrypt = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=""#;
@@ -17,7 +17,7 @@ fn tls(certificate: &str, key: &str) -> String {
 #[test]
 fn reports_what_would_stop_the_agent_and_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let run = |line: &str| said(&shell(dir.path(), line).output().unwrap());
+    let run = |line: &str| decode_output(&shell(dir.path(), line).output().unwrap());
     for arguments in ["ca create", "cert create -server", "cert create -client"] {
         assert_eq!(run(&format!("corediscover tls {arguments}")).0, 0);
     }
@@ -56,7 +56,7 @@ fn reports_what_would_stop_the_agent_and_writes_nothing() {
 #[test]
 fn the_hint_for_a_data_directory_in_the_unit_works() {
     let dir = tempfile::tempdir().unwrap();
-    let run = |line: &str| said(&shell(dir.path(), line).output().unwrap());
+    let run = |line: &str| decode_output(&shell(dir.path(), line).output().unwrap());
     let (code, _, errors) = run(r#"echo 'bind_addr = "127.0.0.1"' >a.hcl; corediscover validate a.hcl"#);
     assert!(code == 1 && errors.contains("data_dir cannot be empty\nhint: "), "{errors}");
     let command = errors.split('`').find(|part| part.starts_with("echo ")).unwrap();

@@ -124,10 +124,13 @@ fn lock_messages_and_exit_statuses_match_consul() {
         (&["taken", "true"], 1, "Lock acquisition failed: Existing key does not match lock use\n"),
         (&["-n=2", "taken", "true"], 1, "Existing key does not match semaphore use\n"),
     ];
-    for (arguments, code, told) in cases {
+    for (arguments, code, message) in cases {
         let (found, output, errors) = machine.command(&[&["lock"][..], arguments].concat());
         assert_eq!((found, output.as_str()), (code, ""), "{arguments:?}: {errors}");
-        assert!(errors.contains(told) && errors.is_empty() == told.is_empty(), "{arguments:?}: {errors}");
+        assert!(
+            errors.contains(message) && errors.is_empty() == message.is_empty(),
+            "{arguments:?}: {errors}"
+        );
     }
     let keys = machine.get("/v1/kv/?keys").unwrap();
     assert_eq!(keys, serde_json::json!(["taken/.lock"]), "every lock is removed");
@@ -355,7 +358,7 @@ fn cached_responses_have_cache_and_age_headers() {
         let cached = head("?cached");
         assert!(cached.contains("x-cache: hit") && cached.contains("\r\nage: 0"), "{path}: {cached}");
         let (status, _, text) = machine.request("GET", &format!("{path}?cached&consistent"), b"").unwrap();
-        let told = "Cannot specify ?cached with ?consistent, conflicting semantics.";
-        assert_eq!((status, String::from_utf8(text).unwrap().as_str()), (400, told), "{path}");
+        let message = "Cannot specify ?cached with ?consistent, conflicting semantics.";
+        assert_eq!((status, String::from_utf8(text).unwrap().as_str()), (400, message), "{path}");
     }
 }

@@ -106,8 +106,8 @@ impl User {
     fn write(&mut self) -> Result<(), Outcome> {
         let key = format!("{KEYS}/{}/{}", self.name, self.requests);
         let path = format!("/v1/kv/{key}");
-        let answer = self.call("PUT", &path, value_of(&key).as_bytes())?;
-        expect(answer.text() == "true", "PUT", &path, &answer)?;
+        let response = self.call("PUT", &path, value_of(&key).as_bytes())?;
+        expect(response.text() == "true", "PUT", &path, &response)?;
         self.acknowledged.lock().unwrap().push(key);
         Ok(())
     }
@@ -118,24 +118,24 @@ impl User {
             return Err(Outcome::Failed("nothing is written yet".to_owned()));
         };
         let path = format!("/v1/kv/{key}?raw");
-        let answer = self.call("GET", &path, b"")?;
-        expect(answer.text() == value_of(&key), "GET", &path, &answer)
+        let response = self.call("GET", &path, b"")?;
+        expect(response.text() == value_of(&key), "GET", &path, &response)
     }
 
     fn read_stale(&mut self) -> Result<(), Outcome> {
         let path = format!("/v1/health/service/{EVERYWHERE}?stale");
-        let answer = self.call("GET", &path, b"")?;
-        let found = answer.status == 200 && answer.json().as_array().is_some_and(|rows| !rows.is_empty());
-        expect(found, "GET", &path, &answer)
+        let response = self.call("GET", &path, b"")?;
+        let found = response.status == 200 && response.json().as_array().is_some_and(|rows| !rows.is_empty());
+        expect(found, "GET", &path, &response)
     }
 
     fn wait_for_change(&mut self) -> Result<(), Outcome> {
         let (index, number) = self.seen;
         let path = format!("/v1/catalog/service/{CHANGING}?index={index}&wait=5s");
-        let answer = self.call("GET", &path, b"")?;
-        let now = if answer.status == 200 { number_in(&answer) } else { None };
-        expect(now.is_some_and(|now| now >= number), "GET", &path, &answer)?;
-        self.seen = (answer.index.unwrap_or(0), now.unwrap_or(0));
+        let response = self.call("GET", &path, b"")?;
+        let now = if response.status == 200 { number_in(&response) } else { None };
+        expect(now.is_some_and(|now| now >= number), "GET", &path, &response)?;
+        self.seen = (response.index.unwrap_or(0), now.unwrap_or(0));
         if now == Some(number) {
             return Err(Outcome::Failed(format!("GET {path}: no change was seen")));
         }
@@ -156,20 +156,22 @@ impl User {
 
     fn call(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Answer, Outcome> {
         match self.http.call(method, path, body) {
-            Ok(answer) if answer.status < 500 => Ok(answer),
-            Ok(answer) => {
-                Err(Outcome::Failed(format!("{method} {path}: status {}: {}", answer.status, answer.text())))
-            }
+            Ok(response) if response.status < 500 => Ok(response),
+            Ok(response) => Err(Outcome::Failed(format!(
+                "{method} {path}: status {}: {}",
+                response.status,
+                response.text()
+            ))),
             Err(lost) => Err(Outcome::Failed(format!("{method} {path}: no response ({lost:?})"))),
         }
     }
 }
 
-fn expect(right: bool, method: &str, path: &str, answer: &Answer) -> Result<(), Outcome> {
+fn expect(right: bool, method: &str, path: &str, response: &Answer) -> Result<(), Outcome> {
     if right {
         return Ok(());
     }
-    Err(Outcome::Wrong(format!("{method} {path}: status {}: `{}`", answer.status, answer.text())))
+    Err(Outcome::Wrong(format!("{method} {path}: status {}: `{}`", response.status, response.text())))
 }
 
 /// The body that registers [`CHANGING`] with this number.
@@ -178,6 +180,6 @@ pub(crate) fn changed(number: u64) -> String {
     serde_json::json!({"Node": OUTSIDE_NODE, "Address": OUTSIDE.to_string(), "Service": service}).to_string()
 }
 
-fn number_in(answer: &Answer) -> Option<u64> {
-    answer.json()[0]["ServiceMeta"]["number"].as_str()?.parse().ok()
+fn number_in(response: &Answer) -> Option<u64> {
+    response.json()[0]["ServiceMeta"]["number"].as_str()?.parse().ok()
 }

@@ -13,7 +13,7 @@ use crate::new_feature::{assert_data_is_refused, transfer_leadership};
 use crate::requests::{CHANGING, EVERYWHERE, KEYS, OUTSIDE_NODE};
 use crate::rolling::{assert_keys, exchange};
 use crate::support::machine::{self, Machine, TIMEOUT};
-use crate::support::{bare_command, eventually, said};
+use crate::support::{bare_command, decode_output, eventually};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/release-0.3");
 const FLAGS: [&str; 4] = [
@@ -164,7 +164,7 @@ impl Operator {
         let report = json!({"MachineID": machine.name, "Signers": [self.fingerprint]});
         eventually(TIMEOUT, &format!("{name} is submitted"), || {
             call(machine, &self.root, "PUT", "/v1/agent/scheduler", &json!({"Report": report}));
-            let (code, _, errors) = said(&command.output().unwrap());
+            let (code, _, errors) = decode_output(&command.output().unwrap());
             let is_temporary = ["leader", "no machine"].iter().any(|cause| errors.contains(cause));
             assert!(code == 0 || is_temporary, "{name}: {errors}");
             (code == 0).then_some(())
@@ -205,7 +205,7 @@ fn certificate(pem: &Value) -> X509 {
 
 fn ssh_keygen(dir: &Path, arguments: &[&str]) -> String {
     let output = bare_command("ssh-keygen").args(arguments).current_dir(dir).output();
-    let (code, output, errors) = said(&output.expect("ssh-keygen is installed (openssh-client)"));
+    let (code, output, errors) = decode_output(&output.expect("ssh-keygen is installed (openssh-client)"));
     assert_eq!(code, 0, "ssh-keygen {arguments:?}: {errors}");
     output
 }

@@ -88,7 +88,7 @@ impl Product {
         let agent = Agent::start_program(place, &program, &format!("agent-{position}"), &flags)?;
         // If the next agent started earlier, Consul would retry its join only after 30 s.
         let listens = async || get(&agent, "/v1/agent/members").await.ok();
-        eventually("an agent listens", listens).await.with_context(|| agent.process.said())?;
+        eventually("an agent listens", listens).await.with_context(|| agent.process.captured_output())?;
         Ok(agent)
     }
 }
@@ -104,7 +104,7 @@ fn follower(cluster: &Cluster) -> &Agent {
 async fn get(agent: &Agent, path: &str) -> Result<Value> {
     let body = http::once(agent.address, "GET", path, b"").await;
     Ok(serde_json::from_slice(
-        &body.with_context(|| format!("GET {path} failed: {}", agent.process.said()))?,
+        &body.with_context(|| format!("GET {path} failed: {}", agent.process.captured_output()))?,
     )?)
 }
 

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use super::{CACHING_CLIENT, CLIENT, follower, get, row, start_both};
 use crate::agents::{Agent, Cluster};
-use crate::birth::median;
+use crate::bootstrap::median;
 use crate::dns::{self, Target};
 use crate::http::{self, Connection};
 use crate::load::{Load, Rounds};

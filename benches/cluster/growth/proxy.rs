@@ -130,7 +130,7 @@ impl Site {
         Err(if has_haproxy {
             Timeout(STEP_TIMEOUT).into()
         } else {
-            anyhow!("HAProxy is not running: {}", self.proxy.process.said())
+            anyhow!("HAProxy is not running: {}", self.proxy.process.captured_output())
         })
     }
 

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
 use crate::story::{create_http_image, until_agreed};
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// Requests without a token: the request line, the body and the expected status.
 const REQUESTS: [(&str, &str, &str); 15] = [
@@ -44,7 +44,7 @@ const STATE_ON_VOLUME: &str = "install -d -m 0700 /.usr/own/state /var/lib/priva
 
 #[test]
 fn secured_cluster_grows_heals_and_serves_without_a_copied_token() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(15);
     let machines = [1, 2, 3, 4].map(|number| {
         if number == 4 {

@@ -10,7 +10,7 @@ use super::{
 use crate::machines::{Machine, Network};
 use crate::released::{ProvisionServer, binary};
 use crate::story::RequestLoop;
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 
 /// Installs the Debian package's binary and units, and joins the server $1 from the address $2.
 const INSTALL: &str = r#"mv /root/corediscover /usr/bin/; mv /root/*.service /lib/systemd/system/
@@ -24,7 +24,7 @@ corediscover acl token create -policy-name app | sed -n 's/^SecretID: */X-Consul
 #[test]
 #[ignore = "takes a minute; `make test-matrix` runs it"]
 fn running_cluster_is_secured_without_a_failed_request_or_a_restart() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(16);
     let machines = [1, 2, 3].map(|number| Machine::blank(&network, number));
     let all = machines.each_ref();

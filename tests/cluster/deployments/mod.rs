@@ -15,11 +15,11 @@ use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// Boots blank machines. The second one has Debian 13's systemd.
 fn boot<const COUNT: usize>(network: &Network, numbers: [u8; COUNT]) -> [Machine; COUNT] {
-    tell_failures_at_once();
+    print_panics_at_once();
     let machines = numbers.map(|number| match number {
         2 => Machine::of_image(DEBIAN_13, network, number),
         _ => Machine::blank(network, number),

@@ -8,7 +8,7 @@ use corediscover::host::files::MODE_PUBLIC;
 use super::{breakages, expect_finding, lay, provision, run_fix, sh, until_healthy};
 use crate::machines::{Machine, Network};
 use crate::released::corediscover;
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 
 const ETCD: &str = "http://127.0.0.1:2379";
 const FOLDER: &str = "/etc/systemd/system";
@@ -39,7 +39,7 @@ fn single_machine_cluster(network: &Network, flags: &[&str]) -> Machine {
 
 #[test]
 fn doctor_restores_missing_and_disabled_units_with_existing_settings() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(10);
     let machine = single_machine_cluster(&network, &["--domain", "corp.example", "--servers", "1"]);
     missing(&machine);

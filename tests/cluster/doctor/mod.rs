@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::released::{binary, corediscover};
 use crate::story::{create_http_image, until_agreed};
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// The path of the binary in the units.
 pub(super) const INSTALLED: &str = "/opt/bin/corediscover";
@@ -164,7 +164,7 @@ fn formed(network: &Network) -> (Vec<Machine>, String) {
 
 #[test]
 fn doctor_detects_each_problem_and_prints_a_working_fix() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(8);
     let (machines, _) = formed(&network);
     let [one, two, three] = &machines[..] else { panic!("three machines") };
@@ -212,7 +212,7 @@ fn doctor_detects_each_problem_and_prints_a_working_fix() {
 
 #[test]
 fn doctor_detects_isolated_and_cloned_clients_and_foreign_clusters() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(9);
     let (machines, etcd) = formed(&network);
     let client = fellow::client(&network, 4, &etcd);

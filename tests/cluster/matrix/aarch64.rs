@@ -14,7 +14,7 @@ use crate::machines::{Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary, binary_for};
 use crate::story::{create_http_image, until_agreed, until_resolved};
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// Debian's rule for running aarch64 binaries. Its flag `F` makes the emulator available in containers.
 const RULE: &str = "/usr/lib/binfmt.d/qemu-aarch64.conf";
@@ -83,7 +83,7 @@ fn assert_mixed_cluster(intel: &Machine, arm: &Machine) {
 #[test]
 #[ignore = "needs the aarch64 binary; `make test-matrix` runs it"]
 fn one_user_data_gives_each_machine_the_binary_for_its_architecture() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let _emulation = Emulation::start("user-data");
     let network = Network::new(60);
     let machines = [Machine::blank(&network, 1), aarch64_machine(&network, 2), aarch64_machine(&network, 3)];
@@ -105,7 +105,7 @@ fn one_user_data_gives_each_machine_the_binary_for_its_architecture() {
 #[test]
 #[ignore = "needs the aarch64 binary; `make test-matrix` runs it"]
 fn fleet_up_needs_and_installs_a_binary_for_each_architecture() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let _emulation = Emulation::start("fleet");
     let network = Network::new(61);
     let machines = [aarch64_machine(&network, 1), Machine::blank(&network, 2)];

@@ -12,7 +12,7 @@ use crate::fleet::INSTALLED;
 use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary};
-use crate::wait::{eventually, tell_failures_at_once};
+use crate::wait::{eventually, print_panics_at_once};
 
 /// The images built by `make test-matrix`.
 const DEBIAN_11: &str = "corediscover-node-bullseye";
@@ -95,13 +95,13 @@ fn dnssec_needs_the_link(host: &dyn Host) {
 #[test]
 #[ignore = "needs the image of Debian 11; `make test-matrix` runs it"]
 fn debian_11_does_the_main_job_but_refuses_its_old_haproxy() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(70);
     let machines = machines(&network, &[DEBIAN_11; 2]);
     boot_and_fleet_up(&machines, &[]);
     until_resolver_mode(&machines[0], "link");
 
-    // The version of `resolvectl` in Debian 11 colours the message that tells a missing name from a failure.
+    // The version of `resolvectl` in Debian 11 colours the message that distinguishes a missing name from a failure.
     let status =
         machines[0].try_shell(&format!("{INSTALLED} resolved status --json --domain missing.consul"));
     let status = String::from_utf8_lossy(&status.stdout);
@@ -119,7 +119,7 @@ fn debian_11_does_the_main_job_but_refuses_its_old_haproxy() {
 #[test]
 #[ignore = "takes minutes; `make test-matrix` runs it"]
 fn debian_13_does_the_main_job() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(71);
     let machines = machines(&network, &[DEBIAN_13]);
     let _servers = boot_with_user_data(&network, &machines, 0);
@@ -130,7 +130,7 @@ fn debian_13_does_the_main_job() {
 #[test]
 #[ignore = "`make test-matrix` runs it"]
 fn merging_the_system_extension_starts_the_agent_on_debian_13() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(74);
     let machine = Machine::of_image(DEBIAN_13, &network, 1);
     machine.write("/root/corediscover", &std::fs::read(binary()).unwrap());
@@ -141,14 +141,15 @@ fn merging_the_system_extension_starts_the_agent_on_debian_13() {
         "/root/corediscover sysext --system _any --servers 1 --etcd http://127.0.0.1:2379 \
          --out /run/extensions/corediscover && systemd-sysext refresh",
     );
-    machine
-        .shell_until("getent ahostsv4 consul.service.consul", &|answer| answer.starts_with(&machine.address));
+    machine.shell_until("getent ahostsv4 consul.service.consul", &|response| {
+        response.starts_with(&machine.address)
+    });
 }
 
 #[test]
 #[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn debian_unstable_does_the_main_job_with_dns_delegation() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(72);
     let machines = machines(&network, &[UNSTABLE; 2]);
     boot_and_fleet_up(&machines, &["--proxy"]);
@@ -160,7 +161,7 @@ fn debian_unstable_does_the_main_job_with_dns_delegation() {
 #[test]
 #[ignore = "needs the images of Debian 11 and unstable; `make test-matrix` runs it"]
 fn cluster_of_three_debian_releases_does_the_main_job() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(73);
     let machines = machines(&network, &[DEBIAN_11, DEBIAN_13, UNSTABLE]);
     // The HAProxy of Debian 11 is too old.

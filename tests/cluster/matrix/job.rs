@@ -53,7 +53,7 @@ pub(super) fn main_job_with_proxies(hosts: &[&dyn Host], proxies: &[&dyn Host]) 
         host.shell_until(&format!("{INSTALLED} kv get greeting"), &|value| value == "goodbye");
         // This container started before the agent did.
         let lookup = format!("{} exec web /bin/busybox nslookup -type=a {SERVICE}", engine(*host));
-        host.shell_until(&lookup, &|answer| lists_all(answer, hosts));
+        host.shell_until(&lookup, &|response| lists_all(response, hosts));
     }
 
     for (index, host) in hosts.iter().enumerate().rev() {
@@ -114,8 +114,8 @@ pub(super) fn start_container(host: &dyn Host) {
 fn until_resolved(hosts: &[&dyn Host]) {
     let wanted = addresses(hosts);
     for host in hosts {
-        host.shell_until(&format!("getent ahostsv4 {SERVICE}"), &|answer| {
-            answer.lines().filter_map(|line| line.split(' ').next()).collect::<BTreeSet<_>>() == wanted
+        host.shell_until(&format!("getent ahostsv4 {SERVICE}"), &|response| {
+            response.lines().filter_map(|line| line.split(' ').next()).collect::<BTreeSet<_>>() == wanted
         });
     }
 }
@@ -130,7 +130,7 @@ fn until_discovered(hosts: &[&dyn Host], proxies: &[&dyn Host]) {
         for network in ["bridge", "own"] {
             let lookup =
                 format!("{engine} run --rm --network {network} web /bin/busybox nslookup -type=a {SERVICE}");
-            host.shell_until(&lookup, &|answer| lists_all(answer, hosts));
+            host.shell_until(&lookup, &|response| lists_all(response, hosts));
         }
     }
     let names: BTreeSet<&str> = hosts.iter().map(|host| host.name()).collect();

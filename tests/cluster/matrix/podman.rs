@@ -6,7 +6,7 @@ use super::swarm::{FLEET, fleet_up, until_ports};
 use crate::fleet::INSTALLED;
 use crate::machines::{Machine, Network};
 use crate::story::{until_resolved, until_resolver_is};
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 
 /// The images that `make test-matrix` builds: Debian 13 with Podman 5, and Debian 12 with Podman 4.
 const PODMAN_5: &str = "corediscover-node-podman";
@@ -50,7 +50,7 @@ fn until_registered(machine: &Machine, services: &[&str]) {
 #[test]
 #[ignore = "needs the machine image with Podman; `make test-matrix` runs it"]
 fn podman_5_has_its_pods_registered_and_does_the_main_job() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(80);
     let machine = &Machine::of_image(PODMAN_5, &network, 1);
     provision(machine);
@@ -63,7 +63,7 @@ fn podman_5_has_its_pods_registered_and_does_the_main_job() {
 #[test]
 #[ignore = "needs the machine image with Podman; `make test-matrix` runs it"]
 fn podman_4_has_its_pods_registered_and_keeps_dns_after_uninstall() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(82);
     let machine = &Machine::of_image(PODMAN_4, &network, 1);
     provision(machine);
@@ -114,8 +114,9 @@ fn uninstall_with_a_running_container(machine: &Machine) {
     machine.shell_until("podman exec late nslookup -type=a consul.service.consul", &|_| true);
 
     machine.shell(&format!("rm {file} && {INSTALLED} resolved remove --docker && {INSTALLED} uninstall"));
-    machine
-        .shell_until("podman exec late nslookup -type=a localhost", &|answer| answer.contains("127.0.0.1"));
+    machine.shell_until("podman exec late nslookup -type=a localhost", &|response| {
+        response.contains("127.0.0.1")
+    });
     let servers = machine.shell("podman restart late && podman exec late busybox cat /etc/resolv.conf");
     assert!(!servers.contains("169.254.53.1"), "{servers}");
 }
@@ -138,7 +139,7 @@ fn pods(machine: &Machine) {
     let status = machine.shell(&format!("{FLEET} --machines {} status", machine.address));
     assert!(status.lines().any(|line| line.contains(" front ") && line.contains(" 20")), "{status}");
     let lookup = "podman exec sidecar nslookup web.service.consul || true";
-    machine.shell_until(lookup, &|answer| answer.contains(&machine.address));
+    machine.shell_until(lookup, &|response| response.contains(&machine.address));
 
     machine.shell("podman stop -t 0 front");
     until_registered(machine, &["admin:81"]);

@@ -11,7 +11,7 @@ use super::secure_user_data::other_users_have_no_token;
 use crate::ignition;
 use crate::machines::{DEBIAN_13, Machine, Network};
 use crate::released::{binary, corediscover};
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 
 const SETTINGS: &str = "--secure --servers 1 --etcd http://127.0.0.1:2379";
 const INSTALL_KEY: &str = "install -DT -m 0600 corediscover.key /etc/corediscover/cluster-key";
@@ -32,7 +32,7 @@ fn assert_secured(machine: &Machine) {
 #[test]
 #[ignore = "part of `make test-matrix`"]
 fn ignition_boots_a_secured_machine() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(92);
     let machine = Machine::blank(&network, 1);
     let work = tempfile::tempdir().unwrap();
@@ -54,7 +54,7 @@ fn ignition_boots_a_secured_machine() {
 #[test]
 #[ignore = "part of `make test-matrix`"]
 fn system_extension_starts_a_secured_agent() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(93);
     let machine = Machine::of_image(DEBIAN_13, &network, 1);
     machine.write("/root/corediscover", &fs::read(binary()).unwrap());
@@ -69,7 +69,7 @@ fn system_extension_starts_a_secured_agent() {
 #[test]
 #[ignore = "part of `make test-matrix`"]
 fn debian_package_runs_secured_units() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(94);
     let machine = Machine::blank(&network, 1);
     let packages = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/debian");

@@ -6,7 +6,7 @@ use super::host::Host;
 use super::job::{start_container, uninstall, until_formed};
 use crate::machines::{Machine, Network};
 use crate::released::{ProvisionServer, corediscover};
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 
 const AS_NOBODY: &str = "setpriv --reuid nobody --regid nogroup --clear-groups";
 /// Adds the units for templates and reboots. `$FLAGS` selects the version of systemd.
@@ -18,7 +18,7 @@ const OPTIONAL_UNITS: &str = r#"set -e; mkdir /etc/corediscover/templates
 #[test]
 #[ignore = "part of `make test-matrix`"]
 fn secure_user_data_secures_first_and_later_machines() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(91);
     let [first, later, old] = [1, 2, 3].map(|number| Machine::blank(&network, number));
     let server = ProvisionServer::start(&network.host(), &[]);

@@ -8,7 +8,7 @@ use crate::machines::{Machine, Network};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;
 use crate::story::{create_http_image, until_resolved};
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 
 /// There is no registry, so each machine uses its own copy of the image.
 const CREATE: &str = "docker service create --detach --no-resolve-image --mode global --stop-grace-period 1s";
@@ -38,7 +38,7 @@ pub(super) fn until_ports(machine: &Machine, service: &str, ports: &[&str]) {
 #[test]
 #[ignore = "runs a Swarm; `make test-matrix` runs it"]
 fn swarm_has_its_tasks_registered_and_does_the_main_job() {
-    tell_failures_at_once();
+    print_panics_at_once();
     let network = Network::new(81);
     let machines = [1, 2].map(|number| Machine::blank(&network, number));
     let [manager, worker] = &machines;

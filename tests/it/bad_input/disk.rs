@@ -43,10 +43,10 @@ fn rejects_corrupt_log_with_file_and_offset_but_truncates_torn_tail() {
     // Flip one bit in the middle, then one in the file's header.
     for position in [end / 2, 9] {
         file.write_all_at(&[whole[position] ^ 1], position as u64).unwrap();
-        let said = machine.log().len();
+        let reported = machine.log().len();
         machine.start();
         assert_eq!(machine.ended(), Some(1), "{}", machine.log());
-        let log = machine.log().split_off(said);
+        let log = machine.log().split_off(reported);
         assert!(log.contains(&path.display().to_string()) && log.contains("hint: "), "{log}");
         if position > 64 {
             let offset: usize =
@@ -190,8 +190,8 @@ mod system {
         until("the catalog has a warning about the full disk", || {
             let checks = machine.get("/v1/health/state/warning")?;
             let check = checks.as_array()?.iter().find(|check| check["CheckID"] == "serverStorage")?;
-            let said = check["Output"].as_str()?.contains("the disk of server m1 is full");
-            (said && check["ServiceID"] == "consul" && check["Node"] == "m1").then_some(())
+            let reported = check["Output"].as_str()?.contains("the disk of server m1 is full");
+            (reported && check["ServiceID"] == "consul" && check["Node"] == "m1").then_some(())
         });
         let screen = status_of(&machine);
         assert!(screen.contains("warning: the disk of server m1 is full"), "{screen}");

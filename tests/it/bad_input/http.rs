@@ -16,9 +16,9 @@ fn send(machine: &Machine, bytes: &[u8], wait: Duration) -> String {
     stream.set_read_timeout(Some(wait)).unwrap();
     // The server may close the connection before it has read everything.
     let _closed_early = stream.write_all(bytes).is_err();
-    let mut answer = Vec::new();
-    let _open_or_reset = stream.read_to_end(&mut answer).is_err();
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::new();
+    let _open_or_reset = stream.read_to_end(&mut response).is_err();
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 const REGISTER: &str = "/v1/agent/service/register";
@@ -128,11 +128,11 @@ fn bad_requests_get_an_error_status_and_message() {
     let deep = "[".repeat(100_000);
     let deep = [("PUT", REGISTER, deep.as_str(), 400, DECODE)];
     for (method, path, body, status, text) in BAD_REQUESTS.iter().chain(&deep) {
-        let (found, head, answer) = machine.request(method, path, body.as_bytes()).unwrap();
-        let answer = String::from_utf8_lossy(&answer).into_owned();
+        let (found, head, response) = machine.request(method, path, body.as_bytes()).unwrap();
+        let response = String::from_utf8_lossy(&response).into_owned();
         let shown = &body[..body.len().min(80)];
-        assert_eq!(found, *status, "{method} {path} {shown}: {answer}");
-        assert!(answer.starts_with(text) || answer.contains(text), "{method} {path} {shown}: {answer}");
+        assert_eq!(found, *status, "{method} {path} {shown}: {response}");
+        assert!(response.starts_with(text) || response.contains(text), "{method} {path} {shown}: {response}");
         assert_eq!(*status == 405, head.contains("\r\nallow: options,"), "{method} {path}: {head}");
     }
     assert_data_intact(&machine);
@@ -142,14 +142,14 @@ fn bad_requests_get_an_error_status_and_message() {
 fn rejects_oversized_bodies_with_and_without_content_length() {
     let machine = server();
     let large = vec![b'x'; 600_000];
-    let (status, _, answer) = machine.request("PUT", "/v1/kv/big", &large).unwrap();
-    let text = String::from_utf8(answer).unwrap();
+    let (status, _, response) = machine.request("PUT", "/v1/kv/big", &large).unwrap();
+    let text = String::from_utf8(response).unwrap();
     assert!(
         status == 413 && text.starts_with("Request body(600000 bytes) too large, max size: 524288 bytes."),
         "{text}"
     );
-    let (status, _, answer) = machine.request("PUT", REGISTER, &vec![b' '; 5_000_000]).unwrap();
-    assert!(status == 413 && answer.starts_with(b"Request body(5000000 bytes) too large"), "{status}");
+    let (status, _, response) = machine.request("PUT", REGISTER, &vec![b' '; 5_000_000]).unwrap();
+    assert!(status == 413 && response.starts_with(b"Request body(5000000 bytes) too large"), "{status}");
     let chunk = [b"20000\r\n", &vec![b'x'; 0x20000][..], b"\r\n"].concat();
     let head =
         b"PUT /v1/kv/big HTTP/1.1\r\nHost: a\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n";
@@ -162,9 +162,9 @@ fn rejects_oversized_bodies_with_and_without_content_length() {
     let mut stream = TcpStream::connect(machine.socket(8500)).unwrap();
     stream.write_all(head).unwrap();
     stream.shutdown(std::net::Shutdown::Write).unwrap();
-    let mut answer = String::new();
-    let _reset = stream.read_to_string(&mut answer).is_err();
-    assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{answer}");
+    let mut response = String::new();
+    let _reset = stream.read_to_string(&mut response).is_err();
+    assert!(response.is_empty() || response.starts_with("HTTP/1.1 4"), "{response}");
     assert_data_intact(&machine);
 }
 
@@ -201,9 +201,9 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
         // HTTP/2 without negotiation: the connection is closed.
         (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", ""),
     ];
-    for (bytes, answer) in bad {
+    for (bytes, response) in bad {
         let text = send(&machine, bytes, TIMEOUT);
-        assert!(text.starts_with(answer), "{}: {text}", bytes.escape_ascii());
+        assert!(text.starts_with(response), "{}: {text}", bytes.escape_ascii());
     }
     let many = (0..1000).map(|number| format!("X-{number}: y\r\n")).collect::<String>();
     let text = send(&machine, format!("GET / HTTP/1.1\r\nHost: a\r\n{many}\r\n").as_bytes(), TIMEOUT);
@@ -226,7 +226,7 @@ fn malformed_slow_and_broken_connections_do_not_affect_the_server() {
           /v1/kv/q HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n",
         TIMEOUT,
     );
-    let statuses: Vec<&str> = text.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
+    let statuses: Vec<&str> = text.split("HTTP/1.1 ").skip(1).map(|response| &response[..3]).collect();
     assert_eq!(statuses, ["200", "200", "404"], "{text}");
     assert!(text.contains("\r\n\r\none"), "{text}");
     // Clients that disconnect during a blocking query.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::acl::ask;
 use crate::support::concurrent::count_accepted;
 use crate::support::machine::{Machine, TIMEOUT, exchange, formed};
-use crate::support::{binary, eventually, loopback, said};
+use crate::support::{binary, decode_output, eventually, loopback};
 
 /// Limits of 300 MiB for heap and stacks and two minutes of CPU time. Copying [`TAGS`] tags for each of
 /// [`CHECKS`] checks would take 1 GiB.
@@ -248,7 +248,7 @@ fn rejects_snapshot_at_its_first_bad_header() {
         std::fs::File::create(&path).unwrap().write_all(&file).unwrap();
         let mut inspect = Command::new(CAPS[0]);
         inspect.args(&CAPS[1..]).arg(binary()).args(["snapshot", "inspect"]).arg(&path);
-        let (code, _, error) = said(&inspect.output().unwrap());
+        let (code, _, error) = decode_output(&inspect.output().unwrap());
         assert!(code == 1 && error.contains(message), "{header:?}: {code} {error}");
     }
 }

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::disk::Disk;
 use super::{assert_data_intact, refused, server};
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{bare_command, binary, eventually, loopback, said};
+use crate::support::{bare_command, binary, decode_output, eventually, loopback};
 
 #[test]
 fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
@@ -40,7 +40,7 @@ fn agent_rejects_bad_flags_and_files_with_reason_and_hint() {
     with(&["-log-level", "loud"], 2, &["Invalid log level: loud"]);
     with(&["-retry-interval", "soon"], 2, &["-retry-interval"]);
     with(&["-config-file", "/no/such/file.json"], 2, &["/no/such/file.json"]);
-    with(&["-config-dir", "/no/such/folder"], 2, &["/no/such/folder"]);
+    with(&["-config-dir", "/no/such/directory"], 2, &["/no/such/directory"]);
     refused(&["agent", "-bind", "nonsense", "-data-dir", &data], 2, &["bind_addr", "nonsense"]);
     refused(&["agent", "-bind", &own], 2, &["data_dir cannot be empty"]);
     // An address that this machine does not have (TEST-NET-1).
@@ -216,7 +216,7 @@ mod system {
             // A new network namespace has no address.
             let output =
                 bare_command("unshare").arg("--net").arg(binary()).arg("validate").arg(&file).output();
-            let (status, _, errors) = said(&output.unwrap());
+            let (status, _, errors) = decode_output(&output.unwrap());
             assert!(
                 status == code && errors.contains(message) && !errors.contains("SECRET"),
                 "{setting}: {errors}"

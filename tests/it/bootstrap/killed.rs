@@ -49,8 +49,8 @@ fn outcome(step: Step, proxy: &Proxy, etcd: &Etcd, space: Space) -> Option<bool>
     if is_done(step, etcd, space) {
         return Some(true);
     }
-    let told = bound_in(proxy.seen().last()?)?;
-    (step == Step::Form && bound(&certificate(etcd, space)?) > told).then_some(false)
+    let announced = bound_in(proxy.seen().last()?)?;
+    (step == Step::Form && bound(&certificate(etcd, space)?) > announced).then_some(false)
 }
 
 fn bound(certificate: &Value) -> usize {
@@ -60,8 +60,8 @@ fn bound(certificate: &Value) -> usize {
 /// Reads the bootstrap record from the machine's disk.
 fn record(machine: &Machine) -> Option<Value> {
     let text = std::fs::read_to_string(machine.data().join("birth.json")).ok()?;
-    let birth: Value = serde_json::from_str(&text).unwrap();
-    birth.get("record").filter(|record| !record.is_null()).cloned()
+    let saved: Value = serde_json::from_str(&text).unwrap();
+    saved.get("record").filter(|record| !record.is_null()).cloned()
 }
 
 /// The clusters from which a machine has seen a committed entry.

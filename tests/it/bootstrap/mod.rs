@@ -370,13 +370,13 @@ fn a_waiting_machine_logs_the_reason_and_can_be_stopped() {
         .stderr(std::process::Stdio::piped());
     let mut child = command.spawn().unwrap();
     let lines = BufReader::new(child.stderr.take().unwrap()).lines();
-    let said = lines.map(Result::unwrap).find(|line| line.contains("have 1 of 2 machines, waiting for 1"));
+    let printed = lines.map(Result::unwrap).find(|line| line.contains("have 1 of 2 machines, waiting for 1"));
     nix::sys::signal::kill(
         nix::unistd::Pid::from_raw(i32::try_from(child.id()).unwrap()),
         nix::sys::signal::Signal::SIGTERM,
     )
     .unwrap();
-    assert!(said.is_some());
+    assert!(printed.is_some());
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert!(!std::fs::read_to_string(&file).unwrap().contains("10.0.0.1"), "the claim was released");
 }

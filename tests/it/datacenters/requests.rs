@@ -173,7 +173,7 @@ fn new_datacenter_or_prepared_query_replaces_cached_negative_answers() {
     let first = server("dc1", &[]);
     register_web(&first, "10.1.0.1");
     let mut resolver = crate::support::resolver::Resolver::new(first.socket(8600), TIMEOUT);
-    // The cache keeps several variants of each answer.
+    // The cache keeps several variants of each response.
     let mut found =
         |name| (0..8).filter(|_| resolver.addresses(name).is_some_and(|all| !all.is_empty())).count();
     assert_eq!(found("web.service.dc2.consul"), 0);

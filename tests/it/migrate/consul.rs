@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{MANAGEMENT, write};
 use crate::support::machine::{TIMEOUT, request};
-use crate::support::{Running, eventually, said, shell};
+use crate::support::{Running, decode_output, eventually, shell};
 
 pub(crate) struct Host {
     pub(super) name: String,
@@ -62,7 +62,7 @@ impl Host {
 
     #[track_caller]
     pub(crate) fn run(&self, line: &str) -> String {
-        let (code, stdout, stderr) = said(&self.command(line).output().unwrap());
+        let (code, stdout, stderr) = decode_output(&self.command(line).output().unwrap());
         assert_eq!(code, 0, "{line}: {stdout}{stderr}");
         stdout
     }
@@ -93,7 +93,11 @@ impl Drop for Host {
     #[allow(clippy::print_stdout, reason = "`cargo test` captures it and shows it on failure")]
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("---- {}:\n{}", self.name, said(&self.command("tail -n 30 log").output().unwrap()).1);
+            println!(
+                "---- {}:\n{}",
+                self.name,
+                decode_output(&self.command("tail -n 30 log").output().unwrap()).1
+            );
         }
     }
 }

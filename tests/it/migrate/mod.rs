@@ -18,7 +18,7 @@ use corediscover::host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::{Value, json};
 
 use crate::support::machine::{Machine, TIMEOUT};
-use crate::support::{Running, eventually, said};
+use crate::support::{Running, decode_output, eventually};
 
 /// The secrets in `tests/fixtures/consul-1.7.3`.
 pub(crate) const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
@@ -57,7 +57,7 @@ fn typed(machine: &Machine, line: &str) -> Command {
 /// Runs a command line, checks its exit status, and returns all its output.
 #[track_caller]
 pub(crate) fn run(machine: &Machine, line: &str, status: i32) -> String {
-    let (code, stdout, stderr) = said(&typed(machine, line).output().unwrap());
+    let (code, stdout, stderr) = decode_output(&typed(machine, line).output().unwrap());
     assert_eq!(code, status, "{line}: {stdout}{stderr}");
     stdout + &stderr
 }

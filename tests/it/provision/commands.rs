@@ -59,7 +59,7 @@ fn committed_files_match_generated_output() {
     }
     for (command, committed) in WRITTEN {
         let dir = tempfile::tempdir().unwrap();
-        let out = dir.path().join("new/folder");
+        let out = dir.path().join("new/directory");
         let printed = succeeded(corediscover().args(command).arg("--out").arg(&out).output().unwrap());
         let mut written = BTreeSet::new();
         for path in printed.lines().map(Path::new) {

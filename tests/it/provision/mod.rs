@@ -289,7 +289,7 @@ fn cmd_run_output_matches_the_scenarios() {
     let scenarios = fs::read_to_string(scenarios().join("cmd_run.txt")).unwrap();
     let mut count = 0;
     for scenario in scenarios.split("\n\n").filter(|block| block.contains("----")) {
-        let (question, answer) = scenario.split_once("\n----\n").unwrap();
+        let (question, response) = scenario.split_once("\n----\n").unwrap();
         let words = question.lines().last().unwrap().strip_prefix("cmd:run ").unwrap();
         let mut command = corediscover();
         command.args(["cmd:run", "--bridge-ip", "172.17.0.1"]);
@@ -300,7 +300,7 @@ fn cmd_run_output_matches_the_scenarios() {
             };
         }
         let printed = succeeded(command.output().unwrap());
-        assert_eq!(printed, format!("{}\n", answer.trim_end().replace('⇥', "\t")), "{question}");
+        assert_eq!(printed, format!("{}\n", response.trim_end().replace('⇥', "\t")), "{question}");
         count += 1;
     }
     assert_eq!(count, 12);

@@ -5,7 +5,7 @@ use std::path::Path;
 use corediscover::model::url::escape;
 
 use super::succeeded;
-use crate::support::{ignition, said, shell};
+use crate::support::{decode_output, ignition, shell};
 
 #[track_caller]
 fn run(dir: &Path, line: &str) -> String {
@@ -80,7 +80,7 @@ fn settings_that_cannot_be_secured_are_rejected_with_the_fix() {
         ("cloud-init --secure", "chmod 600"),
     ] {
         let (code, stdout, errors) =
-            said(&shell(dir.path(), &format!("corediscover {line}")).output().unwrap());
+            decode_output(&shell(dir.path(), &format!("corediscover {line}")).output().unwrap());
         assert!(code != 0 && stdout.is_empty() && errors.contains(fix), "{line}: {errors}");
     }
 }

@@ -6,7 +6,7 @@ use corediscover::model::provision::spec_file::{print, read};
 use corediscover::model::provision::wan::{CLOSED_VARIABLE, WanPeer};
 
 use super::succeeded;
-use crate::support::{said, shell};
+use crate::support::{decode_output, shell};
 
 const SPEC: &str = r#"retry_join_wan: [10.1.0.1, "[fd00::1]:8302"]
 advertise_wan: '{{ GetInterfaceIP "eth1" }}'
@@ -65,13 +65,13 @@ fn federation_needs_an_explicit_key() {
     let run = |line: &str| shell(dir.path(), line).output().unwrap();
     let flags = "--etcd http://127.0.0.1 --retry-join-wan 127.0.2.1,127.0.2.2";
     for command in ["cloud-init", "cloud-init --secure", "serve-provision --listen 127.0.0.1:0"] {
-        let (code, _, errors) = said(&run(&format!("corediscover {command} {flags}")));
+        let (code, _, errors) = decode_output(&run(&format!("corediscover {command} {flags}")));
         assert!(code == 2 && errors.contains("--encrypt-file"), "{command}: {errors}");
     }
     let key = succeeded(run("corediscover keygen | tee key"));
     for command in ["cloud-init", "cloud-config"] {
         let (_, text, notes) =
-            said(&run(&format!("corediscover {command} {flags} --key-file key | tee out")));
+            decode_output(&run(&format!("corediscover {command} {flags} --key-file key | tee out")));
         assert!(text.contains(key.trim()) && notes.contains("8302/tcp"), "{notes}");
         succeeded(run("corediscover lint out"));
     }
@@ -83,6 +83,6 @@ fn joining_from_a_configuration_file_explains_the_closed_port() {
     let line = format!(
         r#"{CLOSED_VARIABLE}=true timeout 60 corediscover agent -dev -hcl 'retry_join_wan = ["127.0.2.1"]'"#
     );
-    let (_, _, errors) = said(&shell(dir.path(), &line).output().unwrap());
+    let (_, _, errors) = decode_output(&shell(dir.path(), &line).output().unwrap());
     assert!(errors.contains("set ports.serf_wan to 8302"), "{errors}");
 }

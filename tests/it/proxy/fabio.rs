@@ -5,7 +5,7 @@ use serde_json::json;
 use super::peers::instance;
 use super::{HTTP, HTTPS, Proxy, curl, write_certificate};
 use crate::support::machine::TIMEOUT;
-use crate::support::{bare_command, eventually, said};
+use crate::support::{bare_command, decode_output, eventually};
 
 /// Registers an instance with a `urlprefix-` tag for each route, and returns its port.
 fn register(proxy: &Proxy, name: &str, routes: &[&str]) -> u16 {
@@ -18,7 +18,7 @@ fn register(proxy: &Proxy, name: &str, routes: &[&str]) -> u16 {
 /// Returns the head and body of the response, or nothing if the connection is closed.
 fn response(proxy: &Proxy, port: u16, host: &str, path: &str, more: &[&str]) -> String {
     let (header, url) = (format!("Host: {host}"), format!("http://{}{path}", proxy.machine.socket(port)));
-    said(
+    decode_output(
         &bare_command("curl").args(["-si", "--path-as-is", "-H", &header, &url]).args(more).output().unwrap(),
     )
     .1

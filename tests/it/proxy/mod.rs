@@ -29,7 +29,7 @@ use crate::support::docker::{docker, unique_name};
 use crate::support::etcd::tls_file;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::Network;
-use crate::support::{Running, bare_command, binary, corediscover, eventually, said, shell};
+use crate::support::{Running, bare_command, binary, corediscover, decode_output, eventually, shell};
 
 /// Ports of the proxy on its machine's address.
 const HTTP: u16 = 8080;
@@ -153,7 +153,8 @@ fn write_certificate(path: &Path) {
 /// Runs `curl` and returns the response body.
 #[track_caller]
 fn curl(arguments: &[&str]) -> String {
-    let (code, text, errors) = said(&bare_command("curl").args(["-sSk"]).args(arguments).output().unwrap());
+    let (code, text, errors) =
+        decode_output(&bare_command("curl").args(["-sSk"]).args(arguments).output().unwrap());
     assert_eq!(code, 0, "{arguments:?}: {errors}");
     text
 }
@@ -400,7 +401,7 @@ fn haproxy_is_restarted_after_a_crash_and_exits_with_the_proxy() {
 /// Runs a command that must exit with status 1, and returns its stderr.
 #[track_caller]
 fn refused(command: &mut Command) -> String {
-    let (code, _, errors) = said(&command.output().unwrap());
+    let (code, _, errors) = decode_output(&command.output().unwrap());
     assert_eq!(code, 1, "{errors}");
     errors
 }
@@ -416,7 +417,8 @@ impl Image {
             else tar -ch "$haproxy" $(ldd "$haproxy" | grep -o '/[^ ]*')
             fi | docker import - "$0""#;
         let name = unique_name("haproxy");
-        let (code, _, errors) = said(&bare_command("sh").args(["-c", script, &name]).output().unwrap());
+        let (code, _, errors) =
+            decode_output(&bare_command("sh").args(["-c", script, &name]).output().unwrap());
         assert_eq!(code, 0, "{errors}");
         Self(name)
     }
@@ -463,7 +465,7 @@ mod system {
         // The manual's nine retries are too few for a busy machine.
         let ask = ask.replace("--retry 9 ", &format!("--retry {} ", TIMEOUT.as_secs()));
         let script = format!("{run}\n{register}\n{ask}\nkill $!; wait $!");
-        let (code, text, errors) = said(&shell(machine.home(), &script).output().unwrap());
+        let (code, text, errors) = decode_output(&shell(machine.home(), &script).output().unwrap());
         assert!(code == 0 && text.contains("a first service\nGET / HTTP/1.1"), "{text}{errors}");
     }
 

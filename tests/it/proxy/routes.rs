@@ -9,7 +9,7 @@ use super::peers::instance;
 use super::{HTTP, Proxy, curl, write_certificate};
 use crate::support::machine::TIMEOUT;
 use crate::support::netns::Network;
-use crate::support::{Running, bare_command, corediscover, eventually, loopback, said};
+use crate::support::{Running, bare_command, corediscover, decode_output, eventually, loopback};
 
 const NO_SERVICE: &str = "No service has this name";
 
@@ -83,7 +83,7 @@ fn runtime_commands_add_and_remove_instances_of_every_protocol() {
         let address = loopback();
         let _instances = instances(&proxy, address, options);
         let url = format!("http://{}/{name}", proxy.machine.socket(port));
-        let get = || said(&bare_command("curl").args(["-s", &url]).output().unwrap()).1;
+        let get = || decode_output(&bare_command("curl").args(["-s", &url]).output().unwrap()).1;
         let add = |port: u16| {
             proxy.register(
                 &format!("{name}-{port}"),
@@ -131,7 +131,7 @@ mod system {
             let url = format!("http://web:{http}/a?b=c");
             let follow = ["-skL", "--resolve", &resolve[0], "--resolve", &resolve[1], &url];
             let body = eventually(TIMEOUT, &format!("{url} leads to the instance"), || {
-                let (_, body, _) = said(&bare_command("curl").args(follow).output().unwrap());
+                let (_, body, _) = decode_output(&bare_command("curl").args(follow).output().unwrap());
                 body.starts_with("web\nGET /a?b=c ").then_some(body)
             });
             assert!(body.contains(&format!("x-forwarded-port: {https}\r\n")), "{body}");

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::process::Stdio;
 
 use super::engine::{Engine, HOSTNAME};
-use crate::support::chance::{Chance, fresh_seed};
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::beside;
+use crate::support::random::{Rng, fresh_seed};
 use crate::support::{Running, corediscover, eventually};
 
 const CONTAINERS: usize = 500;
@@ -22,11 +22,11 @@ fn registrator(engine: &Engine, machine: &Machine) -> Running {
 }
 
 /// Starts, kills and restarts containers at random. Returns the ID of a running container.
-fn change(engine: &Engine, chance: &mut Chance) -> String {
+fn change(engine: &Engine, rng: &mut Rng) -> String {
     for _ in 0..CHANGES {
         let running = engine.running();
-        let any = &running[chance.below(running.len())];
-        match chance.below(4) {
+        let any = &running[rng.below(running.len())];
+        match rng.below(4) {
             0 => engine.restart(any),
             1 if running.len() > CONTAINERS / 2 => engine.kill(any),
             _ if running.len() > CONTAINERS => engine.kill(any),
@@ -49,7 +49,7 @@ fn registered(machine: &Machine) -> Option<BTreeMap<String, u16>> {
 #[test]
 fn registrations_match_running_containers_after_random_crashes() {
     let _turn = beside();
-    let mut chance = Chance::new(fresh_seed());
+    let mut rng = Rng::new(fresh_seed());
     let engine = Engine::start();
     let mut machine = Machine::agent("m0", &["-server", "-bootstrap"]).started();
     formed(&[&machine], 1);
@@ -58,7 +58,7 @@ fn registrations_match_running_containers_after_random_crashes() {
         engine.run();
     }
     for victim in ["registrator", "engine", "agent", "all"] {
-        change(&engine, &mut chance);
+        change(&engine, &mut rng);
         if matches!(victim, "registrator" | "all") {
             registrator_process.kill();
         }
@@ -68,7 +68,7 @@ fn registrations_match_running_containers_after_random_crashes() {
         if matches!(victim, "agent" | "all") {
             machine.kill();
         }
-        let newest = change(&engine, &mut chance);
+        let newest = change(&engine, &mut rng);
         if matches!(victim, "agent" | "all") {
             machine.start();
         }

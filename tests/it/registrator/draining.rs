@@ -39,7 +39,7 @@ mod system {
         let mut stop = Command::new("docker");
         let _stop = Running::start("docker stop", stop.args(["stop", "--time", "600", &web.name]));
         agent.wait_for_removal(&id);
-        assert_eq!(web.tell(&["inspect", "-f", "{{.State.Running}}"]), "true");
-        web.tell(&["kill"]);
+        assert_eq!(web.command(&["inspect", "-f", "{{.State.Running}}"]), "true");
+        web.command(&["kill"]);
     }
 }

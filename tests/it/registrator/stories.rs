@@ -48,19 +48,19 @@ impl Machine for RealMachine {
     }
 
     fn pause(&self) {
-        self.container().tell(&["pause"]);
+        self.container().command(&["pause"]);
     }
 
     fn unpause(&self) {
-        self.container().tell(&["unpause"]);
+        self.container().command(&["unpause"]);
     }
 
     fn restart(&self) {
-        self.container().tell(&["restart", "-t", "0"]);
+        self.container().command(&["restart", "-t", "0"]);
     }
 
     fn remove(&self) {
-        self.container().tell(&["rm", "-f"]);
+        self.container().command(&["rm", "-f"]);
     }
 }
 

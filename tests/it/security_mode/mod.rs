@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::acl::ask;
 use crate::support::machine::{Machine, TIMEOUT, exchange};
-use crate::support::{corediscover, eventually, said};
+use crate::support::{corediscover, decode_output, eventually};
 
 const ENCRYPT: [&str; 2] = ["-hcl", r#"encrypt = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=""#];
 const SECURITY: &str = "/v1/operator/security";
@@ -71,7 +71,7 @@ fn call(machine: &Machine, token: &str, method: &str, path: &str, body: &Value) 
 fn run(machine: &Machine, token: &str, arguments: &[&str]) -> (i32, String, String) {
     let mut command = corediscover();
     command.args(arguments).env("CONSUL_HTTP_ADDR", machine.socket(8500).to_string());
-    said(&command.env("CONSUL_HTTP_TOKEN", token).output().unwrap())
+    decode_output(&command.env("CONSUL_HTTP_TOKEN", token).output().unwrap())
 }
 
 #[track_caller]

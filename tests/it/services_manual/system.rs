@@ -35,7 +35,7 @@ fn docker_checks_from_a_file_and_the_api_pass_and_fail() {
 fn checks_from_labels_pass_and_fail() {
     let machine = agent_for(Source::Labels);
     // At the agent's loopback address, Docker's proxy would accept the TCP check's connections itself.
-    let bridge = Container::run("bridge", &[]).tell(&[
+    let bridge = Container::run("bridge", &[]).command(&[
         "inspect",
         "-f",
         "{{.NetworkSettings.Networks.bridge.Gateway}}",

@@ -55,9 +55,9 @@ impl Client {
             Some(connection) => connection,
             None => self.connect().ok_or(Lost::NotSent)?,
         };
-        let answer = exchange(&mut connection, method, path, body).map_err(|_| Lost::Unknown)?;
+        let response = exchange(&mut connection, method, path, body).map_err(|_| Lost::Unknown)?;
         self.connection = Some(connection);
-        Ok(answer)
+        Ok(response)
     }
 
     fn connect(&self) -> Option<BufReader<TcpStream>> {

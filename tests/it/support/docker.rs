@@ -87,7 +87,7 @@ impl Container {
 
     /// Runs `docker VERB … NAME`.
     #[track_caller]
-    pub(crate) fn tell(&self, verb: &[&str]) -> String {
+    pub(crate) fn command(&self, verb: &[&str]) -> String {
         let mut args = verb.to_vec();
         args.push(&self.name);
         docker(&args)

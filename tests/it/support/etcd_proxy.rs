@@ -207,8 +207,8 @@ impl Shared {
             match &self.version {
                 Some(version) if head.starts_with("get /version ") => {
                     let length = version.len();
-                    let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{version}");
-                    client.write_all(answer.as_bytes()).ok()?;
+                    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{version}");
+                    client.write_all(response.as_bytes()).ok()?;
                 }
                 _ => {
                     self.pass(&request, upstream)?;

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 pub(crate) use super::TIMEOUT;
-use super::{Running, bare_command, binary, built, corediscover, eventually, loopback, said, shell};
+use super::{Running, bare_command, binary, built, corediscover, decode_output, eventually, loopback, shell};
 
 /// Timeout of an HTTP request. It is shorter than [`TIMEOUT`], so that a hung request can be retried.
 const REQUEST_WAIT: Duration = Duration::from_mins(1);
@@ -234,7 +234,7 @@ impl Machine {
     pub(crate) fn command(&self, arguments: &[&str]) -> (i32, String, String) {
         let mut command = corediscover();
         command.args(arguments).env("CONSUL_HTTP_ADDR", self.socket(8500).to_string());
-        said(&command.output().unwrap())
+        decode_output(&command.output().unwrap())
     }
 
     /// The working directory of shell commands on this machine.
@@ -251,7 +251,7 @@ impl Machine {
 
     /// Runs a command line from the documentation on this machine. Returns the exit code, stdout and stderr.
     pub(crate) fn types(&self, line: &str) -> (i32, String, String) {
-        said(&self.shell(line).output().unwrap())
+        decode_output(&self.shell(line).output().unwrap())
     }
 }
 
@@ -287,12 +287,12 @@ pub(crate) fn formed(machines: &[&Machine], nodes: usize) -> String {
 /// All log lines that report a failed member. `under_stress::starvation` checks that real failures produce such
 /// lines.
 pub(crate) fn deaths(machines: &[Machine]) -> Vec<String> {
-    let told = machines.iter().flat_map(|machine| {
+    let reported = machines.iter().flat_map(|machine| {
         let log = machine.log();
         let lines = log.lines().filter(|line| line.contains("member failed"));
         lines.map(|line| format!("{}: {line}", machine.name)).collect::<Vec<_>>()
     });
-    told.collect()
+    reported.collect()
 }
 
 fn passing_nodes(machine: &Machine) -> Option<usize> {

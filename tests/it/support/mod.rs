@@ -1,7 +1,6 @@
 //! Helpers shared by all tests: child processes that are killed when the test ends, unique addresses, and
 //! polling with a timeout.
 
-pub(crate) mod chance;
 pub(crate) mod client;
 pub(crate) mod concurrent;
 pub(crate) mod docker;
@@ -11,6 +10,7 @@ pub(crate) mod etcd_proxy;
 pub(crate) mod ignition;
 pub(crate) mod machine;
 pub(crate) mod netns;
+pub(crate) mod random;
 pub(crate) mod replay;
 pub(crate) mod resolver;
 pub(crate) mod soak;
@@ -18,7 +18,7 @@ pub(crate) mod target;
 mod wait;
 mod wire;
 
-pub(crate) use wait::{TIMEOUT, eventually, tell_failures_at_once};
+pub(crate) use wait::{TIMEOUT, eventually, print_panics_at_once};
 pub(crate) use wire::Link;
 
 use std::net::Ipv4Addr;
@@ -34,7 +34,7 @@ pub(crate) fn built() -> PathBuf {
 
 /// The binary under test. Under `make test-it` and `make test-system` this is the release binary.
 pub(crate) fn binary() -> PathBuf {
-    tell_failures_at_once();
+    print_panics_at_once();
     let given = std::env::var_os("COREDISCOVER_PROGRAM");
     given.map_or_else(built, PathBuf::from)
 }
@@ -71,7 +71,7 @@ pub(crate) fn shell(dir: &Path, line: &str) -> Command {
 }
 
 /// Exit code, stdout and stderr.
-pub(crate) fn said(output: &Output) -> (i32, String, String) {
+pub(crate) fn decode_output(output: &Output) -> (i32, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }

@@ -15,13 +15,13 @@ pub(crate) fn fresh_seed() -> u64 {
         // Microseconds are precise enough to differ, and short enough to type.
         Err(_) => u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros()).unwrap(),
     };
-    tell_seed(seed);
+    print_seed(seed);
     seed
 }
 
 /// Prints the seed, bypassing the output capture of `cargo test`, so that it is visible even for interrupted
 /// runs.
-pub(crate) fn tell_seed(seed: u64) {
+pub(crate) fn print_seed(seed: u64) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a thread");
     writeln!(std::io::stderr().lock(), "{test}: COREDISCOVER_SEED={seed}").expect("stderr is writable");
@@ -36,9 +36,9 @@ pub(crate) fn soak() -> Option<Duration> {
 
 /// A `SplitMix64` random number generator (Steele, Lea, Flood 2014).
 #[derive(Debug, Clone)]
-pub(crate) struct Chance(u64);
+pub(crate) struct Rng(u64);
 
-impl Chance {
+impl Rng {
     /// Creates a generator; the same seed gives the same sequence.
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)

@@ -25,7 +25,7 @@ pub(crate) fn eventually<T>(deadline: Duration, what: &str, mut probe: impl FnMu
 }
 
 /// Prints panics even if `cargo test` captures output, so that they are visible if the run is interrupted.
-pub(crate) fn tell_failures_at_once() {
+pub(crate) fn print_panics_at_once() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let usual = std::panic::take_hook();

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use nix::libc;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::chance::Chance;
+use super::random::Rng;
 
 /// The name of a machine's interface.
 pub(crate) const INTERFACE: &str = "eth0";
@@ -88,7 +88,7 @@ impl Wire {
         let carrier = Carrier {
             ports,
             links: links.clone(),
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
             order: 0,
             waiting: BinaryHeap::new(),
         };
@@ -148,7 +148,7 @@ type Waiting = Reverse<(Instant, u64, usize, Vec<u8>)>;
 struct Carrier {
     ports: Vec<(IpAddr, File)>,
     links: Links,
-    chance: Chance,
+    rng: Rng,
     order: u64,
     waiting: BinaryHeap<Waiting>,
 }
@@ -193,12 +193,12 @@ impl Carrier {
         let Some(to) = destination(packet) else { return };
         let Some(to) = self.ports.iter().position(|(address, _)| *address == to) else { return };
         let link = self.links.rules.lock().unwrap()[from][to];
-        if link.cut || (link.loss > 0.0 && self.chance.fraction() < link.loss) {
+        if link.cut || (link.loss > 0.0 && self.rng.fraction() < link.loss) {
             return;
         }
-        let copies = if link.double > 0.0 && self.chance.fraction() < link.double { 2 } else { 1 };
+        let copies = if link.double > 0.0 && self.rng.fraction() < link.double { 2 } else { 1 };
         for _ in 0..copies {
-            let time = link.delay + link.jitter.mul_f64(self.chance.fraction());
+            let time = link.delay + link.jitter.mul_f64(self.rng.fraction());
             if time.is_zero() {
                 self.deliver(to, packet);
             } else {

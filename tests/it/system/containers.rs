@@ -127,25 +127,25 @@ fn plain_container_is_discoverable_on_every_machine_until_removed() {
     let answer = eventually(TIMEOUT, "the address from DNS is reachable", || request(place, "GET", "/", b""));
     assert_eq!(answer.0, 404, "the httpd has no files to serve");
 
-    web.tell(&["stop", "-t", "0"]);
+    web.command(&["stop", "-t", "0"]);
     cluster.wait_for(&image, &[]);
-    web.tell(&["start"]);
+    web.command(&["start"]);
     cluster.wait_for(&image, &[&web]);
-    web.tell(&["kill"]);
+    web.command(&["kill"]);
     cluster.wait_for(&image, &[]);
-    web.tell(&["start"]);
+    web.command(&["start"]);
     cluster.wait_for(&image, &[&web]);
-    web.tell(&["restart", "-t", "0"]);
+    web.command(&["restart", "-t", "0"]);
     cluster.wait_for(&image, &[&web]);
-    web.tell(&["pause"]);
+    web.command(&["pause"]);
     cluster.wait_for(&image, &[]);
     assert_eq!(cluster.ids(&image).len(), 1, "the paused container stays in the catalog");
-    web.tell(&["unpause"]);
+    web.command(&["unpause"]);
     cluster.wait_for(&image, &[&web]);
 
     let second = image.run(&[]);
     cluster.wait_for(&image, &[&web, &second]);
-    web.tell(&["rm", "-f"]);
+    web.command(&["rm", "-f"]);
     cluster.wait_for(&image, &[&second]);
     assert_eq!(cluster.ids(&image).len(), 1);
 }
@@ -171,23 +171,23 @@ fn restarted_registrator_reconciles_the_changes_it_missed() {
     let [removed, stopped, restarted, paused] = [(); 4].map(|()| image.run(&[]));
     cluster.wait_for(&image, &[&removed, &stopped, &restarted, &paused]);
     cluster.kill_registrator();
-    removed.tell(&["rm", "-f"]);
-    stopped.tell(&["stop", "-t", "0"]);
-    restarted.tell(&["restart", "-t", "0"]);
-    paused.tell(&["pause"]);
+    removed.command(&["rm", "-f"]);
+    stopped.command(&["stop", "-t", "0"]);
+    restarted.command(&["restart", "-t", "0"]);
+    paused.command(&["pause"]);
     let new = image.run(&[]);
     cluster.start_registrator();
     cluster.wait_for(&image, &[&restarted, &new]);
     let ids = cluster.ids(&image);
     assert_eq!(ids.len(), 3, "expected no stale or duplicate instances: {ids:?}");
-    paused.tell(&["unpause"]);
+    paused.command(&["unpause"]);
     cluster.wait_for(&image, &[&restarted, &new, &paused]);
 
     // Kill the registrator immediately after a change, twice.
     let last = image.run(&[]);
     cluster.kill_registrator();
     cluster.start_registrator();
-    new.tell(&["kill"]);
+    new.command(&["kill"]);
     cluster.kill_registrator();
     cluster.start_registrator();
     cluster.wait_for(&image, &[&restarted, &paused, &last]);
@@ -353,14 +353,14 @@ fn commands_printed_by_cmd_run_form_a_cluster_of_three_containers() {
     // Whether or not this server is the leader, the others continue without it, and it rejoins with the same
     // name and addresses.
     let lost = &machines[0];
-    lost.container.tell(&["kill"]);
+    lost.container.command(&["kill"]);
     eventually(TIMEOUT, "the lost machine leaves DNS", || {
         let answers: Vec<Vec<String>> =
             machines[1..].iter().map(|machine| dig(&machine.bridge, &["consul.service.consul"])).collect();
         answers.iter().all(|answer| answer.len() == 2 && !answer.contains(&lost.address)).then_some(())
     });
     eventually(TIMEOUT, "writes succeed again", || machines[2].request("PUT", "/v1/kv/key", "value"));
-    lost.container.tell(&["start"]);
+    lost.container.command(&["start"]);
     wait_for_one_cluster(&machines);
     eventually(TIMEOUT, "the restarted server has caught up", || {
         let pairs = lost.request("GET", "/v1/kv/key?stale", "")?;
@@ -429,7 +429,7 @@ fn container_resolves_another_container_by_service_name() {
     let text = inside(&["/bin/wget", "-O-", &uri]);
     assert!(text.contains(&format!("({}:{port})", machines[0].address)), "the search domain is used: {text}");
     assert!(text.contains("404"), "the other container responds: {text}");
-    web.tell(&["stop", "-t", "0"]);
+    web.command(&["stop", "-t", "0"]);
     eventually(TIMEOUT, "the service disappears from DNS", || {
         inside(&["/bin/nslookup", &name.question()]).contains("NXDOMAIN").then_some(())
     });

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::support::etc::{Etc, HOST_NAME, assert_no_nss_module};
 use crate::support::etcd::{Etcd, tls_file};
 use crate::support::machine::Machine;
-use crate::support::{Running, TIMEOUT, eventually, loopback, said, target};
+use crate::support::{Running, TIMEOUT, decode_output, eventually, loopback, target};
 
 /// Starts the agent that acts as the DNS server. Its own name is `dns.node.consul`.
 fn dns_server() -> Machine {
@@ -100,7 +100,7 @@ fn commands_use_the_configured_dns_servers_and_explain_lookup_failures() {
     let etc = Etc::new();
     let members = |host: &str| {
         let address = format!("{host}:8500");
-        said(&etc.command().args(["members", "-http-addr", &address]).output().unwrap())
+        decode_output(&etc.command().args(["members", "-http-addr", &address]).output().unwrap())
     };
     let succeeds = |host: &str| {
         eventually(TIMEOUT, host, || members(host).1.contains("alive").then_some(()));

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::support::docker::{Container, docker, unique_name};
 use crate::support::machine::{TIMEOUT, request};
-use crate::support::{eventually, said};
+use crate::support::{decode_output, eventually};
 
 /// The image under test.
 const IMAGE: &str = "corediscover:latest";
@@ -119,7 +119,7 @@ fn doctor_in_a_container_skips_what_only_the_host_can_show() {
     let agent = start("doctor", &["--network", "none"], &arguments);
     eventually(TIMEOUT, "the agent responds", || members(&agent.name).pop());
     let output = Command::new("docker").args(["exec", &agent.name, "corediscover", "doctor"]).output();
-    let (_, report, _) = said(&output.unwrap());
+    let (_, report, _) = decode_output(&output.unwrap());
     assert!(report.contains("whether 10.9.8.7 is an address of the host"), "{report}");
     assert!(report.contains("machine-id is not mounted") && !report.contains("rm -f"), "{report}");
 }
@@ -291,7 +291,8 @@ fn mount(directory: &Path, at: &str) -> String {
 
 /// Stdout and stderr of a container.
 fn logs(container: &Container) -> String {
-    let (_, stdout, stderr) = said(&Command::new("docker").args(["logs", &container.name]).output().unwrap());
+    let (_, stdout, stderr) =
+        decode_output(&Command::new("docker").args(["logs", &container.name]).output().unwrap());
     stdout + &stderr
 }
 
@@ -338,7 +339,7 @@ fn directories_and_variables_of_the_consul_image_are_supported() {
     assert!(data.path().join("raft").exists());
     let on_loopback =
         Command::new("docker").args(["exec", &agent.name, "consul", "members"]).output().unwrap();
-    assert!(said(&on_loopback).2.contains("127.0.0.1:8500"), "{on_loopback:?}");
+    assert!(decode_output(&on_loopback).2.contains("127.0.0.1:8500"), "{on_loopback:?}");
 }
 
 #[test]

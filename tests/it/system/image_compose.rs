@@ -5,14 +5,16 @@ use crate::migrate::write;
 use crate::support::docker::{docker, unique_name};
 use crate::support::machine::request;
 use crate::support::replay::recorded;
-use crate::support::{TIMEOUT, eventually, said, shell};
+use crate::support::{TIMEOUT, decode_output, eventually, shell};
 
 /// A Compose project that is removed when the test ends.
 struct Project(String, tempfile::TempDir);
 
 impl Project {
     fn compose(&self, arguments: &str) -> (i32, String, String) {
-        said(&shell(self.1.path(), &format!("docker-compose -p {} {arguments}", self.0)).output().unwrap())
+        decode_output(
+            &shell(self.1.path(), &format!("docker-compose -p {} {arguments}", self.0)).output().unwrap(),
+        )
     }
 }
 

@@ -7,7 +7,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use crate::support::etc::Etc;
 use crate::support::machine::Machine;
-use crate::support::{TIMEOUT, eventually, loopback, said};
+use crate::support::{TIMEOUT, decode_output, eventually, loopback};
 
 /// Starts a DNS server that runs until the tests exit. The correct address for every name is `agent`. A lame
 /// server returns no addresses.
@@ -55,7 +55,7 @@ fn names_resolve_despite_timeouts_lame_servers_and_irregular_answers() {
         eventually(TIMEOUT, host, || {
             let output =
                 etc.command().args(["members", "-http-addr", &format!("{host}:8500")]).output().unwrap();
-            said(&output).1.contains("alive").then_some(())
+            decode_output(&output).1.contains("alive").then_some(())
         });
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use super::Fixture;
 use crate::support::machine::{Machine, formed};
-use crate::support::{Running, bare_command, said};
+use crate::support::{Running, bare_command, decode_output};
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/templates");
 /// Address of the agent when the outputs were recorded.
@@ -54,7 +54,7 @@ fn output_matches_consul_template() {
     let address = fixture.machine.address.to_string();
     let mut seed = bare_command("sh");
     seed.arg(format!("{CASES}/seed.sh")).arg(format!("http://{}", fixture.machine.socket(8500)));
-    let (code, _, errors) = said(&seed.output().unwrap());
+    let (code, _, errors) = decode_output(&seed.output().unwrap());
     assert_eq!(code, 0, "{errors}");
 
     let entries = fs::read_dir(CASES).unwrap().map(|entry| entry.unwrap().path());
@@ -71,7 +71,7 @@ fn output_matches_consul_template() {
             waiting.push((name, out, Running::start(name, command.stderr(log))));
             continue;
         }
-        let (code, _, errors) = said(&command.output().unwrap());
+        let (code, _, errors) = decode_output(&command.output().unwrap());
         let written = fs::read(&out).ok();
         if let Ok(wanted) = fs::read(case.with_extension("out")) {
             let written = written.map(|text| replaced(&text, &address, RECORDED_AT));

@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
 use super::Fixture;
-use crate::support::{binary, loopback, said};
+use crate::support::{binary, decode_output, loopback};
 
 /// Test cases: arguments, expected exit code, and an expected substring of stderr.
 type Cases = &'static [(&'static [&'static str], i32, &'static str)];
@@ -79,7 +79,7 @@ fn write_test_files(fixture: &Fixture) {
 fn check(fixture: &Fixture, address: &str, cases: Cases) {
     for (arguments, code, expected) in cases {
         let output = fixture.command(arguments).env("CONSUL_HTTP_ADDR", address).output().unwrap();
-        let (found, printed, errors) = said(&output);
+        let (found, printed, errors) = decode_output(&output);
         assert_eq!((found, printed.as_str()), (*code, ""), "{arguments:?}: {errors}");
         assert!(
             errors.contains(expected) && errors.is_empty() == expected.is_empty(),
@@ -107,7 +107,9 @@ fn acts_as_consul_template_when_invoked_by_that_name() {
     let program = dir.path().join("consul-template");
     symlink(binary(), &program).unwrap();
     let called = |arguments: &[&str]| {
-        said(&Command::new(&program).args(arguments).env_clear().stdin(Stdio::null()).output().unwrap())
+        decode_output(
+            &Command::new(&program).args(arguments).env_clear().stdin(Stdio::null()).output().unwrap(),
+        )
     };
     for flag in ["-v", "-version", "--version"] {
         let (code, text, errors) = called(&[flag]);

@@ -18,7 +18,7 @@ fn writes_files_as_configured_and_only_on_change() {
         default_delimiters { left = "<<" right = ">>" }
         template {
           contents = "max << key \"limit\" >>\n"
-          destination = "new/folder/a.conf"
+          destination = "new/directory/a.conf"
           perms = 0600
           backup = true
           command = "echo one >> commands"
@@ -41,8 +41,8 @@ fn writes_files_as_configured_and_only_on_change() {
         assert_eq!(code, 0, "{errors}");
     };
     run();
-    assert_eq!(fixture.read("new/folder/a.conf").as_deref(), Some("max 10\n"));
-    assert_eq!((mode(&fixture, "new/folder/a.conf"), mode(&fixture, "b.conf")), (0o600, 0o644));
+    assert_eq!(fixture.read("new/directory/a.conf").as_deref(), Some("max 10\n"));
+    assert_eq!((mode(&fixture, "new/directory/a.conf"), mode(&fixture, "b.conf")), (0o600, 0o644));
     assert_eq!(fixture.read("b.conf").as_deref(), Some("10"));
     let mut commands: Vec<String> = fixture.read("commands").unwrap().lines().map(str::to_owned).collect();
     commands.sort();
@@ -51,14 +51,14 @@ fn writes_files_as_configured_and_only_on_change() {
     assert_eq!(fixture.read("commands").unwrap().lines().count(), 2, "nothing has changed");
     fixture.put("limit", "20");
     run();
-    assert_eq!(fixture.read("new/folder/a.conf.bak").as_deref(), Some("max 10\n"));
+    assert_eq!(fixture.read("new/directory/a.conf.bak").as_deref(), Some("max 10\n"));
     assert_eq!(fixture.read("commands").unwrap().lines().count(), 4);
 
     // Permissions are updated even if the content is unchanged.
     let config = fixture.read("config.hcl").unwrap().replace("perms = 0600", "perms = 0640");
     fixture.write("config.hcl", &config);
     run();
-    assert_eq!(mode(&fixture, "new/folder/a.conf"), 0o640);
+    assert_eq!(mode(&fixture, "new/directory/a.conf"), 0o640);
     assert_eq!(
         fixture.read("commands").unwrap().lines().count(),
         4,

@@ -12,9 +12,9 @@ use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, eventually};
 
 const INSTANCES: &str = "{{ range service \"web\" }}{{ .Port }}\n{{ end }}";
-/// A child process that logs its start and each signal to the file `told`. It exits with status 7 on SIGTERM.
-const PROGRAM: &str = "trap 'echo hup >> told' HUP; trap 'echo term >> told; exit 7' TERM; \
-                       trap 'echo int >> told; exit 0' INT; echo begin $(cat out) >> told; \
+/// A child process that logs its start and each signal to the file `events`. It exits with status 7 on SIGTERM.
+const PROGRAM: &str = "trap 'echo hup >> events' HUP; trap 'echo term >> events; exit 7' TERM; \
+                       trap 'echo int >> events; exit 0' INT; echo begin $(cat out) >> events; \
                        while true; do sleep 0.05; done";
 
 fn register(machine: &Machine, port: u16) {
@@ -191,7 +191,7 @@ fn supervised(fixture: &Fixture, more: &[&str]) -> Running {
     fixture.put("mode", "one");
     let arguments = [&["-template", "in.ctmpl:out", "-exec", PROGRAM][..], more].concat();
     let running = fixture.start(&arguments);
-    fixture.wait_for_content("told", "begin one\n");
+    fixture.wait_for_content("events", "begin one\n");
     running
 }
 
@@ -200,19 +200,19 @@ fn child_is_restarted_or_signalled_on_change() {
     let fixture = Fixture::new();
     let mut running = supervised(&fixture, &[]);
     fixture.put("mode", "two");
-    fixture.wait_for_content("told", "begin one\nint\nbegin two\n");
+    fixture.wait_for_content("events", "begin one\nint\nbegin two\n");
     running.signal(Signal::SIGTERM);
     assert_eq!(running.exit_code(TIMEOUT), Some(7), "the child's exit code is propagated");
     fixture.wait_for_substring("log", "child process exited with code 7");
 
-    fs::remove_file(fixture.path("told")).unwrap();
+    fs::remove_file(fixture.path("events")).unwrap();
     let mut running =
         supervised(&fixture, &["-exec-reload-signal", "SIGHUP", "-exec-kill-signal", "SIGTERM"]);
     fixture.put("mode", "three");
-    fixture.wait_for_content("told", "begin one\nhup\n");
+    fixture.wait_for_content("events", "begin one\nhup\n");
     running.signal(Signal::SIGINT);
     assert_eq!(running.exit_code(TIMEOUT), Some(12));
-    assert_eq!(fixture.read("told").as_deref(), Some("begin one\nhup\nterm\n"));
+    assert_eq!(fixture.read("events").as_deref(), Some("begin one\nhup\nterm\n"));
 }
 
 /// Waits until the process has handled all signals sent so far: none is pending, and all of its threads are
@@ -233,21 +233,21 @@ fn stop_signal_is_honoured_during_child_restart() {
     let fixture = Fixture::new();
     fixture.write("in.ctmpl", "{{ key \"mode\" }}");
     // After SIGINT, the child does not exit until the file `go` exists.
-    let program = "trap 'echo asked >> told; until test -e go; do sleep 0.05; done; exit 0' INT; \
-                   echo begin >> told; while true; do sleep 0.05; done";
+    let program = "trap 'echo asked >> events; until test -e go; do sleep 0.05; done; exit 0' INT; \
+                   echo begin >> events; while true; do sleep 0.05; done";
     for (signal, code) in [(Signal::SIGINT, 12), (Signal::SIGTERM, 0)] {
-        fixture.write("told", "");
+        fixture.write("events", "");
         fixture.put("mode", "one");
         let mut running = fixture.start(&["-template", "in.ctmpl:out", "-exec", program]);
-        fixture.wait_for_content("told", "begin\n");
+        fixture.wait_for_content("events", "begin\n");
         fixture.put("mode", "two");
-        fixture.wait_for_content("told", "begin\nasked\n");
+        fixture.wait_for_content("events", "begin\nasked\n");
         running.signal(signal);
         until_signals_are_handled(&running);
         fixture.write("go", "");
         assert_eq!(running.exit_code(TIMEOUT), Some(code), "{signal}");
         assert_eq!(
-            fixture.read("told").as_deref(),
+            fixture.read("events").as_deref(),
             Some("begin\nasked\n"),
             "{signal}: the child is not restarted"
         );
@@ -258,7 +258,7 @@ fn stop_signal_is_honoured_during_child_restart() {
 #[test]
 fn after_reload_child_restarts_only_once_all_files_are_rendered() {
     let fixture = Fixture::new();
-    let program = "trap 'echo int >> told; exit 0' INT; echo begin $(cat late) >> told; while true; do sleep 0.05; done";
+    let program = "trap 'echo int >> events; exit 0' INT; echo begin $(cat late) >> events; while true; do sleep 0.05; done";
     let template = |contents: &str, destination: &str| {
         format!("template {{\n contents = \"{contents}\"\n destination = \"{destination}\"\n}}\n")
     };
@@ -267,12 +267,12 @@ fn after_reload_child_restarts_only_once_all_files_are_rendered() {
     };
     configure(&template("one", "out"));
     let mut running = fixture.start(&["-config", "config.hcl"]);
-    fixture.wait_for_content("told", "begin\n");
+    fixture.wait_for_content("events", "begin\n");
     configure(&(template("two", "out") + &template("{{ key \\\"late\\\" }}", "late")));
     running.signal(Signal::SIGHUP);
     fixture.wait_for_content("out", "two");
     fixture.put("late", "there");
-    fixture.wait_for_content("told", "begin\nint\nbegin there\n");
+    fixture.wait_for_content("events", "begin\nint\nbegin there\n");
     // Stop gracefully, because killing `template` would leave the child running.
     running.signal(Signal::SIGINT);
     assert_eq!(running.exit_code(TIMEOUT), Some(12));

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::support::machine::{Machine, TIMEOUT, formed};
-use crate::support::{Running, corediscover, eventually, said};
+use crate::support::{Running, corediscover, decode_output, eventually};
 
 /// A temporary directory for templates, and the agent that they query.
 struct Fixture {
@@ -68,7 +68,7 @@ impl Fixture {
 
     /// Runs the command to completion. Returns the exit code, stdout and stderr.
     fn run(&self, arguments: &[&str]) -> (i32, String, String) {
-        said(&self.command(arguments).output().unwrap())
+        decode_output(&self.command(arguments).output().unwrap())
     }
 
     /// Starts the command in the background, logging to the file `log`.

@@ -7,14 +7,14 @@ mod network;
 use super::host::Host as _;
 use super::job::main_job;
 use crate::released::ProvisionServer;
-use crate::wait::tell_failures_at_once;
+use crate::wait::print_panics_at_once;
 use guest::VirtualMachine;
 use network::{GATEWAY, INTRANET, Process};
 
 #[test]
 #[ignore = "needs QEMU and the disk that tests/cluster/vm/build creates; `make test-matrix` runs it"]
 fn boots_from_serve_provision_and_passes_the_main_job() {
-    tell_failures_at_once();
+    print_panics_at_once();
     network::isolated(|| {
         let data = tempfile::tempdir().unwrap();
         let url = format!("http://{GATEWAY}:2379");
@@ -38,8 +38,8 @@ fn boots_from_serve_provision_and_passes_the_main_job() {
 
         // The DNS server from DHCP must keep resolving all other names.
         let lookup = format!("resolvectl flush-caches && getent ahostsv4 {INTRANET}");
-        vm.shell_until(&lookup, &|answer| answer.starts_with(GATEWAY));
+        vm.shell_until(&lookup, &|response| response.starts_with(GATEWAY));
         main_job(&[&vm]);
-        vm.shell_until(&lookup, &|answer| answer.starts_with(GATEWAY));
+        vm.shell_until(&lookup, &|response| response.starts_with(GATEWAY));
     });
 }

@@ -33,21 +33,21 @@ fn a_plain_container_is_registered_while_it_runs() {
             "Check": null, "Checks": null,
         })
     );
-    web.tell(&["stop", "-t", "0"]);
+    web.command(&["stop", "-t", "0"]);
     agent.wait_for_removal(&id);
-    web.tell(&["start"]);
+    web.command(&["start"]);
     agent.wait_for(&id);
-    web.tell(&["kill"]);
+    web.command(&["kill"]);
     agent.wait_for_removal(&id);
-    web.tell(&["start"]);
+    web.command(&["start"]);
     agent.wait_for(&id);
-    web.tell(&["restart", "-t", "0"]);
+    web.command(&["restart", "-t", "0"]);
     let port_is_right = || {
         let port = web.published_port("80/tcp");
         (agent.service(&id)?["Port"] == port).then_some(())
     };
     eventually(TIMEOUT, "the port after a restart is registered", port_is_right);
-    web.tell(&["rm", "-f"]);
+    web.command(&["rm", "-f"]);
     agent.wait_for_removal(&id);
     assert_eq!(agent.ids_with(&web.name), [""; 0]);
 }
@@ -119,10 +119,10 @@ fn paused_container_is_hidden_until_unpaused() {
     let web = Container::run("pause", &["-P"]);
     let id = id_of(&web);
     agent.wait_for_passing(&id, true);
-    web.tell(&["pause"]);
+    web.command(&["pause"]);
     agent.wait_for_passing(&id, false);
     assert!(agent.service(&id).is_some(), "a paused container stays registered");
-    web.tell(&["unpause"]);
+    web.command(&["unpause"]);
     agent.wait_for_passing(&id, true);
 }
 
@@ -154,7 +154,7 @@ fn a_restarted_registrator_corrects_missed_changes() {
     agent.wait_for(&id_of(&goes));
     agent.wait_for(&id_of(&stays));
     first.kill();
-    goes.tell(&["rm", "-f"]);
+    goes.command(&["rm", "-f"]);
     let comes = Container::run("comes", &["-P"]);
     let _second = registrator(&agent, &[]);
     agent.wait_for(&id_of(&comes));
@@ -172,7 +172,7 @@ fn failed_requests_to_the_agent_are_retried() {
     let goes = Container::run("goes", &["-P"]);
     agent.wait_for(&id_of(&goes));
     agent.set_failing(true);
-    goes.tell(&["rm", "-f"]);
+    goes.command(&["rm", "-f"]);
     let comes = Container::run("comes", &["-P"]);
     let requests = agent.requests_with("").len();
     eventually(TIMEOUT, "the registrator retries", || {
@@ -193,7 +193,7 @@ fn rejected_service_does_not_block_other_services() {
     let bad = Container::run("bad", &["-P", "-e", &format!("SERVICE_ID={refused}")]);
     let good = Container::run("good", &["-P"]);
     agent.wait_for(&id_of(&good));
-    good.tell(&["rm", "-f"]);
+    good.command(&["rm", "-f"]);
     agent.wait_for_removal(&id_of(&good));
     agent.refuse_none();
     // A rejected service is retried when the agent may have changed. Simulate that with a temporary failure.
@@ -242,12 +242,12 @@ fn catches_up_after_losing_the_docker_connection() {
     let goes = Container::run("goes", &["-P"]);
     agent.wait_for(&id_of(&goes));
     proxy.cut();
-    goes.tell(&["rm", "-f"]);
+    goes.command(&["rm", "-f"]);
     let comes = Container::run("comes", &["-P"]);
     proxy.mend();
     agent.wait_for(&id_of(&comes));
     agent.wait_for_removal(&id_of(&goes));
-    comes.tell(&["kill"]);
+    comes.command(&["kill"]);
     agent.wait_for_removal(&id_of(&comes));
     assert!(registrator.is_alive());
 }
@@ -274,11 +274,11 @@ fn deregister_on_success_keeps_services_of_failed_containers() {
     fails.execute(&end);
     docker(&["wait", &fails.name]);
     succeeds.execute(&end);
-    killed.tell(&["kill"]);
+    killed.command(&["kill"]);
     agent.wait_for_removal(&id_of(&succeeds));
     agent.wait_for_removal(&id_of(&killed));
     assert!(agent.service(&id_of(&fails)).is_some());
-    fails.tell(&["rm"]);
+    fails.command(&["rm"]);
     agent.wait_for_removal(&id_of(&fails));
 }
 

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::acl::{MANAGEMENT, manage};
 use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::netns::{Inside, Network};
-use crate::support::{bare_command, binary, eventually, said};
+use crate::support::{bare_command, binary, decode_output, eventually};
 
 const ENTER: &str = r#"mount --bind "$0/etc" /etc && mount --bind "$0/run" /run && exec "$@""#;
 
@@ -70,7 +70,7 @@ impl Host {
         let mut last = String::new();
         let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             eventually(TIMEOUT, "the report is as expected", || {
-                let (_, output, errors) = said(&command.output().unwrap());
+                let (_, output, errors) = decode_output(&command.output().unwrap());
                 last = output + &errors;
                 parts.iter().all(|part| last.contains(part)).then_some(())
             });

@@ -85,8 +85,8 @@ fn cut_off(block_outgoing: bool, block_incoming: bool) {
             for writer in (0..3).filter(|number| *number != victim) {
                 let mut client = Client::new(machines[writer].socket(8500), WRITE_WAIT);
                 eventually(TIMEOUT, &format!("a write through m{writer} while {what}"), || {
-                    let answer = client.call("PUT", "/v1/kv/cut", what.as_bytes()).ok()?;
-                    (answer.status == 200).then_some(())
+                    let response = client.call("PUT", "/v1/kv/cut", what.as_bytes()).ok()?;
+                    (response.status == 200).then_some(())
                 });
             }
             // The others must notice the failure: a machine that cannot send is unusable.

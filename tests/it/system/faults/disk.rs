@@ -120,8 +120,8 @@ fn read_only_disk_stops_one_server_and_loses_no_acknowledged_write() {
         write(&machines, 2, &format!("there{number}"));
     }
     let victim = machines.last_mut().unwrap();
-    let told = |log: &str| log.contains("Read-only file system");
-    eventually(TIMEOUT, "the server logs the disk error", || told(&victim.log()).then_some(()));
+    let has_disk_error = |log: &str| log.contains("Read-only file system");
+    eventually(TIMEOUT, "the server logs the disk error", || has_disk_error(&victim.log()).then_some(()));
     victim.kill();
     disk.repair();
     victim.start();

@@ -106,7 +106,7 @@ fn others_are_answered_while_one_client_floods_dns() {
         let text = format!(
             "{sent} queries for {name}; {unanswered} of {asked} other queries unanswered, slowest {slowest:?}"
         );
-        super::tell(&text);
+        super::print_uncaptured(&text);
         assert!(sent > QUERIES_MIN, "too few queries for a flood: {text}");
         assert!(asked - unanswered >= OTHERS_MIN, "{text}");
         // A late answer counts as missing, so this is a time limit, which only `make soak` enforces.
@@ -208,7 +208,7 @@ fn write_while_flooded<P>(
         "{answers} responses on {served} of {connections} connections, {refused} were refused; the slowest \
          concurrent write took {slowest:?}"
     );
-    super::tell(&text);
+    super::print_uncaptured(&text);
     assert!(answers > ANSWERS_MIN, "too few responses for a flood: {text}");
     soak::at_most("the slowest write during the flood", slowest, WAIT * 2);
     flooded

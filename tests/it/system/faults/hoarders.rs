@@ -102,7 +102,7 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
     let standing = idle.iter().filter(|stream| is_open(stream)).count();
     let (places, took) = (http_connection_limit(&machine), began_all.elapsed());
     let text = format!("{standing} of {IDLE} connections are open after {took:?}; the limit is {places}");
-    super::tell(&text);
+    super::print_uncaptured(&text);
     assert!(standing + IDLE / REQUEST_EVERY >= IDLE.min(places) || took >= IDLE_DEADLINE, "{text}");
     let resident = resident_kib(&machine);
     assert!(resident < MEMORY_MAX_KIB, "{resident} KiB");
@@ -126,10 +126,10 @@ fn one_client_is_limited_and_slow_requests_time_out() {
         let _bad = network.enter_machine(1);
         let slow = (0..HTTP_PER_CLIENT).map(|_| send_partial_header(server)).collect();
         let mut refused = TcpStream::connect(server).unwrap();
-        let mut told = String::new();
+        let mut refusal = String::new();
         refused.set_read_timeout(Some(TIMEOUT)).unwrap();
-        refused.read_to_string(&mut told).unwrap();
-        assert!(told.starts_with("HTTP/1.1 429 "), "an extra connection must be refused: {told}");
+        refused.read_to_string(&mut refusal).unwrap();
+        assert!(refusal.starts_with("HTTP/1.1 429 "), "an extra connection must be refused: {refusal}");
         slow
     };
     let _good = network.enter();

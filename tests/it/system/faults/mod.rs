@@ -74,6 +74,6 @@ fn leader_of(machines: &[Machine]) -> usize {
 
 /// Prints a result, which `cargo test -- --nocapture` shows.
 #[allow(clippy::print_stdout, reason = "the test prints its measurements")]
-fn tell(text: &str) {
+fn print_uncaptured(text: &str) {
     println!("{text}");
 }

@@ -71,10 +71,10 @@ fn file_descriptor_exhaustion_is_logged_once_with_a_hint() {
     // Lowering the limit does not close files that are already open.
     limit(&machine, "--nofile=1:");
     let _waiting = TcpStream::connect(machine.socket(8301)).unwrap();
-    let told = || machine.log().matches("cannot accept gossip connections").count();
-    eventually(TIMEOUT, "the error is logged", || (told() > 0).then_some(()));
+    let logged_errors = || machine.log().matches("cannot accept gossip connections").count();
+    eventually(TIMEOUT, "the error is logged", || (logged_errors() > 0).then_some(()));
     std::thread::park_timeout(SEVERAL_ATTEMPTS);
-    assert_eq!(told(), 1);
+    assert_eq!(logged_errors(), 1);
     assert!(machine.log().contains("LimitNOFILE"));
 }
 

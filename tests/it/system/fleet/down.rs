@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::machine::TIMEOUT;
 use super::up::Site;
-use crate::support::{corediscover, eventually, said};
+use crate::support::{corediscover, decode_output, eventually};
 
 /// Paths that corediscover creates on a machine and `fleet down` must remove.
 const TRACES: [&str; 5] = [
@@ -112,7 +112,7 @@ fn purging_all_machines_saves_a_snapshot_first() {
     assert!(stderr.contains(&format!("a snapshot of its cluster in {}. ", file.display())), "{stderr}");
     assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
     let inspected = corediscover().args(["snapshot", "inspect", "-kvdetails"]).arg(file).output().unwrap();
-    assert!(said(&inspected).1.contains("precious"), "{inspected:?}");
+    assert!(decode_output(&inspected).1.contains("precious"), "{inspected:?}");
 }
 
 #[test]

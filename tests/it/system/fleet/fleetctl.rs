@@ -4,7 +4,7 @@ use corediscover::host::files::write_atomic;
 
 use super::machine::{Machine, TIMEOUT, User};
 use crate::support::machine::{Machine as Agent, formed};
-use crate::support::{eventually, said};
+use crate::support::{decode_output, eventually};
 
 #[test]
 fn login_flags_and_the_tunnel_apply_to_machines_from_the_environment() {
@@ -13,7 +13,7 @@ fn login_flags_and_the_tunnel_apply_to_machines_from_the_environment() {
     let tunnel = format!("--tunnel={}", gate.address);
     let mut command = user.command(&[&tunnel, "--strict-host-key-checking=false", "--ssh-username=root"]);
     command.env("USER", "nobody").env("COREDISCOVER_MACHINES", inner.address.to_string());
-    let (code, stdout, stderr) = said(&command.args(["ssh", "inner", "hostname"]).output().unwrap());
+    let (code, stdout, stderr) = decode_output(&command.args(["ssh", "inner", "hostname"]).output().unwrap());
     assert_eq!((code, stdout.as_str()), (0, "inner\n"), "{stderr}");
     assert!(gate.sshd_log().contains("Accepted publickey for root"));
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::machine::{Machine, User};
 use crate::support::etc::Etc;
-use crate::support::{bare_command, said};
+use crate::support::{bare_command, decode_output};
 
 fn setup() -> (User, Machine) {
     let user = User::new();
@@ -92,7 +92,7 @@ fn connects_by_host_name_and_records_it_in_known_hosts() {
     let mut command = etc.command();
     command.env("HOME", user.home.path());
     command.args(["fleet", "--accept-new", "--machines", "root@host-1:2222", "list-machines"]);
-    let (code, _, stderr) = said(&command.output().unwrap());
+    let (code, _, stderr) = decode_output(&command.output().unwrap());
     assert_eq!(code, 0, "{stderr}");
     assert!(fs::read_to_string(user.known_hosts()).unwrap().starts_with("[host-1]:2222 "));
 }

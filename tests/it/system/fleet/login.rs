@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use super::machine::{Machine, TIMEOUT, User, key};
 use super::terminal::at_prompt;
-use crate::support::{Running, bare_command, eventually, said};
+use crate::support::{Running, bare_command, decode_output, eventually};
 
 /// A running ssh-agent.
 struct Agent {
@@ -48,10 +48,11 @@ fn a_key_in_the_ssh_agent_needs_no_file() {
     assert_eq!(code, 1);
     assert!(stderr.contains("there is no key to log in with") && stderr.contains("ssh-copy-id"), "{stderr}");
     let (code, _, stderr) =
-        said(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap());
+        decode_output(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap());
     assert_eq!(code, 0, "{stderr}");
     // `SSH_AUTH_SOCK` may still point to an ssh-agent that has exited.
-    let (code, _, stderr) = said(&other.command(&words).env("SSH_AUTH_SOCK", "/nowhere").output().unwrap());
+    let (code, _, stderr) =
+        decode_output(&other.command(&words).env("SSH_AUTH_SOCK", "/nowhere").output().unwrap());
     assert_eq!(code, 0, "{stderr}");
 }
 
@@ -91,7 +92,7 @@ fn prompts_for_a_passphrase_once_for_all_machines() {
     let mut alone = Command::new("setsid");
     alone.arg("--wait").arg(crate::support::binary()).env_clear().arg("fleet").args(words);
     let alone = alone.env("HOME", user.home.path()).stdin(Stdio::null()).output().unwrap();
-    let (code, _, stderr) = said(&alone);
+    let (code, _, stderr) = decode_output(&alone);
     assert!(code == 1 && stderr.contains("no terminal") && stderr.contains("ssh-add"), "{stderr}");
     let line = format!("{} fleet {}", crate::support::binary().display(), words.join(" "));
     let at_terminal = |secret: &str| {
@@ -123,7 +124,7 @@ fn reports_when_sshds_limit_of_attempts_is_reached() {
     let target = machine.target();
     let ask = |more: &[&str]| {
         let words = [&["--accept-new", "--machines", &target], more, &["list-machines"]].concat();
-        said(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap())
+        decode_output(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap())
     };
     let (code, _, stderr) = ask(&[]);
     let cut = "the machine closed the connection after 2 keys: a test (agent), a test (agent)\n";
@@ -152,7 +153,7 @@ fn keys_beyond_sshds_default_limit_are_reported_as_untried() {
     let target = machine.target();
     let words = ["--accept-new", "--machines", &target, "list-machines"];
     let (code, _, stderr) =
-        said(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap());
+        decode_output(&user.command(&words).env("SSH_AUTH_SOCK", agent.socket()).output().unwrap());
     assert_eq!((code, stderr.matches("a test (agent)").count()), (1, 5), "{stderr}");
     assert!(
         stderr.contains("; 2 more were not tried\n") && stderr.contains("choose the key with --identity"),
@@ -183,6 +184,6 @@ fn tries_the_next_key_when_a_passphrase_is_unavailable() {
     alone.arg("--wait").arg(crate::support::binary()).env_clear();
     alone.args(["fleet", "--user", "root", "--accept-new", "--machines", &target, "list-machines"]);
     let alone = alone.env("HOME", user.home.path()).stdin(Stdio::null()).output().unwrap();
-    let (code, _, stderr) = said(&alone);
+    let (code, _, stderr) = decode_output(&alone);
     assert_eq!(code, 0, "{stderr}");
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::{Running, bare_command, corediscover, eventually, loopback, said, shell};
+use crate::support::{Running, bare_command, corediscover, decode_output, eventually, loopback, shell};
 
 /// Timeout that is long enough for a busy host.
 pub(super) const TIMEOUT: Duration = Duration::from_mins(2);
@@ -338,12 +338,12 @@ impl User {
     /// Runs a shell command line in the user's home directory. Returns the exit code, stdout and stderr.
     pub(super) fn run_shell(&self, line: &str) -> (i32, String, String) {
         let mut command = shell(self.home.path(), line);
-        said(&command.env("HOME", self.home.path()).env("USER", "root").output().unwrap())
+        decode_output(&command.env("HOME", self.home.path()).env("USER", "root").output().unwrap())
     }
 
     /// Runs the command; returns exit code, stdout and stderr.
     pub(super) fn fleet(&self, words: &[&str]) -> (i32, String, String) {
-        said(&self.command(words).output().unwrap())
+        decode_output(&self.command(words).output().unwrap())
     }
 
     /// Runs the command on these machines, whose host keys are trusted; it must succeed. Returns stdout.

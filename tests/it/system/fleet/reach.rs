@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 
 use super::machine::{Machine, TIMEOUT, User, unused_address};
-use crate::support::{Running, eventually, said};
+use crate::support::{Running, decode_output, eventually};
 
 #[test]
 fn unreachable_machines_are_reported_and_the_others_processed() {
@@ -181,7 +181,7 @@ fn connection_lost_at_any_step_exits_with_255() {
         let words = ["--accept-new", "--machines", &format!("root@{name}"), "ssh", &name, "exit 7"];
         let fleet = user.command(&words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         relay(listener, server, replies);
-        let (code, _, stderr) = said(&fleet.wait_with_output().unwrap());
+        let (code, _, stderr) = decode_output(&fleet.wait_with_output().unwrap());
         assert!(code == 255 || code == 7, "exit code {code} after {replies} replies: {stderr}");
         code == 7
     };
@@ -226,7 +226,7 @@ fn a_vagrant_machine_that_is_off_is_reported() {
     corediscover::host::files::write_atomic(&dir.join("vagrant"), vagrant.as_bytes(), 0o755).unwrap();
     let path = format!("{}:/usr/bin:/bin", dir.display());
     let mut command = user.command(&["--verbose", "--vagrant", "list-machines", "--no-legend"]);
-    let (code, stdout, stderr) = said(&command.env("PATH", path).output().unwrap());
+    let (code, stdout, stderr) = decode_output(&command.env("PATH", path).output().unwrap());
     assert_eq!((code, stdout.lines().count()), (1, 1), "{stderr}");
     assert!(
         stderr.contains("error: off: `vagrant ssh-config off` failed: the machine is not ready\n"),

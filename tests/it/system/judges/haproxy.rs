@@ -59,7 +59,7 @@ fn haproxy_follows_a_service_by_its_srv_records() {
         let instance = head.lines().find_map(|line| line.strip_prefix("x-instance: "))?;
         (status == 200).then(|| instance.to_owned())
     };
-    let answer = |instances: &[Ipv4Addr]| {
+    let response = |instances: &[Ipv4Addr]| {
         let wanted: BTreeSet<String> = instances.iter().map(ToString::to_string).collect();
         eventually(TIMEOUT, &format!("HAProxy routes to {wanted:?}"), || {
             let seen: Option<BTreeSet<String>> = (0..ROUND).map(|_| answering()).collect();
@@ -77,13 +77,13 @@ fn haproxy_follows_a_service_by_its_srv_records() {
         assert!(machine.put("/v1/agent/service/register", &service.to_string()));
     };
     register(one);
-    answer(&[one]);
+    response(&[one]);
     register(two);
-    answer(&[one, two]);
+    response(&[one, two]);
     for (enable, instances) in [(true, &[two][..]), (false, &[one, two])] {
         assert!(machine.put(&format!("/v1/agent/service/maintenance/{one}?enable={enable}"), ""));
-        answer(instances);
+        response(instances);
     }
     assert!(machine.put(&format!("/v1/agent/service/deregister/{two}"), ""));
-    answer(&[one]);
+    response(&[one]);
 }

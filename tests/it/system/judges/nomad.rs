@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::conda_program;
 use super::isolated::{Cluster, Daemon, MANAGEMENT, command, fixture, fixture_path};
 use crate::support::machine::{TIMEOUT, request};
-use crate::support::{eventually, said};
+use crate::support::{decode_output, eventually};
 
 const NOBODY: u32 = 65534;
 
@@ -36,7 +36,7 @@ fn start(token: &str) -> Daemon {
 #[track_caller]
 fn nomad(token: &str, arguments: &[&str]) {
     let (code, stdout, stderr) =
-        said(&command(&conda_program("nomad"), token).args(arguments).output().unwrap());
+        decode_output(&command(&conda_program("nomad"), token).args(arguments).output().unwrap());
     assert_eq!(code, 0, "nomad {arguments:?}: {stdout}{stderr}");
 }
 

@@ -61,8 +61,8 @@ impl<'a> Prometheus<'a> {
 
     fn ask(&self, path: &str) -> Option<Value> {
         let (status, _, body) = request(self.machine.socket(PORT), "GET", path, b"")?;
-        let answer: Value = serde_json::from_slice(&body).ok()?;
-        (status == 200).then(|| answer["data"].clone())
+        let response: Value = serde_json::from_slice(&body).ok()?;
+        (status == 200).then(|| response["data"].clone())
     }
 
     /// Waits until the targets of the job `services` have these ports; returns the targets.

@@ -50,8 +50,8 @@ impl<'a> Traefik<'a> {
         eventually(TIMEOUT, &format!("Traefik's {service} has {wanted:?}"), || {
             let path = format!("/api/http/services/{service}");
             let (_, _, body) = request(self.machine.socket(API_PORT), "GET", &path, b"")?;
-            let told: Value = serde_json::from_slice(&body).ok()?;
-            let servers = told["loadBalancer"]["servers"].as_array()?.iter();
+            let reported: Value = serde_json::from_slice(&body).ok()?;
+            let servers = reported["loadBalancer"]["servers"].as_array()?.iter();
             let urls: BTreeSet<String> =
                 servers.filter_map(|server| server["url"].as_str().map(str::to_owned)).collect();
             (urls == wanted && self.get("/web")? == (200, b"GET /web - -\n".to_vec())).then_some(())

@@ -7,7 +7,7 @@ use super::vault::Vault;
 use crate::migrate::write;
 use crate::support::machine::TIMEOUT;
 use crate::support::replay::recorded;
-use crate::support::{Running, eventually, said};
+use crate::support::{Running, decode_output, eventually};
 
 /// Templates, and their output in Vault Agent 2.0.1, which contains consul-template.
 const CASES: [(&str, &str); 5] = [
@@ -62,7 +62,8 @@ fn plain_responses_writes_shared_certificates_and_identity_tokens_work() {
     };
     let render = |template: &str, flags: &str| {
         write(&path("in"), template);
-        let (code, _, errors) = said(&command(&format!("-once -template in:out {flags}")).output().unwrap());
+        let (code, _, errors) =
+            decode_output(&command(&format!("-once -template in:out {flags}")).output().unwrap());
         assert!(code == 0 && !errors.contains("cannot be checked"), "{template}: {errors}");
         read("out").unwrap()
     };

@@ -184,8 +184,8 @@ impl<'a> Search<'a> {
             let new = self.tried.insert((self.placed.clone(), self.register));
             let mut candidates = if new { self.choices() } else { Vec::new() };
             if self.tried.len() > STATES_MAX {
-                let told = self.describe(&furthest.1, furthest.2);
-                return Err(format!("no result after {STATES_MAX} states; {told}"));
+                let description = self.describe(&furthest.1, furthest.2);
+                return Err(format!("no result after {STATES_MAX} states; {description}"));
             }
             while !self.take_one_of(candidates) {
                 // Backtrack to the most recent alternative.

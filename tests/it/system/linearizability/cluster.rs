@@ -8,10 +8,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use nix::sys::signal::Signal;
 
 use super::workload::Load;
-use crate::support::chance::Chance;
 use crate::support::client::Client;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::Network;
+use crate::support::random::Rng;
 use crate::support::{Link, eventually, faketime_library};
 
 /// Timeout for querying a server for the current leader.
@@ -89,47 +89,47 @@ impl Cluster {
     }
 
     /// The server that most servers report as leader, or a random server if none reports a leader.
-    fn leader(&self, chance: &mut Chance) -> usize {
+    fn leader(&self, rng: &mut Rng) -> usize {
         let _inside = self.network.enter();
         let mut votes = vec![0; self.machines.len()];
         for machine in &self.machines {
             let mut client = Client::new(machine.socket(8500), LEADER_QUERY_TIMEOUT);
-            let answer = client.call("GET", "/v1/status/leader", b"").ok();
-            let named = answer.and_then(|answer| self.number_of(answer.json().as_str()?));
+            let response = client.call("GET", "/v1/status/leader", b"").ok();
+            let named = response.and_then(|response| self.number_of(response.json().as_str()?));
             if let Some(leader) = named {
                 votes[leader] += 1;
             }
         }
         let most = votes.iter().max().copied().unwrap_or(0);
         if most == 0 {
-            chance.below(votes.len())
+            rng.below(votes.len())
         } else {
             votes.iter().position(|count| *count == most).unwrap()
         }
     }
 
     /// Injects a fault, waits, removes it, and waits again. Returns a description.
-    pub(super) fn disturb(&mut self, chance: &mut Chance, load: &Load) -> String {
-        let leader = self.leader(chance);
+    pub(super) fn disturb(&mut self, rng: &mut Rng, load: &Load) -> String {
+        let leader = self.leader(rng);
         let count = self.machines.len();
-        let other = (leader + 1 + chance.below(count - 1)) % count;
-        let target = if chance.percent(60) { leader } else { other };
-        let lasts = chance.between(FAULT_LASTS.0, FAULT_LASTS.1);
-        let what = match chance.below(12) {
+        let other = (leader + 1 + rng.below(count - 1)) % count;
+        let target = if rng.percent(60) { leader } else { other };
+        let lasts = rng.between(FAULT_LASTS.0, FAULT_LASTS.1);
+        let what = match rng.below(12) {
             0 => self.isolate(target, true, true),
             1 => self.isolate(target, true, false),
             2 => self.isolate(target, false, true),
-            3 => self.split(chance),
-            4 => self.cut_pair(leader, other, chance),
-            5 => self.disturb_packets(chance),
-            6 | 7 => self.pause(target, chance, lasts),
-            8 | 9 => self.kill(target, chance, load, lasts),
-            10 => self.set_a_clock(target, chance),
+            3 => self.split(rng),
+            4 => self.cut_pair(leader, other, rng),
+            5 => self.disturb_packets(rng),
+            6 | 7 => self.pause(target, rng, lasts),
+            8 | 9 => self.kill(target, rng, load, lasts),
+            10 => self.set_a_clock(target, rng),
             _ => self.restart_a_voter_of_a_cut_off_leader(leader, other, load),
         };
         pass(lasts);
         self.undo(load);
-        pass(chance.between(HEALTH_LASTS.0, HEALTH_LASTS.1));
+        pass(rng.between(HEALTH_LASTS.0, HEALTH_LASTS.1));
         format!("{what} for {lasts:?} (leader: s{leader})")
     }
 
@@ -170,8 +170,8 @@ impl Cluster {
         format!("s{target} cut off (outgoing: {from}, incoming: {to})")
     }
 
-    fn split(&self, chance: &mut Chance) -> String {
-        let sides: Vec<bool> = self.machines.iter().map(|_| chance.percent(50)).collect();
+    fn split(&self, rng: &mut Rng) -> String {
+        let sides: Vec<bool> = self.machines.iter().map(|_| rng.percent(50)).collect();
         for (one, left) in sides.iter().enumerate() {
             for (other, right) in sides.iter().enumerate() {
                 if left != right {
@@ -183,23 +183,23 @@ impl Cluster {
     }
 
     /// Cuts the link between two servers, in one or both directions. All other servers still reach both.
-    fn cut_pair(&self, one: usize, other: usize, chance: &mut Chance) -> String {
+    fn cut_pair(&self, one: usize, other: usize, rng: &mut Rng) -> String {
         let cut = Link { cut: true, ..Link::default() };
         self.network.links().set(one, other, cut);
-        let both = chance.percent(60);
+        let both = rng.percent(60);
         if both {
             self.network.links().set(other, one, cut);
         }
         format!("s{one} cannot reach s{other} (both directions: {both})")
     }
 
-    fn disturb_packets(&self, chance: &mut Chance) -> String {
+    fn disturb_packets(&self, rng: &mut Rng) -> String {
         let link = Link {
             cut: false,
-            loss: [0.0, 0.05, 0.3][chance.below(3)],
-            double: [0.0, 0.2][chance.below(2)],
-            delay: Duration::from_millis([0, 5, 60][chance.below(3)]),
-            jitter: Duration::from_millis([1, 20, 150][chance.below(3)]),
+            loss: [0.0, 0.05, 0.3][rng.below(3)],
+            double: [0.0, 0.2][rng.below(2)],
+            delay: Duration::from_millis([0, 5, 60][rng.below(3)]),
+            jitter: Duration::from_millis([1, 20, 150][rng.below(3)]),
         };
         for one in 0..self.machines.len() {
             for other in 0..self.machines.len() {
@@ -210,31 +210,31 @@ impl Cluster {
     }
 
     /// Pauses one server or a majority, either continuously or in short bursts.
-    fn pause(&self, target: usize, chance: &mut Chance, lasts: Duration) -> String {
+    fn pause(&self, target: usize, rng: &mut Rng, lasts: Duration) -> String {
         let all: Vec<usize> = (0..self.machines.len()).collect();
-        let targets = if chance.percent(25) { all[..=all.len() / 2].to_vec() } else { vec![target] };
-        let stutter = chance.percent(40);
-        let tell = |signal| {
+        let targets = if rng.percent(25) { all[..=all.len() / 2].to_vec() } else { vec![target] };
+        let stutter = rng.percent(40);
+        let send_signal = |signal| {
             for number in &targets {
                 self.machines[*number].signal(signal);
             }
         };
-        tell(Signal::SIGSTOP);
+        send_signal(Signal::SIGSTOP);
         if stutter {
             for _ in 0..lasts.as_millis() / 200 {
                 pass(Duration::from_millis(170));
-                tell(Signal::SIGCONT);
+                send_signal(Signal::SIGCONT);
                 pass(Duration::from_millis(30));
-                tell(Signal::SIGSTOP);
+                send_signal(Signal::SIGSTOP);
             }
         }
         format!("SIGSTOP for {targets:?} (stuttering: {stutter})")
     }
 
     /// Kills one server, a majority or all servers. They restart almost at once or when the fault ends.
-    fn kill(&mut self, target: usize, chance: &mut Chance, load: &Load, lasts: Duration) -> String {
+    fn kill(&mut self, target: usize, rng: &mut Rng, load: &Load, lasts: Duration) -> String {
         let count = self.machines.len();
-        let targets: Vec<usize> = match chance.below(10) {
+        let targets: Vec<usize> = match rng.below(10) {
             0..6 => vec![target],
             6..8 => (0..=count / 2).map(|step| (target + step) % count).collect(),
             _ => (0..count).collect(),
@@ -242,9 +242,9 @@ impl Cluster {
         for number in &targets {
             self.end(*number, load);
         }
-        let quick = chance.percent(50);
+        let quick = rng.percent(50);
         if quick {
-            pass(lasts.mul_f64(chance.fraction() / 5.0));
+            pass(lasts.mul_f64(rng.fraction() / 5.0));
             for number in &targets {
                 self.start(*number, load);
             }
@@ -252,9 +252,9 @@ impl Cluster {
         format!("SIGKILL for {targets:?} (quick restart: {quick})")
     }
 
-    fn set_a_clock(&mut self, target: usize, chance: &mut Chance) -> String {
+    fn set_a_clock(&mut self, target: usize, rng: &mut Rng) -> String {
         let seconds =
-            i64::try_from(chance.below(2 * CLOCK_JUMP_MAX)).unwrap() - i64::try_from(CLOCK_JUMP_MAX).unwrap();
+            i64::try_from(rng.below(2 * CLOCK_JUMP_MAX)).unwrap() - i64::try_from(CLOCK_JUMP_MAX).unwrap();
         self.set_clock_of(target, seconds);
         format!("the clock of s{target} is now off by {seconds:+} s")
     }
@@ -331,10 +331,10 @@ fn wrong_clock(file: &Path) -> Vec<String> {
 
 /// The number of seconds by which a fresh log line's timestamp is ahead of this process's clock.
 fn error_of(line: &str) -> Option<i64> {
-    let told = humantime::parse_rfc3339(line.split(' ').next()?).ok()?;
+    let logged_at = humantime::parse_rfc3339(line.split(' ').next()?).ok()?;
     let seconds =
         |time: SystemTime| i64::try_from(time.duration_since(UNIX_EPOCH).unwrap().as_secs()).unwrap();
-    Some(seconds(told) - seconds(SystemTime::now()))
+    Some(seconds(logged_at) - seconds(SystemTime::now()))
 }
 
 fn set_clock(file: &Path, seconds: i64) {

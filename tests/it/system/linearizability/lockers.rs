@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::holds::{Hold, Holds};
 use super::workload::{Load, WAIT};
-use crate::support::chance::Chance;
 use crate::support::client::{Answer, Client};
+use crate::support::random::Rng;
 
 /// The lock's key, and the key that the lock protects.
 const LOCK: &str = "locks/lock";
@@ -61,9 +61,9 @@ impl<'a> Lockers<'a> {
     pub(super) fn run(&self, resource: Resource, seed: u64) {
         let clients: Vec<Client> =
             self.load.servers.iter().map(|address| Client::new(*address, WAIT)).collect();
-        let mut chance = Chance::new(seed);
-        let server = chance.below(clients.len());
-        let mut locker = Locker { shared: self, clients, server, chance };
+        let mut rng = Rng::new(seed);
+        let server = rng.below(clients.len());
+        let mut locker = Locker { shared: self, clients, server, rng };
         while !locker.stops() {
             // Anything that an interrupted attempt leaves behind is released when its session expires.
             let done = match resource {
@@ -97,7 +97,7 @@ struct Locker<'a> {
     clients: Vec<Client>,
     /// Index of the server that receives this client's requests.
     server: usize,
-    chance: Chance,
+    rng: Rng,
 }
 
 impl Locker<'_> {
@@ -106,15 +106,15 @@ impl Locker<'_> {
     }
 
     fn rest(&mut self) {
-        std::thread::park_timeout(self.chance.between(REST.0, REST.1));
+        std::thread::park_timeout(self.rng.between(REST.0, REST.1));
     }
 
     /// Sends a request and returns the response. If the outcome is unknown, returns `None` and switches to
     /// the next server.
     fn ask(&mut self, method: &str, path: &str, body: &str) -> Option<Answer> {
-        let answer = self.clients[self.server].call(method, path, body.as_bytes()).ok();
-        let refused = |answer: &Answer| answer.body.starts_with(b"raft apply failed");
-        let clear = answer.filter(|answer| answer.status < 500 || refused(answer));
+        let response = self.clients[self.server].call(method, path, body.as_bytes()).ok();
+        let refused = |response: &Answer| response.body.starts_with(b"raft apply failed");
+        let clear = response.filter(|response| response.status < 500 || refused(response));
         if clear.is_none() {
             self.server = (self.server + 1) % self.clients.len();
             self.rest();
@@ -125,16 +125,16 @@ impl Locker<'_> {
     /// Retries a request until its outcome is known. Returns `None` if the load is stopped first.
     fn ask_until_answered(&mut self, method: &str, path: &str) -> Option<Answer> {
         while !self.stops() {
-            if let Some(answer) = self.ask(method, path, "") {
-                return Some(answer);
+            if let Some(response) = self.ask(method, path, "") {
+                return Some(response);
             }
         }
         None
     }
 
     fn new_session(&mut self, wanted: &Value) -> Option<String> {
-        let answer = self.ask("PUT", "/v1/session/create", &wanted.to_string())?;
-        Some(answer.json()["ID"].as_str()?.to_owned())
+        let response = self.ask("PUT", "/v1/session/create", &wanted.to_string())?;
+        Some(response.json()["ID"].as_str()?.to_owned())
     }
 
     fn destroy(&mut self, session: &str) -> Option<Answer> {
@@ -146,7 +146,7 @@ impl Locker<'_> {
     fn renew(&mut self, session: &str, before: u64) -> Option<u64> {
         let asked = self.shared.load.time();
         match self.ask("PUT", &format!("/v1/session/renew/{session}"), "") {
-            Some(answer) if answer.status == 200 => Some(asked),
+            Some(response) if response.status == 200 => Some(asked),
             Some(_) => None,
             None => Some(before),
         }
@@ -159,7 +159,7 @@ impl Locker<'_> {
         let acquired = self.acquire(&session);
         if let Some(mut hold) = acquired.clone() {
             let mut lost = false;
-            for _ in 0..=self.chance.below(10) {
+            for _ in 0..=self.rng.below(10) {
                 self.rest();
                 let asked = self.shared.load.time();
                 match self.write_under_lock(&hold) {
@@ -172,7 +172,7 @@ impl Locker<'_> {
                 }
             }
             // In the other cases, simulate a session that is destroyed without the holder noticing.
-            if !lost && self.chance.percent(80) {
+            if !lost && self.rng.percent(80) {
                 hold.until = hold.until.min(self.shared.load.time());
                 self.ask_until_answered("PUT", &format!("/v1/kv/{LOCK}?release={session}"));
             }
@@ -189,7 +189,7 @@ impl Locker<'_> {
         while !self.stops() {
             let asked = self.shared.load.time();
             match self.ask("PUT", &format!("/v1/kv/{LOCK}?acquire={session}"), "") {
-                Some(answer) if answer.body == b"true" => {
+                Some(response) if response.body == b"true" => {
                     let from = self.shared.load.time();
                     let found = self.ask_until_answered("GET", &format!("/v1/kv/{LOCK}?consistent"))?.json();
                     let row = &found[0];
@@ -197,7 +197,7 @@ impl Locker<'_> {
                     let until = after(asked, LOCK_DELAY);
                     return Some(Hold { session: session.to_owned(), from, until, lock_index });
                 }
-                Some(answer) if answer.status != 200 => return None,
+                Some(response) if response.status != 200 => return None,
                 _ => self.rest(),
             }
             self.renew(session, asked)?;
@@ -212,11 +212,11 @@ impl Locker<'_> {
             { "KV": { "Verb": "check-session", "Key": LOCK, "Session": hold.session } },
             { "KV": { "Verb": "set", "Key": FENCED, "Value": value } },
         ]);
-        let answer = self.ask("PUT", "/v1/txn", &operations.to_string())?;
-        if answer.status != 200 {
+        let response = self.ask("PUT", "/v1/txn", &operations.to_string())?;
+        if response.status != 200 {
             return Some(false);
         }
-        let index = answer.json()["Results"][1]["KV"]["ModifyIndex"].as_u64().unwrap();
+        let index = response.json()["Results"][1]["KV"]["ModifyIndex"].as_u64().unwrap();
         self.shared.lock.lock().unwrap().writes.push((index, hold.lock_index));
         Some(true)
     }
@@ -229,7 +229,7 @@ impl Locker<'_> {
         let wanted = json!({ "TTL": "10s", "LockDelay": "0s", "Behavior": "delete", "NodeChecks": [] });
         let session = self.new_session(&wanted)?;
         let own = format!("/v1/kv/{SLOTS_PREFIX}{session}?acquire={session}");
-        self.ask_until_answered("PUT", &own).filter(|answer| answer.body == b"true")?;
+        self.ask_until_answered("PUT", &own).filter(|response| response.body == b"true")?;
         let join = |holders: &mut BTreeSet<String>| {
             holders.contains(&session) || (holders.len() < PLACES && holders.insert(session.clone()))
         };
@@ -242,7 +242,7 @@ impl Locker<'_> {
         }
         let from = self.shared.load.time();
         let mut lost = false;
-        for _ in 0..=self.chance.below(10) {
+        for _ in 0..=self.rng.below(10) {
             self.rest();
             match self.renew(&session, renewed) {
                 Some(asked) => renewed = asked,
@@ -264,8 +264,8 @@ impl Locker<'_> {
     /// Applies `change` to the list of holders whose sessions are alive. Returns `Some(false)` if `change`
     /// returns false or the compare-and-set fails.
     fn change_holders(&mut self, change: impl FnOnce(&mut BTreeSet<String>) -> bool) -> Option<bool> {
-        let answer = self.ask("GET", &format!("/v1/kv/{SLOTS_PREFIX}?recurse&consistent"), "")?;
-        let found = if answer.status == 404 { json!([]) } else { answer.json() };
+        let response = self.ask("GET", &format!("/v1/kv/{SLOTS_PREFIX}?recurse&consistent"), "")?;
+        let found = if response.status == 404 { json!([]) } else { response.json() };
         let rows = found.as_array().unwrap();
         let list = rows.iter().find(|row| row["Key"] == LIST);
         let listed: BTreeSet<String> = list.map_or_else(BTreeSet::new, |row| {
@@ -283,8 +283,8 @@ impl Locker<'_> {
         }
         let index = list.map_or(0, |row| row["ModifyIndex"].as_u64().unwrap());
         let path = format!("/v1/kv/{LIST}?cas={index}");
-        let answer = self.ask("PUT", &path, &json!(holders).to_string())?;
-        Some(answer.body == b"true")
+        let response = self.ask("PUT", &path, &json!(holders).to_string())?;
+        Some(response.body == b"true")
     }
 }
 

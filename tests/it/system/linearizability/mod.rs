@@ -18,8 +18,8 @@ use self::cluster::Cluster;
 use self::history::History;
 use self::lockers::{LOCKERS, Lockers};
 use self::workload::Load;
-use crate::support::chance::{Chance, fresh_seed, soak, tell_seed};
 use crate::support::netns::turn;
+use crate::support::random::{Rng, fresh_seed, print_seed, soak};
 
 /// Number of concurrent clients. With only five keys they conflict constantly.
 const CLIENTS: usize = 10;
@@ -53,15 +53,15 @@ struct Goal {
 fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
     let _turn = turn();
     let again = format!("to reproduce: COREDISCOVER_SEED={seed} cargo test --test it linearizability");
-    let mut chance = Chance::new(seed);
-    let mut cluster = Cluster::formed(servers, chance.next());
+    let mut rng = Rng::new(seed);
+    let mut cluster = Cluster::formed(servers, rng.next());
     let load = Load::new(cluster.addresses());
     let lockers = Lockers::new(&load);
     let mut events = String::new();
     let began = Instant::now();
     std::thread::scope(|scope| {
         // The lock clients use a separate RNG, so that a seed gives the same faults with and without them.
-        let mut own = Chance::new(!seed);
+        let mut own = Rng::new(!seed);
         for resource in LOCKERS {
             let (lockers, network, seed) = (&lockers, cluster.network(), own.next());
             scope.spawn(move || {
@@ -70,7 +70,7 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
             });
         }
         for client in 0..CLIENTS {
-            let (load, network, seed) = (&load, cluster.network(), chance.next());
+            let (load, network, seed) = (&load, cluster.network(), rng.next());
             scope.spawn(move || {
                 let _inside = network.enter();
                 load.run(client, seed);
@@ -90,7 +90,7 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
                  {at:.0?}\n{events}{again}",
                 goal.operations,
             );
-            let event = cluster.cluster.disturb(&mut chance, &load);
+            let event = cluster.cluster.disturb(&mut rng, &load);
             writeln!(events, "  {at:.1?}: {event}").unwrap();
         }
     });
@@ -117,13 +117,13 @@ fn run(servers: usize, seed: u64, time: Duration, goal: Goal) {
     if let Some(why) = keys.chain([locks]).find_map(Result::err) {
         panic!("{why}\n{summary}\nfaults:\n{events}{}\n{again}", cluster.log_ends());
     }
-    tell(&format!("{summary}; faults:\n{events}"));
+    print_uncaptured(&format!("{summary}; faults:\n{events}"));
     assert!(done > 500, "too few operations: {summary}");
 }
 
 /// Prints a result, which `cargo test -- --nocapture` and `make soak` show.
 #[allow(clippy::print_stdout, reason = "soak runs print their results")]
-fn tell(text: &str) {
+fn print_uncaptured(text: &str) {
     println!("{text}");
 }
 
@@ -154,7 +154,7 @@ fn runs(servers: usize, first: u64) {
             break;
         }
         if seed != first {
-            tell_seed(seed);
+            print_seed(seed);
         }
         run(servers, seed, left.min(Duration::from_mins(5)), goal);
     }

@@ -10,8 +10,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 use super::history::{Action, History, Operation, StaleRead, Value, Version};
-use crate::support::chance::Chance;
 use crate::support::client::{Answer, Client, Lost};
+use crate::support::random::Rng;
 use crate::support::{TIMEOUT, eventually};
 
 /// Number of keys in use; few, so that clients conflict.
@@ -58,14 +58,8 @@ impl Load {
     /// Runs one client until the load is stopped.
     pub(super) fn run(&self, client: usize, seed: u64) {
         let clients = self.servers.iter().map(|address| Client::new(*address, WAIT)).collect();
-        let worker = Worker {
-            load: self,
-            client,
-            clients,
-            chance: Chance::new(seed),
-            writes: 0,
-            known: HashMap::new(),
-        };
+        let worker =
+            Worker { load: self, client, clients, rng: Rng::new(seed), writes: 0, known: HashMap::new() };
         worker.run();
     }
 
@@ -77,8 +71,8 @@ impl Load {
             // A busy machine can cause another election even without faults.
             let (invoked, found) = eventually(TIMEOUT, &format!("{key} is read"), || {
                 let invoked = self.time();
-                let answer = client.call("GET", &format!("/v1/kv/{key}?consistent"), b"").ok()?;
-                Some((invoked, found(&answer).ok()?))
+                let response = client.call("GET", &format!("/v1/kv/{key}?consistent"), b"").ok()?;
+                Some((invoked, found(&response).ok()?))
             });
             self.record(&key, usize::MAX, Action::Get(found), invoked, Some(self.time()));
         }
@@ -100,7 +94,7 @@ struct Worker<'a> {
     load: &'a Load,
     client: usize,
     clients: Vec<Client>,
-    chance: Chance,
+    rng: Rng,
     writes: u64,
     /// The last index read for each key.
     known: HashMap<String, u64>,
@@ -111,14 +105,14 @@ impl Worker<'_> {
         while !self.load.stop.load(Ordering::Relaxed) {
             let number = self.load.attempts.fetch_add(1, Ordering::Relaxed);
             let round = number / OPERATIONS_PER_KEYS;
-            let key = format!("{round}/{}", self.chance.below(KEYS));
+            let key = format!("{round}/{}", self.rng.below(KEYS));
             // Each client prefers one server, like a real client on a server's machine.
-            let server = if self.chance.percent(70) {
+            let server = if self.rng.percent(70) {
                 self.client % self.clients.len()
             } else {
-                self.chance.below(self.clients.len())
+                self.rng.below(self.clients.len())
             };
-            let done = match self.chance.below(100) {
+            let done = match self.rng.below(100) {
                 0..35 => self.read(server, &key, ""),
                 35..48 => self.read(server, &key, "?consistent"),
                 48..60 => self.read_stale(server, &key),
@@ -140,9 +134,9 @@ impl Worker<'_> {
 
     fn read(&mut self, server: usize, key: &str, mode: &str) -> bool {
         let invoked = self.load.time();
-        let answer = self.clients[server].call("GET", &format!("/v1/kv/{key}{mode}"), b"");
+        let response = self.clients[server].call("GET", &format!("/v1/kv/{key}{mode}"), b"");
         let returned = self.load.time();
-        let Ok(found) = answer.and_then(|answer| found(&answer)) else { return false };
+        let Ok(found) = response.and_then(|response| found(&response)) else { return false };
         self.know(key, found);
         self.load.record(key, self.client, Action::Get(found), invoked, Some(returned));
         true
@@ -157,12 +151,12 @@ impl Worker<'_> {
 
     fn read_stale(&mut self, server: usize, key: &str) -> bool {
         let life = self.load.lives[server].load(Ordering::Acquire);
-        let Ok(answer) = self.clients[server].call("GET", &format!("/v1/kv/{key}?stale"), b"") else {
+        let Ok(response) = self.clients[server].call("GET", &format!("/v1/kv/{key}?stale"), b"") else {
             return false;
         };
         // If the server restarted during the request, it is unknown which process responded.
         let same = self.load.lives[server].load(Ordering::Acquire) == life;
-        let (Ok(found), Some(index), true) = (found(&answer), answer.index, same) else { return false };
+        let (Ok(found), Some(index), true) = (found(&response), response.index, same) else { return false };
         let read = StaleRead { client: self.client, server, life, found, index, returned: self.load.time() };
         self.load.histories.lock().unwrap().entry(key.to_owned()).or_default().stale.push(read);
         self.load.operations.fetch_add(1, Ordering::Relaxed);
@@ -172,8 +166,9 @@ impl Worker<'_> {
     fn put(&mut self, server: usize, key: &str) -> bool {
         let value = self.value();
         let invoked = self.load.time();
-        let answer = self.clients[server].call("PUT", &format!("/v1/kv/{key}"), value.to_string().as_bytes());
-        self.written(key, invoked, fate(answer), |_| Action::Put(value))
+        let response =
+            self.clients[server].call("PUT", &format!("/v1/kv/{key}"), value.to_string().as_bytes());
+        self.written(key, invoked, fate(response), |_| Action::Put(value))
     }
 
     fn compare_and_set(&mut self, server: usize, key: &str) -> bool {
@@ -181,14 +176,14 @@ impl Worker<'_> {
         let value = self.value();
         let invoked = self.load.time();
         let path = format!("/v1/kv/{key}?cas={expected}");
-        let answer = self.clients[server].call("PUT", &path, value.to_string().as_bytes());
-        self.written(key, invoked, fate(answer), |done| Action::Cas { expected, value, done })
+        let response = self.clients[server].call("PUT", &path, value.to_string().as_bytes());
+        self.written(key, invoked, fate(response), |done| Action::Cas { expected, value, done })
     }
 
     fn delete(&mut self, server: usize, key: &str) -> bool {
         let invoked = self.load.time();
-        let answer = self.clients[server].call("DELETE", &format!("/v1/kv/{key}"), b"");
-        self.written(key, invoked, fate(answer), |_| Action::Delete)
+        let response = self.clients[server].call("DELETE", &format!("/v1/kv/{key}"), b"");
+        self.written(key, invoked, fate(response), |_| Action::Delete)
     }
 
     fn written(
@@ -219,21 +214,23 @@ enum WriteOutcome {
     NotDone,
 }
 
-fn fate(answer: Result<Answer, Lost>) -> WriteOutcome {
-    match answer {
-        Ok(answer) if answer.status == 200 => WriteOutcome::Answered(answer.body == b"true"),
+fn fate(response: Result<Answer, Lost>) -> WriteOutcome {
+    match response {
+        Ok(response) if response.status == 200 => WriteOutcome::Answered(response.body == b"true"),
         // The only error that guarantees that nothing was written.
-        Ok(answer) if answer.status == 500 && answer.body == b"No cluster leader" => WriteOutcome::NotDone,
+        Ok(response) if response.status == 500 && response.body == b"No cluster leader" => {
+            WriteOutcome::NotDone
+        }
         Ok(_) | Err(Lost::Unknown) => WriteOutcome::Unknown,
         Err(Lost::NotSent) => WriteOutcome::NotDone,
     }
 }
 
 /// Parses the response to a read. Fails unless the status is 200 or 404.
-fn found(answer: &Answer) -> Result<Option<Version>, Lost> {
-    match answer.status {
+fn found(response: &Answer) -> Result<Option<Version>, Lost> {
+    match response.status {
         200 => {
-            let rows = answer.json();
+            let rows = response.json();
             let text = BASE64_STANDARD.decode(rows[0]["Value"].as_str().unwrap()).unwrap();
             let value = std::str::from_utf8(&text).unwrap().parse().unwrap();
             Ok(Some(Version { value, index: rows[0]["ModifyIndex"].as_u64().unwrap() }))

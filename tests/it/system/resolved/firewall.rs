@@ -10,8 +10,8 @@ const DAEMON: &str = "/etc/docker/daemon.json";
 /// Runs `apply --docker`, and returns whether it succeeded and its output.
 fn apply(machine: &Machine) -> (bool, String) {
     let output = machine.output(&["corediscover", "resolved", "apply", "--docker"]);
-    let told = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8(told).unwrap())
+    let messages = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8(messages).unwrap())
 }
 
 /// Adds rules with `iptables`, which is installed with Docker.
@@ -27,8 +27,8 @@ fn firewall(machine: &Machine, rules: &[&str]) {
 
 /// Extracts the command from the error's hint.
 #[track_caller]
-fn hint(told: &str) -> &str {
-    let (_, hint) = told.split_once("hint: run `").unwrap_or_else(|| panic!("no hint: {told}"));
+fn hint(messages: &str) -> &str {
+    let (_, hint) = messages.split_once("hint: run `").unwrap_or_else(|| panic!("no hint: {messages}"));
     hint.split_once('`').unwrap().0
 }
 
@@ -57,20 +57,22 @@ fn docker_is_not_configured_if_a_firewall_blocks_the_resolver() {
     put(&machine, DAEMON, daemon);
 
     // If Docker's default bridge does not exist, user-defined networks are tested.
-    let (done, told) = apply(&machine);
+    let (done, messages) = apply(&machine);
     assert!(
-        !done && told.contains("traffic that arrives on br-…") && told.contains("hint: run `iptables -I "),
-        "{told}"
+        !done
+            && messages.contains("traffic that arrives on br-…")
+            && messages.contains("hint: run `iptables -I "),
+        "{messages}"
     );
     bridge(&machine);
-    let (done, told) = apply(&machine);
-    assert!(!done, "{told}");
+    let (done, messages) = apply(&machine);
+    assert!(!done, "{messages}");
     for part in [
         "containers cannot reach the resolver at 169.254.53.1:53, so Docker was not configured to use it",
         "a firewall on this machine blocks traffic that arrives on docker0",
         "hint: run `iptables -I INPUT -i docker0 -d 169.254.53.1 ",
     ] {
-        assert!(told.contains(part), "`{part}` is not in {told}");
+        assert!(messages.contains(part), "`{part}` is not in {messages}");
     }
     assert_eq!(machine.text(DAEMON).unwrap(), daemon);
     assert_eq!(
@@ -90,7 +92,7 @@ fn docker_is_not_configured_if_a_firewall_blocks_the_resolver() {
     put(&machine, "/etc/ufw/ufw.conf", "ENABLED=no\n");
 
     // Apply the rules from the hint. Rules for docker0 alone would leave out user-defined networks.
-    let rules = hint(&told);
+    let rules = hint(&messages);
     let (for_docker0, _) = rules.split_once(" && iptables -I INPUT -i br-+ ").unwrap();
     machine.run(&["sh", "-ec", for_docker0]);
     let (done, only_docker0) = apply(&machine);
@@ -98,8 +100,8 @@ fn docker_is_not_configured_if_a_firewall_blocks_the_resolver() {
     assert_eq!(machine.text(DAEMON).unwrap(), daemon);
     assert_eq!(hint(&only_docker0), rules);
     machine.run(&["sh", "-ec", rules]);
-    let (done, told) = apply(&machine);
-    assert!(done, "{told}");
+    let (done, messages) = apply(&machine);
+    assert!(done, "{messages}");
     assert_eq!(
         machine.text(DAEMON).unwrap(),
         daemon.replace("[\"10.0.0.2\"]", "[\"169.254.53.1\", \"10.0.0.2\"]")
@@ -120,13 +122,13 @@ fn the_hint_for_nftables_uses_the_blocking_chain() {
     put(&machine, "/etc/nftables.conf", own);
     machine.run(&["nft", "-f", "/etc/nftables.conf"]);
 
-    let (done, told) = apply(&machine);
-    assert!(!done && told.contains("(/etc/nftables.conf)"), "{told}");
-    let rules = hint(&told);
+    let (done, messages) = apply(&machine);
+    assert!(!done && messages.contains("(/etc/nftables.conf)"), "{messages}");
+    let rules = hint(&messages);
     assert!(rules.starts_with("nft 'insert rule inet own incoming iifname \"docker0\" "), "{rules}");
     machine.run(&["sh", "-ec", rules]);
-    let (done, told) = apply(&machine);
-    assert!(done, "{told}");
+    let (done, messages) = apply(&machine);
+    assert!(done, "{messages}");
 }
 
 #[test]
@@ -160,7 +162,7 @@ fn firewall_probe_does_not_take_a_container_address() {
     });
     let hardware = || machine.run(&neighbour).split_whitespace().nth(4).map(str::to_owned);
     let before = hardware();
-    let (done, told) = apply(&machine);
-    assert!(done, "{told}");
+    let (done, messages) = apply(&machine);
+    assert!(done, "{messages}");
     assert_eq!(hardware(), before, "the probe must not claim the container's address");
 }

@@ -61,8 +61,8 @@ impl Machine {
         let init = eventually(TIMEOUT, "the machine's init process starts", || child_of(booted.id()));
         let release = format!("/proc/{init}/root/etc/os-release");
         eventually(TIMEOUT, "the machine switches to its own root", || {
-            let said = std::fs::read_to_string(dir.path().join("log")).unwrap();
-            assert!(booted.is_alive(), "the machine failed to boot: {said}");
+            let printed = std::fs::read_to_string(dir.path().join("log")).unwrap();
+            assert!(booted.is_alive(), "the machine failed to boot: {printed}");
             (std::fs::read_to_string(&release).ok()? == "ID=test\n").then_some(())
         });
         let machine = Self { booted, group, init, agent: Mutex::new(None), _folder: dir };

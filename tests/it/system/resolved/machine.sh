@@ -21,7 +21,7 @@ chmod 1777 tmp var/tmp
 
 # Overlay the packages' files on the host's /usr.
 mount -t overlay -o "lowerdir=$packages:/usr" programs usr
-for folder in bin sbin lib lib64; do ln -s "usr/$folder" "$folder"; done
+for merged in bin sbin lib lib64; do ln -s "usr/$merged" "$merged"; done
 mount --bind "$binaries" opt/bin
 cp /etc/ld.so.cache etc/
 cat > etc/passwd <<END
@@ -63,7 +63,7 @@ mount -t proc proc proc
 mount --bind proc/sys/net proc/sys/net
 mount --rbind proc/sys proc/sys
 mount -o remount,ro,bind proc/sys
-# Read-only, which tells systemd that there is no udev to wait for.
+# Read-only, which signals to systemd that there is no udev to wait for.
 mount -t sysfs -o ro sysfs sys
 mount -t tmpfs -o mode=755 run run
 mount -t tmpfs -o mode=755 devices dev

@@ -129,9 +129,12 @@ fn only_link_mode_works_if_dns_over_tls_is_required() {
     assert_resolves(&machine, "web.service.consul", "10.1.2.3");
 
     let output = machine.output(&["corediscover", "resolved", "apply", "--mode", "drop-in"]);
-    let told = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{told}");
-    assert!(told.contains("the agent resolves ") && told.contains("DNSOverTLS are off"), "{told}");
+    let messages = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{messages}");
+    assert!(
+        messages.contains("the agent resolves ") && messages.contains("DNSOverTLS are off"),
+        "{messages}"
+    );
     machine.resolved(&["apply"]);
     assert_resolves(&machine, "web.service.consul", "10.1.2.3");
 }
@@ -227,25 +230,28 @@ fn prints_a_reminder_until_dockerd_is_restarted() {
     let note = "note: dockerd only reads this setting when it starts";
     let apply = |more: &[&str]| {
         let output = machine.output(&[&["corediscover", "resolved", "apply", "--docker"], more].concat());
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{told}");
-        (String::from_utf8(output.stdout).unwrap(), told)
+        let messages = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{messages}");
+        (String::from_utf8(output.stdout).unwrap(), messages)
     };
 
-    let (done, told) = apply(&[]);
-    assert!(done.contains("put 169.254.53.1 first") && told.contains(note), "{done}{told}");
+    let (done, messages) = apply(&[]);
+    assert!(done.contains("put 169.254.53.1 first") && messages.contains(note), "{done}{messages}");
     // If it is unknown whether containers are running, dockerd is not restarted.
     for more in [&[][..], &["--restart-docker", "idle"]] {
-        let (done, told) = apply(more);
-        assert!(done.is_empty() && told.contains(note), "{more:?}: {done}{told}");
+        let (done, messages) = apply(more);
+        assert!(done.is_empty() && messages.contains(note), "{more:?}: {done}{messages}");
         assert_eq!(dockerd(), first);
     }
     let always = ["--restart-docker", "always"];
     assert_eq!(apply(&always).0, "restarted dockerd\n");
     let second = dockerd();
     assert_ne!(second, first);
-    let (done, told) = apply(&always);
-    assert!(done.is_empty() && !told.contains("dockerd"), "dockerd already has the setting: {done}{told}");
+    let (done, messages) = apply(&always);
+    assert!(
+        done.is_empty() && !messages.contains("dockerd"),
+        "dockerd already has the setting: {done}{messages}"
+    );
     assert_eq!(dockerd(), second);
 
     // Docker keeps the old DNS address until it restarts, so the resolver must keep answering there.
@@ -257,15 +263,18 @@ fn prints_a_reminder_until_dockerd_is_restarted() {
     let answers =
         || machine.output(&["dig", "+short", "+tries=1", "@169.254.53.1", "localhost"]).status.success();
     for _ in 0..2 {
-        let told = remove();
-        assert!(told.contains("until it restarts") && told.contains("`systemctl restart docker`"), "{told}");
+        let messages = remove();
+        assert!(
+            messages.contains("until it restarts") && messages.contains("`systemctl restart docker`"),
+            "{messages}"
+        );
         assert!(answers());
         assert_eq!(machine.text("/etc/docker/daemon.json"), None);
     }
-    let (done, told) = apply(&[]);
+    let (done, messages) = apply(&[]);
     assert!(
-        done.contains("put 169.254.53.1 first") && !told.contains("dockerd"),
-        "dockerd still has the setting: {done}{told}"
+        done.contains("put 169.254.53.1 first") && !messages.contains("dockerd"),
+        "dockerd still has the setting: {done}{messages}"
     );
     assert!(remove().contains("until it restarts"));
     machine.run(&["systemctl", "restart", "docker"]);
@@ -275,8 +284,8 @@ fn prints_a_reminder_until_dockerd_is_restarted() {
     // The user restarts dockerd.
     assert!(apply(&[]).1.contains(note));
     machine.run(&["systemctl", "restart", "docker"]);
-    let (done, told) = apply(&always);
-    assert!(done.is_empty() && !told.contains("dockerd"), "{done}{told}");
+    let (done, messages) = apply(&always);
+    assert!(done.is_empty() && !messages.contains("dockerd"), "{done}{messages}");
     machine.run(&["systemctl", "stop", "docker"]);
     assert!(!remove().contains("dockerd"));
     eventually(TIMEOUT, "the resolver's settings are restored", || {
@@ -366,9 +375,9 @@ fn invalid_requests_fail_with_a_hint_and_change_nothing() {
     let before = machine.settings();
     let refused_with = |code: i32, words: &[&str], error: &str| {
         let output = machine.output(words);
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{words:?}: {told}");
-        assert!(told.contains(error) && told.contains("\nhint: "), "{words:?}: {told}");
+        let messages = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(code), "{words:?}: {messages}");
+        assert!(messages.contains(error) && messages.contains("\nhint: "), "{words:?}: {messages}");
         assert_eq!(machine.settings(), before, "{words:?}");
     };
     let refused = |words: &[&str], error: &str| refused_with(1, words, error);
@@ -391,8 +400,8 @@ fn invalid_requests_fail_with_a_hint_and_change_nothing() {
     let (address, link) = ("172.17.0.1/24", "eth9");
     machine.run(&["ip", "address", "add", address, "dev", link]);
     let output = machine.output(&[&apply[..], &["--docker"]].concat());
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success() && told.contains("172.17.0.1 is on eth9"), "{told}");
+    let messages = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success() && messages.contains("172.17.0.1 is on eth9"), "{messages}");
     let served = machine.text("/run/systemd/resolved.conf.d/01-consul-containers.conf").unwrap();
     assert_eq!(served, "[Resolve]\nDNSStubListenerExtra=169.254.53.1\n");
     machine.resolved(&["remove", "--docker"]);
@@ -417,8 +426,11 @@ fn invalid_requests_fail_with_a_hint_and_change_nothing() {
 
     machine.run(&["systemctl", "stop", "systemd-resolved"]);
     let output = machine.output(&apply);
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(told.starts_with("error: systemd-resolved is not running") && told.contains("hint: "), "{told}");
+    let messages = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(
+        messages.starts_with("error: systemd-resolved is not running") && messages.contains("hint: "),
+        "{messages}"
+    );
     assert!(!machine.output(&["ip", "link", "show", "cdns0"]).status.success());
 }
 
@@ -437,8 +449,8 @@ fn status_reports_a_missing_server_and_names_resolve_once_one_joins() {
         String::from_utf8(ask()).unwrap().contains("status: SERVFAIL").then_some(())
     });
     machine.resolved(&["apply", "--mode", "link"]);
-    let told = machine.output(&["corediscover", "resolved", "status"]);
-    let text = String::from_utf8([told.stdout, told.stderr].concat()).unwrap();
+    let messages = machine.output(&["corediscover", "resolved", "status"]);
+    let text = String::from_utf8([messages.stdout, messages.stderr].concat()).unwrap();
     assert!(text.contains("the agent has not found a server yet"), "{text}");
     assert!(!machine.output(&["getent", "ahostsv4", "consul.service.consul"]).status.success());
 

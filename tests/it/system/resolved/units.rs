@@ -80,12 +80,18 @@ fn detects_a_dockerd_restart_on_old_systemd() {
     machine.run(&["systemctl", "start", "docker"]);
     let apply = || run_on_old_systemd(&machine, &["resolved", "apply", "--docker"]);
     for _ in 0..2 {
-        let (done, told) = apply();
-        assert!(told.contains("note: dockerd only reads this setting when it starts"), "{done}{told}");
+        let (done, messages) = apply();
+        assert!(
+            messages.contains("note: dockerd only reads this setting when it starts"),
+            "{done}{messages}"
+        );
     }
     machine.run(&["systemctl", "restart", "docker"]);
-    let (done, told) = apply();
-    assert!(done.is_empty() && !told.contains("dockerd") && !told.contains("error: "), "{done}{told}");
+    let (done, messages) = apply();
+    assert!(
+        done.is_empty() && !messages.contains("dockerd") && !messages.contains("error: "),
+        "{done}{messages}"
+    );
 }
 
 #[test]
@@ -115,8 +121,8 @@ fn registers_units_without_docker_and_containers_once_docker_starts() {
     let host = format!("DOCKER_HOST=unix:///tmp/{name}/docker.sock");
     let words = ["env", host.as_str(), "/opt/bin/corediscover", "registrator", "consul://127.0.0.1:8500"];
     let output = machine.output(&words);
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && told.contains("cannot reach Docker at "), "{told}");
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && messages.contains("cannot reach Docker at "), "{messages}");
 
     let unit = "[Service]\nExecStart=/usr/bin/sleep infinity\nX-Corediscover-Service=sleeper:9999\n";
     put(&machine, "/etc/systemd/system/sleeper.service", unit);

@@ -33,7 +33,7 @@
     const [high, low] = [light(a), light(b)].sort((one, other) => other - one);
     return (high + 0.05) / (low + 0.05);
   };
-  const told = element => `${element.tagName.toLowerCase()} “${(element.textContent || element.value || '').trim().slice(0, 40)}”`;
+  const describe = element => `${element.tagName.toLowerCase()} “${(element.textContent || element.value || '').trim().slice(0, 40)}”`;
   const isSeen = element => element.checkVisibility({ visibilityProperty: true, opacityProperty: true, contentVisibilityAuto: true })
     && !element.closest('.unseen, .skip');
 
@@ -43,13 +43,13 @@
     const back = ground(element);
     if (hasText || element.matches('input, textarea, select')) {
       const ratio = contrast(over(read(getComputedStyle(element).color), back), back);
-      if (ratio < 4.5) faults.push(`contrast ${ratio.toFixed(1)}: ${told(element)}`);
+      if (ratio < 4.5) faults.push(`contrast ${ratio.toFixed(1)}: ${describe(element)}`);
     }
     if (element.matches('input:not([type=radio]), textarea, select, button')) {
       const ratio = contrast(over(read(getComputedStyle(element).borderTopColor), ground(element.parentElement)), ground(element.parentElement));
-      if (ratio < 3) faults.push(`border ${ratio.toFixed(1)}: ${told(element)}`);
+      if (ratio < 3) faults.push(`border ${ratio.toFixed(1)}: ${describe(element)}`);
     }
-    if (element.matches('a') && !element.hash.startsWith('#') && !element.hasAttribute('download')) faults.push(`link leaves the page: ${told(element)}`);
+    if (element.matches('a') && !element.hash.startsWith('#') && !element.hasAttribute('download')) faults.push(`link leaves the page: ${describe(element)}`);
   }
   // Do not use `innerWidth`: on a phone it grows to fit overflowing content.
   const { scrollWidth, clientWidth } = document.documentElement;

@@ -108,9 +108,9 @@ fn register_hostile(machine: &Machine) {
     });
     register(port, "critical");
     let session = json!({ "Name": HOSTILE, "Node": HOSTILE, "NodeChecks": [] }).to_string();
-    let (status, _, answer) = machine.request("PUT", "/v1/session/create", session.as_bytes()).unwrap();
-    assert_eq!(status, 200, "{}", String::from_utf8_lossy(&answer));
-    let session: Value = serde_json::from_slice(&answer).unwrap();
+    let (status, _, response) = machine.request("PUT", "/v1/session/create", session.as_bytes()).unwrap();
+    assert_eq!(status, 200, "{}", String::from_utf8_lossy(&response));
+    let session: Value = serde_json::from_slice(&response).unwrap();
     let lock = json!({ "Verb": "lock", "Key": HOSTILE, "Value": "", "Session": session["ID"] });
     assert!(machine.put("/v1/txn", &json!([{ "KV": lock }]).to_string()));
 }

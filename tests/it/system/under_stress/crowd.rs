@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{FairClock, Measured, assert_not_too_busy, tell};
+use super::{FairClock, Measured, assert_not_too_busy, print_uncaptured};
 use crate::support::machine::Machine;
 use crate::support::netns::turn;
 use crate::support::soak::at_most;
@@ -39,7 +39,7 @@ fn fifty_agents_that_start_together_all_join() {
     );
     assert_not_too_busy(joined.lost, joined.raw, &text);
     at_most(&text, joined.fair(), JOINED);
-    tell(&text);
+    print_uncaptured(&text);
 }
 
 fn knows_all(machine: &Machine) -> bool {

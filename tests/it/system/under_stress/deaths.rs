@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use super::{FairClock, Measured, assert_99_of_100_within};
 use crate::support::Link;
-use crate::support::chance::{Chance, fresh_seed};
 use crate::support::client::Client;
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::{Network, beside};
+use crate::support::random::{Rng, fresh_seed};
 use crate::support::resolver::Resolver;
 use crate::support::soak::is_on;
 
@@ -122,11 +122,11 @@ fn out_of_dns(cluster: &Cluster, dead: &[usize], began: Instant) -> Duration {
 fn a_killed_machine_disappears_from_dns_on_every_agent() {
     let _beside = beside();
     let seed = fresh_seed();
-    let mut chance = Chance::new(seed);
-    let mut cluster = Cluster::formed(3, 2, chance.next());
+    let mut rng = Rng::new(seed);
+    let mut cluster = Cluster::formed(3, 2, rng.next());
     let (clock, mut times) = (FairClock::start(), Vec::new());
     for kill in 0..kills() {
-        let victim = chance.below(cluster.machines.len());
+        let victim = rng.below(cluster.machines.len());
         let (began, lost) = (Instant::now(), clock.lost());
         if kill % 2 == 0 {
             cluster.power_off(victim);
@@ -176,8 +176,8 @@ fn next_write(cluster: &Cluster, dead: usize, began: Instant) -> Duration {
                     let _inside = network.enter();
                     let mut client = Client::new(server, TIMEOUT);
                     eventually(TIMEOUT, "a write is acknowledged", || {
-                        let answer = client.call("PUT", "/v1/kv/after", b"x").ok()?;
-                        (answer.status == 200 && answer.body == b"true").then(|| began.elapsed())
+                        let response = client.call("PUT", "/v1/kv/after", b"x").ok()?;
+                        (response.status == 200 && response.body == b"true").then(|| began.elapsed())
                     })
                 })
             })

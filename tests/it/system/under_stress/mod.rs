@@ -104,7 +104,7 @@ fn assert_99_of_100_within(bound: Duration, what: &str, times: &[Measured]) {
     );
     assert_not_too_busy(lost, measured, &text);
     at_most(&text, counted(&fair), bound);
-    tell(&text);
+    print_uncaptured(&text);
 }
 
 /// In a soak run, fails if the test machine was too overloaded for the measurement to be valid.
@@ -116,6 +116,6 @@ fn assert_not_too_busy(lost: Duration, measured: Duration, text: &str) {
 
 /// Prints a result, which `cargo test -- --nocapture` and `make soak` show.
 #[allow(clippy::print_stdout, reason = "soak runs print their results")]
-fn tell(text: &str) {
+fn print_uncaptured(text: &str) {
     println!("{text}");
 }

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::tell;
+use super::print_uncaptured;
 use crate::replacement::{cluster, follower};
-use crate::support::chance::{Chance, fresh_seed, soak};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT};
+use crate::support::random::{Rng, fresh_seed, soak};
 
 const WRITERS: usize = 16;
 /// More entries than the log keeps between two snapshots.
@@ -34,20 +34,19 @@ fn write(machine: &Machine, count: usize, total: &AtomicU64) {
 fn repeatedly_paused_follower_keeps_running_and_catches_up() {
     let mut machines = cluster(3, 0, &[]);
     let mut paused = machines.remove(follower(&machines, 3));
-    let (mut chance, total) = (Chance::new(fresh_seed()), AtomicU64::new(0));
+    let (mut rng, total) = (Rng::new(fresh_seed()), AtomicU64::new(0));
     let (end, mut pauses) = (Instant::now() + soak().unwrap_or(Duration::ZERO), 0);
     while pauses < 3 || Instant::now() < end {
-        let count =
-            if soak().is_some() && chance.percent(20) { WRITES_FOR_A_SNAPSHOT } else { chance.below(500) };
+        let count = if soak().is_some() && rng.percent(20) { WRITES_FOR_A_SNAPSHOT } else { rng.below(500) };
         paused.signal(Signal::SIGSTOP);
         write(&machines[0], count, &total);
         paused.signal(Signal::SIGCONT);
-        write(&machines[0], chance.below(500), &total);
+        write(&machines[0], rng.below(500), &total);
         assert!(paused.is_alive(), "{}", paused.log());
         pauses += 1;
     }
     eventually(TIMEOUT, "the follower has the leader's KV entries", || {
         (paused.get("/v1/kv/?recurse&stale")? == machines[0].get("/v1/kv/?recurse&consistent")?).then_some(())
     });
-    tell(&format!("a follower survived {pauses} pauses during {} writes", total.into_inner()));
+    print_uncaptured(&format!("a follower survived {pauses} pauses during {} writes", total.into_inner()));
 }

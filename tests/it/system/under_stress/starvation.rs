@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::tell;
-use crate::support::chance::{Chance, fresh_seed};
+use super::print_uncaptured;
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT, deaths, formed};
 use crate::support::netns::beside;
+use crate::support::random::{Rng, fresh_seed};
 use crate::support::soak::is_on;
 
 /// Duration of a short run and of a soak run. Each kind of starvation gets half of it.
@@ -26,7 +26,7 @@ const QUOTA: (u32, u32) = (4_000, 100_000);
 fn cluster_recovers_from_cpu_starvation_and_still_detects_a_dead_machine() {
     let _beside = beside();
     let watched = if is_on() { WATCHED_LONG } else { WATCHED_SHORT };
-    let mut chance = Chance::new(fresh_seed());
+    let mut rng = Rng::new(fresh_seed());
     let first = Machine::agent("m0", &["-server", "-bootstrap-expect", "3"]).started();
     let join = first.address.to_string();
     let mut machines = vec![first];
@@ -41,7 +41,7 @@ fn cluster_recovers_from_cpu_starvation_and_still_detects_a_dead_machine() {
     for victim in [1, 4] {
         let end = Instant::now() + watched / 4;
         while Instant::now() < end {
-            let (burst, run) = (chance.between(BURST.0, BURST.1), chance.between(RUN.0, RUN.1));
+            let (burst, run) = (rng.between(BURST.0, BURST.1), rng.between(RUN.0, RUN.1));
             machines[victim].signal(Signal::SIGSTOP);
             std::thread::park_timeout(burst);
             machines[victim].signal(Signal::SIGCONT);
@@ -58,7 +58,7 @@ fn cluster_recovers_from_cpu_starvation_and_still_detects_a_dead_machine() {
     assert!(declared.is_empty() || !is_on(), "no machine may be declared dead: {declared:?}");
     formed(&machines.iter().collect::<Vec<_>>(), 5);
     let count = declared.len();
-    tell(&format!(
+    print_uncaptured(&format!(
         "{count} false deaths in {watched:?}, during which a machine was stopped for {stopped:.0?}"
     ));
     // Check that a real death would be detected with the same method.
