@@ -41,7 +41,7 @@ pub struct Acl {
     pub persists_tokens: bool,
     /// Whether the configuration enables or disables ACLs explicitly. Only a server with an explicit setting
     /// can change the cluster's policy.
-    pub(super) is_configured: bool,
+    pub is_configured: bool,
 }
 
 impl AclFragment {
