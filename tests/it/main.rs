@@ -61,6 +61,7 @@ mod recovery;
 mod registrator;
 mod release_0_3;
 mod release_compiler;
+mod released_api;
 mod reload;
 mod replacement;
 mod replication;
