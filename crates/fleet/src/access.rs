@@ -4,30 +4,20 @@
 //! never leaves the machine.
 
 use corediscover_host::hint::fault;
+use corediscover_ssh::Answer;
 use serde_json::Value;
 
-use super::look::with_variable;
-use super::{Answer, Machine};
-
-impl Answer {
-    /// Whether the command failed because the agent rejected its token, or the lack of one.
-    pub fn is_denied(&self) -> bool {
-        let errors = self.errors();
-        let is_forbidden = errors.contains("403")
-            && (errors.contains("Permission denied") || errors.contains("ACL not found"));
-        // `status` also fails if ACLs hide all members, which causes no 403.
-        self.code != 0 && (is_forbidden || errors.contains("a token is needed"))
-    }
-}
+use super::Machine;
+use super::queries::with_variable;
 
 impl Machine {
     /// Whether the operator has given an ACL token.
     pub fn has_token(&self) -> bool {
-        !self.connection.token.is_empty()
+        self.connection.has_token()
     }
 
     fn may_be_root(&self) -> bool {
-        *self.connection.may_be_root.get_or_init(|| self.check_root().is_ok())
+        self.connection.may_be_root(|| self.check_root().is_ok())
     }
 
     /// Runs a program that uses the agent's API: as root if possible, and with the operator's token if there is one.
@@ -37,7 +27,11 @@ impl Machine {
     pub fn run_api_client(&self, words: &[&str], input: &[u8]) -> anyhow::Result<Answer> {
         let (words, token) = self.connection.with_token(words);
         let words = if self.may_be_root() { self.words_as_root(&words) } else { words };
-        self.connection.run_within(&words, &[&token[..], input].concat(), Some(self.connection.patience))
+        self.connection.run_within(
+            &words,
+            &[&token[..], input].concat(),
+            Some(self.connection.query_timeout()),
+        )
     }
 
     /// Runs a corediscover subcommand against the machine's agent.

@@ -3,7 +3,7 @@
 use corediscover_host::hint::fault;
 
 use super::Machine;
-use super::look::with_variable;
+use super::queries::with_variable;
 use super::up::{BINARY_MODE, NEW_BINARY_PATH};
 use crate::model::formation::architecture_of;
 

@@ -1,34 +1,33 @@
-//! Installs units and the binary on machines over SSH. Connects to all machines concurrently and executes the
-//! plans made by [`model`].
+//! Manages machines and their units over SSH.
 //!
-//! Keeps no state of its own; everything is read from the machines. Only this crate uses the SSH library. The code
-//! is blocking, with one thread per machine.
+//! The crate keeps no state of its own. A command connects to all machines, reads their state, has [`model`] make a
+//! plan, and executes that plan. The code is blocking, with one thread for each machine ([`on_all`]).
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `commands` | the logic of the `fleet` subcommands |
+//! | [`model`] | pure logic, such as placement over SSH and fleetctl's tables |
+//! | [`model::formation`] | the plan of `fleet up` |
+//! | [`model::securing`] | the plan of `fleet secure` |
+//! | the other modules | the remote operations, as methods of [`Machine`] |
+//!
+//! A machine's state is read by probes, which are read-only shell scripts (`model/probe.rs`). To read another fact,
+//! add a named field to the probe's `SCRIPT` and read it in the parser below that script.
 
 mod access;
 pub mod cluster_key;
-mod config;
 mod customisation;
 pub mod doctor;
 mod down;
-mod host_key;
-mod identity;
-mod input;
-mod login;
-mod look;
+mod files;
 pub mod model;
-mod modes;
-mod offers;
 mod parallel;
-mod passphrase;
-mod remote;
+mod queries;
 mod scheduler;
 mod secure;
-mod session;
 pub mod settings;
 mod snapshot;
 mod startup;
-mod terminal;
-mod transport;
 pub mod units;
 pub mod up;
 mod wan;
@@ -40,15 +39,10 @@ use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_model::shell::quote;
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::units::AGENT;
+use corediscover_ssh::model::machines::Target;
+use corediscover_ssh::{Answer, Connection, Settings};
 
-pub use self::config::Config;
-pub use self::identity::Keys;
-pub use self::input::has_unread_input;
-pub use self::modes::restore_at_signals;
 pub use self::parallel::on_all;
-pub use self::remote::{Answer, Lost, Stream};
-pub use self::session::{Connection, Settings};
-use crate::model::machines::Target;
 use crate::model::survey::{self, Survey};
 use crate::model::tables::Place;
 

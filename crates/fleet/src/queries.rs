@@ -1,82 +1,21 @@
 //! The queries that `fleet up`, `fleet status` and `fleet doctor` run on a machine.
 
-use std::io::{Read, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::hint::WithHint as _;
 use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::units::AGENT;
 use serde_json::Value;
 
-use super::{Answer, Connection, Machine};
+use super::Machine;
 use crate::model::examination::Clock;
 use crate::model::formation::{Facts, flag_in_unit};
 use crate::model::overview::{CONTAINERS_SCRIPT, Runs};
 
 /// The agent's HTTP port, unless its unit sets a different one.
 const HTTP_PORT: u16 = 8500;
-/// Maximum size of a response from the agent.
-const ANSWER_BYTES_MAX: u64 = 64 << 20;
-/// Runs a command with the token read from standard input, because command lines are visible to every user of
-/// the machine.
-const WITH_TOKEN: &str = r#"IFS= read -r CONSUL_HTTP_TOKEN && export CONSUL_HTTP_TOKEN && exec "$@""#;
-
-impl Connection {
-    /// Sends `GET path` to an HTTP server on the machine, through sshd, and returns the response with its headers.
-    pub(super) fn get(&self, place: SocketAddr, path: &str, token: &str) -> anyhow::Result<String> {
-        let mut channel = self
-            .session
-            .channel_direct_tcpip(&place.ip().to_string(), place.port(), None)
-            .with_context(|| {
-                format!("the machine's sshd cannot forward a connection to the agent at {place}")
-            })
-            .hint("check that the agent runs, and that sshd allows `AllowTcpForwarding`")?;
-        // With HTTP/1.0, the server does not chunk the response and closes the connection after it.
-        let token = if token.is_empty() { String::new() } else { format!("X-Consul-Token: {token}\r\n") };
-        let request = format!("GET {path} HTTP/1.0\r\nHost: {place}\r\n{token}\r\n");
-        let mut answer = Vec::new();
-        let asked = channel
-            .write_all(request.as_bytes())
-            .and_then(|()| Read::take(&mut channel, ANSWER_BYTES_MAX).read_to_end(&mut answer));
-        asked.with_context(|| format!("the agent at {place} does not respond"))?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
-    }
-
-    /// Like [`Connection::get`], with the operator's token. Parses the response as JSON.
-    fn get_json(&self, place: SocketAddr, path: &str) -> anyhow::Result<Value> {
-        let text = self.get(place, path, self.token.expose())?;
-        let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&*text, ""));
-        let status = head.lines().next().unwrap_or_default();
-        if status.split(' ').nth(1) != Some("200") {
-            return Err(fault(
-                format!("the agent at {place} responded to {path} with `{status}`: {}", body.trim()),
-                "run `corediscover doctor` on that machine to find the cause",
-            ));
-        }
-        serde_json::from_str(body).with_context(|| format!("cannot parse the agent's response to {path}"))
-    }
-
-    /// Wraps a command that queries the machine's agent so that it gets our token. Returns the command and
-    /// its standard input.
-    pub(super) fn with_token<'a>(&self, words: &[&'a str]) -> (Vec<&'a str>, Vec<u8>) {
-        if self.token.is_empty() {
-            return (words.to_vec(), Vec::new());
-        }
-        let input = format!("{}\n", self.token.expose()).into_bytes();
-        (["sh", "-c", WITH_TOKEN, "sh"].iter().chain(words).copied().collect(), input)
-    }
-
-    /// Like [`Connection::look`], but passes the ACL token, for commands that query the machine's agent.
-    ///
-    /// # Errors
-    /// See [`Connection::look`].
-    pub fn ask(&self, words: &[&str]) -> anyhow::Result<Answer> {
-        let (words, input) = self.with_token(words);
-        self.run_within(&words, &input, Some(self.patience))
-    }
-}
 
 impl Machine {
     /// Where the machine's agent listens, according to its settings file and its unit.
@@ -153,7 +92,7 @@ impl Machine {
         let clock = Clock::read(&seconds, i64::midpoint(before, seconds_now()));
         let (words, input) = self.connection.with_token(&[self.program(), "doctor", "--json"]);
         let words = if self.check_root().is_ok() { self.words_as_root(&words) } else { words };
-        let answer = self.connection.run_within(&words, &input, Some(self.connection.patience))?;
+        let answer = self.connection.run_within(&words, &input, Some(self.connection.query_timeout()))?;
         let report = serde_json::from_slice::<Value>(&answer.stdout)
             .ok()
             .with_context(|| format!("cannot run `corediscover doctor` there: {}", answer.errors().trim()));

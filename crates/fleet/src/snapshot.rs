@@ -1,12 +1,10 @@
 //! Fetches a snapshot of the cluster from a machine, before `fleet down --purge` deletes its data.
 
 use anyhow::ensure;
-use corediscover_model::shell::command_line;
+use corediscover_ssh::Stream;
 
 use super::Machine;
-use super::input::Input;
-use super::look::with_variable;
-use super::remote::Stream;
+use super::queries::with_variable;
 
 /// Prints the Raft directories that a purge would delete: the agent's, and those that an earlier `down` has set aside.
 const FIND_LOGS: &str = r#"for data in /var/lib/corediscover /var/lib/private/corediscover; do
@@ -37,13 +35,17 @@ impl Machine {
         let save = ["sh", "-c", PRINT_SNAPSHOT, "sh", self.program(), "snapshot", "save"];
         let (words, input) = self.connection.with_token(&with_variable(agent.as_deref(), &save));
         // `Connection::run` has a limit on output that a large snapshot would exceed.
-        let mut channel = self.connection.start(&command_line(&self.words_as_root(&words)))?;
         let (mut snapshot, mut errors) = (Vec::new(), Vec::new());
-        let code = self.connection.pump(&mut channel, Input::of(&input), None, &mut |stream, bytes| {
-            let kept = if stream == Stream::Stdout { &mut snapshot } else { &mut errors };
-            kept.extend_from_slice(bytes);
-            Ok(())
-        })?;
+        let code = self.connection.run_streaming(
+            &self.words_as_root(&words),
+            &input,
+            None,
+            &mut |stream, bytes| {
+                let kept = if stream == Stream::Stdout { &mut snapshot } else { &mut errors };
+                kept.extend_from_slice(bytes);
+                Ok(())
+            },
+        )?;
         let errors = String::from_utf8_lossy(&errors);
         // Drop the remote hint, which refers to flags that `fleet down` does not have.
         let error = errors.split("\nhint: ").next().unwrap_or_default().trim();

@@ -17,7 +17,7 @@ use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::units::{AGENT, REGISTRATOR, UnitFile};
 
 use super::Machine;
-use super::look::with_variable;
+use super::queries::with_variable;
 use crate::model::formation::{Facts, SCRIPT};
 use crate::model::survey::SYSTEM;
 
@@ -135,7 +135,7 @@ impl Machine {
         let words = with_variable(agent.as_deref(), &["sh", "-c", SCRIPT]);
         let (words, input) = self.connection.with_token(&words);
         let words = self.words_as_root(&words);
-        let answer = self.connection.run_within(&words, &input, Some(self.connection.patience))?;
+        let answer = self.connection.run_within(&words, &input, Some(self.connection.query_timeout()))?;
         facts.read(&answer.expect_success("reading the machine's state")?);
         Ok(facts)
     }

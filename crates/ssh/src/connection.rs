@@ -1,7 +1,6 @@
 //! Opens an SSH connection to a machine: resolves the route, checks the host key and logs in.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,18 +11,17 @@ use corediscover_model::acl::Secret;
 use parking_lot::Mutex;
 use ssh2::{ErrorCode, Session};
 
-use super::config::Config;
 use super::host_key::KnownFiles;
-use super::identity::Keys;
 use super::login::log_in;
 use super::offers;
-use super::transport::Transport;
+use super::settings::Settings;
+use super::transport::{JumpHost, LastHop, Transport};
 use crate::model::machines::Target;
 use crate::model::route::{HostKeys, Route, Via};
 
 /// Timeout of a read-only command, as a multiple of the connection timeout. Such a command may start several
 /// processes per unit.
-const LOOK_TIMES: u32 = 6;
+const QUERY_TIMEOUT_FACTOR: u32 = 6;
 /// Maximum length of a chain of jump hosts.
 const JUMPS_MAX: usize = 8;
 /// libssh2's error if client and server have no algorithm in common (`LIBSSH2_ERROR_KEX_FAILURE`).
@@ -35,24 +33,6 @@ static JUMP_LOGINS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
 /// Selects the lock for the next login.
 static NEXT_LOGIN: AtomicUsize = AtomicUsize::new(0);
 
-/// Settings for all connections.
-pub struct Settings {
-    /// The user that was specified for all machines.
-    pub user: Option<String>,
-    /// The keys for the login.
-    pub keys: Keys,
-    /// A `known_hosts` file that overrides those of the SSH configuration.
-    pub known_hosts: Option<PathBuf>,
-    /// Whether to add the keys of unknown hosts to that file.
-    pub accept_new: bool,
-    /// Timeout that applies separately to connecting, the handshake and the login.
-    pub timeout: Duration,
-    /// OpenSSH's configuration.
-    pub config: Config,
-    /// The ACL token for the machines' agents; empty without one.
-    pub token: Secret,
-}
-
 /// An authenticated SSH connection.
 pub struct Connection {
     pub(super) session: Session,
@@ -63,9 +43,9 @@ pub struct Connection {
     /// The user on the machine.
     pub user: String,
     /// Timeout of a read-only command.
-    pub(super) patience: Duration,
+    pub(super) query_timeout: Duration,
     /// Whether the user is root or has sudo without a password, once that has been checked.
-    pub(super) may_be_root: OnceLock<bool>,
+    may_be_root: OnceLock<bool>,
     /// See [`Settings::token`].
     pub(super) token: Secret,
 }
@@ -80,9 +60,19 @@ impl Connection {
         Self::open_after(tunnel.as_slice(), target, settings, 0)
     }
 
+    /// The timeout of a read-only command.
+    pub fn query_timeout(&self) -> Duration {
+        self.query_timeout
+    }
+
+    /// Whether the user is root or has sudo without a password. `check` runs at most once for each connection.
+    pub fn may_be_root(&self, check: impl FnOnce() -> bool) -> bool {
+        *self.may_be_root.get_or_init(check)
+    }
+
     /// Connects through the jump hosts `before` or, if there are none, as the SSH configuration specifies.
     /// `depth` is the number of hops between this machine and the destination.
-    pub(super) fn open_after(
+    fn open_after(
         before: &[Target],
         target: &Target,
         settings: &Settings,
@@ -111,12 +101,12 @@ impl Connection {
     }
 
     fn open_by(route: &Route, name: &str, settings: &Settings, depth: usize) -> anyhow::Result<Self> {
-        let way = Transport::prepare(route, settings, depth)?;
+        let hop = last_hop(route, settings, depth)?;
         let turn = (depth > 0).then(|| {
             let number = NEXT_LOGIN.fetch_add(1, Ordering::Relaxed);
             JUMP_LOGINS[number % JUMP_LOGINS.len()].lock()
         });
-        let transport = way.connect(route, settings.timeout)?;
+        let transport = hop.connect(route, settings.timeout)?;
         corediscover_host::openssl::init()?;
         let mut session = Session::new().context("cannot initialise the SSH library")?;
         // A timeout of 0 would mean none.
@@ -130,7 +120,7 @@ impl Connection {
             // Release the lock, because the second connection below may need it.
             drop(turn);
             if error.code() == ErrorCode::Session(NOTHING_IN_COMMON) {
-                let again = Transport::prepare(route, settings, depth)?.connect(route, settings.timeout)?;
+                let again = last_hop(route, settings, depth)?.connect(route, settings.timeout)?;
                 offers::explain(&session, &again, settings.timeout)?;
             }
             return Err(error).with_context(|| format!("the SSH handshake with {} failed", transport.peer)).hint(
@@ -142,9 +132,24 @@ impl Connection {
         }
         log_in(&session, route, &settings.keys, depth > 0 && !settings.config.is_tunnel(name))?;
         drop(turn);
-        let patience = settings.timeout.saturating_mul(LOOK_TIMES);
+        let query_timeout = settings.timeout.saturating_mul(QUERY_TIMEOUT_FACTOR);
         let address = transport.address.or_else(|| route.host.parse().ok());
         let (user, token) = (route.user.clone(), settings.token.clone());
-        Ok(Self { session, transport, address, user, patience, may_be_root: OnceLock::new(), token })
+        Ok(Self { session, transport, address, user, query_timeout, may_be_root: OnceLock::new(), token })
+    }
+}
+
+/// Logs in to the route's last jump host, if there is one.
+fn last_hop<'a>(route: &'a Route, settings: &Settings, depth: usize) -> anyhow::Result<LastHop<'a>> {
+    match &route.via {
+        Via::Direct => Ok(LastHop::Direct),
+        Via::Command(command) => Ok(LastHop::Command(command)),
+        Via::Jumps(jumps) => {
+            let Some((last, before)) = jumps.split_last() else { return Ok(LastHop::Direct) };
+            let Connection { session, transport, .. } =
+                Connection::open_after(before, last, settings, depth + 1)
+                    .with_context(|| format!("cannot use the jump host {}", last.name))?;
+            Ok(LastHop::Through(JumpHost { session, transport }, &last.name))
+        }
     }
 }

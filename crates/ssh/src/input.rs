@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use ssh2::Channel;
 
-use super::remote::{CHUNK_BYTES, ready};
+use super::channel::{CHUNK_BYTES, ready};
 
 /// The input of one command.
 pub(super) struct Input<'a> {

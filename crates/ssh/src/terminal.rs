@@ -9,8 +9,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
 
 use super::Connection;
+use super::channel::{NonBlockingGuard, directions, exit_code, granted, ready};
 use super::modes::ModesGuard;
-use super::remote::{NonBlockingGuard, directions, exit_code, granted, ready};
 
 /// Terminal type if `TERM` is not set.
 const TERMINAL_DEFAULT: &str = "xterm";

@@ -13,11 +13,10 @@ use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::names;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, TcpKeepalive};
-use ssh2::Channel;
+use ssh2::{Channel, Session};
 
-use super::remote::{NonBlockingGuard, directions, ready};
-use super::{Connection, Settings};
-use crate::model::route::{Route, Via};
+use super::channel::{NonBlockingGuard, directions, ready};
+use crate::model::route::Route;
 
 /// Idle time after which the kernel sends keep-alive probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
@@ -38,10 +37,16 @@ pub(super) struct Transport {
     _command: Option<ProxyProcess>,
 }
 
+/// An authenticated session with a jump host.
+pub(super) struct JumpHost {
+    pub(super) session: Session,
+    pub(super) transport: Transport,
+}
+
 /// A route to a machine in which every hop except the last is connected.
 pub(super) enum LastHop<'a> {
     Direct,
-    Through(Box<Connection>, &'a str),
+    Through(JumpHost, &'a str),
     Command(&'a str),
 }
 
@@ -52,26 +57,6 @@ impl Drop for ProxyProcess {
     fn drop(&mut self) {
         // The process may already have exited.
         let _gone = self.0.kill().and_then(|()| self.0.wait()).is_err();
-    }
-}
-
-impl Transport {
-    /// Logs in to the route's last jump host, if there is one.
-    pub(super) fn prepare<'a>(
-        route: &'a Route,
-        settings: &Settings,
-        depth: usize,
-    ) -> anyhow::Result<LastHop<'a>> {
-        match &route.via {
-            Via::Direct => Ok(LastHop::Direct),
-            Via::Command(command) => Ok(LastHop::Command(command)),
-            Via::Jumps(jumps) => {
-                let Some((last, before)) = jumps.split_last() else { return Ok(LastHop::Direct) };
-                let jump = Connection::open_after(before, last, settings, depth + 1)
-                    .with_context(|| format!("cannot use the jump host {}", last.name))?;
-                Ok(LastHop::Through(Box::new(jump), &last.name))
-            }
-        }
     }
 }
 
@@ -95,7 +80,7 @@ impl LastHop<'_> {
                     ))?;
                 let (ours, theirs) = UnixStream::pair().context("cannot create a socket pair")?;
                 theirs.set_nonblocking(true).context("cannot create a socket pair")?;
-                let work = move || drop(carry(&jump, channel, theirs));
+                let work = move || drop(relay(&jump, channel, theirs));
                 thread::Builder::new()
                     .name("jump".to_owned())
                     .spawn(work)
@@ -126,7 +111,7 @@ impl LastHop<'_> {
 }
 
 /// Copies bytes in both directions between the jump host's channel and the local stream until either closes.
-fn carry(jump: &Connection, mut channel: Channel, mut stream: UnixStream) -> anyhow::Result<()> {
+fn relay(jump: &JumpHost, mut channel: Channel, mut stream: UnixStream) -> anyhow::Result<()> {
     let _unblocked = NonBlockingGuard::new(&jump.session);
     let mut buffer = vec![0; CHUNK_BYTES];
     let (mut there, mut back): (Vec<u8>, Vec<u8>) = (Vec::new(), Vec::new());

@@ -1,7 +1,8 @@
 //! Chooses the machine for a unit: the one with the fewest units among those that meet its requirements. Ties
 //! go to the lowest machine-id, so that all users get the same result.
 
-use super::machines::Metadata;
+use corediscover_ssh::model::machines::Metadata;
+
 use super::requirements::Requirements;
 
 /// A candidate machine for a unit.
@@ -56,8 +57,9 @@ pub fn objection(unit: &str, asks: &Requirements, host: &Host<'_>) -> Option<Str
 
 #[cfg(test)]
 mod tests {
+    use corediscover_ssh::model::machines::{Metadata, parse_metadata};
+
     use super::{Host, place};
-    use crate::model::machines::{Metadata, parse_metadata};
     use crate::model::requirements::Requirements;
 
     type Unit = (&'static str, Requirements);

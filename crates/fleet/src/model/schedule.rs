@@ -2,8 +2,8 @@
 
 pub use corediscover_model::unit_name::is_template;
 use corediscover_provision::model::lint::unit_name_fault;
+use corediscover_ssh::model::machines::Metadata;
 
-use super::machines::Metadata;
 use super::placement::{Host, objection, place};
 use super::requirements::{HOSTNAME_KEY, Requirements};
 use super::survey::Survey;
@@ -195,8 +195,9 @@ pub fn text_to_read(known: &[Candidate<'_>], unit: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_ssh::model::machines::{Metadata, parse_metadata};
+
     use super::{Candidate, UnitToPlace, misfits, schedule, text_of, whole_name};
-    use crate::model::machines::{Metadata, parse_metadata};
     use crate::model::requirements::Requirements;
     use crate::model::survey::{Desired, Survey, UnitRecord};
 

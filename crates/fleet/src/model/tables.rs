@@ -1,8 +1,7 @@
 //! Formats the tables of fleetctl 1.0, with the same columns, headings and tabs.
 
+use corediscover_ssh::model::machines::Metadata;
 use serde::Serialize;
-
-use super::machines::Metadata;
 
 /// Number of digits of a machine-id and of a hash that are shown without `--full`.
 const ID_SHOWN: usize = 8;
@@ -242,8 +241,9 @@ fn with_tabs(lines: &[Vec<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_ssh::model::machines::{Metadata, parse_metadata};
+
     use super::{MachineRow, Place, UnitFileRow, UnitRow, View, machines, unit_files, units};
-    use crate::model::machines::{Metadata, parse_metadata};
 
     fn at(id: &str, ip: &str) -> Place {
         Place { name: ip.to_owned(), id: id.repeat(8), ip: ip.to_owned() }

@@ -1,0 +1,47 @@
+//! The result of a program that has run on a machine.
+
+use anyhow::bail;
+
+/// The output and exit code of a program.
+pub struct Answer {
+    /// Standard output.
+    pub stdout: Vec<u8>,
+    /// Standard error.
+    pub stderr: Vec<u8>,
+    /// The exit code.
+    pub code: i32,
+}
+
+impl Answer {
+    /// Standard output as text.
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.stdout).into_owned()
+    }
+
+    /// Standard error as text.
+    pub fn errors(&self) -> String {
+        String::from_utf8_lossy(&self.stderr).into_owned()
+    }
+
+    /// Returns the output if the program succeeded. `what` describes it in the error.
+    ///
+    /// # Errors
+    /// If the program failed; includes its output.
+    pub fn expect_success(&self, what: &str) -> anyhow::Result<String> {
+        if self.code == 0 {
+            return Ok(self.text());
+        }
+        let said = self.errors();
+        let said = if said.trim().is_empty() { self.text() } else { said };
+        bail!("{what} failed with code {}: {}", self.code, said.trim());
+    }
+
+    /// Whether the command failed because the agent rejected its token, or the lack of one.
+    pub fn is_denied(&self) -> bool {
+        let errors = self.errors();
+        let is_forbidden = errors.contains("403")
+            && (errors.contains("Permission denied") || errors.contains("ACL not found"));
+        // `status` also fails if ACLs hide all members, which causes no 403.
+        self.code != 0 && (is_forbidden || errors.contains("a token is needed"))
+    }
+}
