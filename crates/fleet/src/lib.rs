@@ -22,6 +22,8 @@ mod down;
 mod files;
 pub mod model;
 mod parallel;
+#[cfg(test)]
+mod probe_tests;
 mod queries;
 mod scheduler;
 mod secure;

@@ -9,6 +9,7 @@ pub mod formation;
 pub mod networks;
 pub mod overview;
 pub mod placement;
+mod probe;
 pub mod proxy_exposure;
 pub mod purge;
 pub mod schedule;

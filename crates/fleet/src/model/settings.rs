@@ -10,22 +10,23 @@ use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::units::RESOLVED;
 use corediscover_resolver::model::{Mode, version};
 
+use super::probe::{self, Report};
 use super::shell::quote;
 use crate::doctor::command_line::{Command, commands, variable};
 
 /// Shell script that runs as root on a machine and prints its settings. It contains no user input.
-pub const SCRIPT: &str = r"export LC_ALL=C
-echo '=== unit'; systemctl cat corediscover-agent.service 2>/dev/null
-echo; echo '=== settings'; cat /etc/corediscover/corediscover.yaml 2>/dev/null
-echo; echo '=== systemd'; systemctl --version 2>/dev/null
-echo '=== running'
-for unit in registrator resolved proxy template reboot scheduler; do
-  unit=corediscover-$unit.service
-  case $(systemctl show --property=ActiveState -- $unit) in
-    *ActiveState=active* | *ActiveState=activating* | *ActiveState=failed*) echo $unit ;;
-  esac
-done
-exit 0";
+pub const SCRIPT: &str = probe::script! {
+    text("unit", "systemctl cat corediscover-agent.service 2>/dev/null"),
+    text("settings", "cat /etc/corediscover/corediscover.yaml 2>/dev/null"),
+    text("systemd", "systemctl --version 2>/dev/null"),
+    text("running", "
+        for unit in registrator resolved proxy template reboot scheduler; do
+          unit=corediscover-$unit.service
+          case $(systemctl show --property=ActiveState -- $unit) in
+            *ActiveState=active* | *ActiveState=activating* | *ActiveState=failed*) echo $unit ;;
+          esac
+        done"),
+};
 
 /// Units that are only API clients of the agent.
 const ASKING: [&str; 4] = [PROXY, TEMPLATE, REBOOT, SCHEDULER];
@@ -97,14 +98,10 @@ impl State {
     /// # Errors
     /// When the machine's settings cannot be changed.
     pub fn read(answer: &str) -> Result<Self, Refusal> {
-        // A marker begins a line, unlike the same characters in a comment such as `# === DNS ===`.
-        let answer = format!("\n{answer}");
-        let part = |name: &str| {
-            let after = answer.split_once(&format!("\n=== {name}\n")).map_or("", |(_, after)| after);
-            if after.starts_with("=== ") { "" } else { after.split("\n=== ").next().unwrap_or_default() }
-        };
+        let report = Report::parse(answer.as_bytes());
+        let unit = report.text("unit");
         // Drop comments, because they may mention flags.
-        let lines = part("unit").lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
+        let lines = unit.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
         let unit: String = lines.flat_map(|line| [line, "\n"]).collect();
         let start = commands(&[&unit]).into_iter().find(|command| command.option == "ExecStart");
         let Command { words, .. } = start.ok_or(Refusal::NoAgent)?;
@@ -122,8 +119,8 @@ impl State {
             return Err(Refusal::OwnFiles(own));
         }
         let has_file = variable(&[&unit], VARIABLE).is_some();
-        let text = part("settings");
-        let file = match spec_file::read(text) {
+        let text = report.text("settings");
+        let file = match spec_file::read(&text) {
             Ok(file) if has_file => file,
             Err(error) if has_file => return Err(Refusal::Damaged(error.to_string())),
             _ if !text.trim().is_empty() => return Err(Refusal::Unused),
@@ -135,9 +132,9 @@ impl State {
         Ok(Self {
             now: InForce::of(&unit).map_err(Refusal::Strange)?.under(&file),
             has_file,
-            running: part("running").lines().map(str::to_owned).filter(|unit| !unit.is_empty()).collect(),
+            running: report.lines("running"),
             named_by_id,
-            systemd: version(part("systemd")),
+            systemd: version(&report.text("systemd")),
             program: words.into_iter().next().unwrap_or_default(),
         })
     }
@@ -201,12 +198,15 @@ mod tests {
     use corediscover_provision::model::units::{AGENT, Manager, packaged_unit_files, unit_files};
 
     use super::{PROXY, RESOLVED, Refusal, State};
+    use crate::model::probe::output_of;
 
     fn answer(unit: &str, settings: &str) -> String {
-        format!(
-            "=== unit\n# /etc/systemd/system/corediscover-agent.service\n{unit}\n=== settings\n{settings}\n=== systemd\nsystemd 252 \
-             (252.1)\n=== running\ncorediscover-resolved.service\n"
-        )
+        output_of(&[
+            ("unit", &format!("# /etc/systemd/system/corediscover-agent.service\n{unit}")),
+            ("settings", settings),
+            ("systemd", "systemd 252 (252.1)\n"),
+            ("running", "corediscover-resolved.service\n"),
+        ])
     }
 
     /// The script's output on a machine that was set up with this spec file.

@@ -13,6 +13,7 @@ use corediscover_provision::model::spec_file;
 use corediscover_provision::model::units::AGENT;
 
 use super::formation::flag_in_unit;
+use super::probe::{self, Field, Report, property};
 
 /// Directory for a machine's submitted units.
 pub const UNITS: &str = "/var/lib/corediscover-fleet/units";
@@ -25,58 +26,62 @@ pub const SYSTEM: &str = "/etc/systemd/system";
 pub const TARGET: &str = "multi-user.target";
 
 /// Prints the state of a machine. It contains no user input, and runs in any POSIX shell, as any user.
-pub const SCRIPT: &str = r#"export LC_ALL=C
-printf 'machine-id %s\n' "$(cat /etc/machine-id 2>/dev/null)"
-printf 'user %s\n' "$(id -u)"
-printf 'hostname %s\n' "$(uname -n)"
-# A 32-bit systemd kills our sandboxed units even on a 64-bit kernel, which the 32-bit Raspberry Pi OS has.
-printf 'architecture %s%s\n' "$([ "$(getconf LONG_BIT 2>/dev/null)" = 32 ] && echo '32-bit ')" "$(uname -m)"
-printf 'connection %s\n' "$SSH_CONNECTION"
-[ -d /run/systemd/system ] && echo 'systemd yes'
-describe() {
-  printf '%s %s %s %s\n' "$1" "$2" "$3" "$(wc -c <"$4")"
-  cat "$4"
-  echo
-  systemctl show --property=LoadState,ActiveState,SubState -- "$2"
-  echo end
-}
-for unit in packages install agent registrator containers resolved proxy template reboot tokens scheduler; do
-  unit=corediscover-$unit.service
-  [ -e "/var/lib/corediscover-fleet/units/$unit" ] && continue
-  for folder in /etc /run /usr/lib /lib; do
-    [ -r "$folder/systemd/system/$unit" ] || continue
-    describe own "$unit" launched "$folder/systemd/system/$unit"
-    break
-  done
-done
-[ -d /var/lib/corediscover-scheduler ] && echo 'scheduler yes'
-for marker in /run/systemd/system/*.d/corediscover-scheduler.conf; do
-  file=${marker%.d/*}
-  # The content is left out, because the executor may replace the file while it is read.
-  [ -e "$file" ] && describe scheduled "${file##*/}" launched /dev/null
-done
-settings=/etc/corediscover/corediscover.yaml
-if [ -r $settings ] && grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf; then
-  printf 'settings %s\n' "$(wc -c <$settings)"
-  cat $settings
-  echo
-fi
-[ -d /var/lib/corediscover-fleet ] || exit 0
-closed() { echo "this user may not read /var/lib/corediscover-fleet or its contents" >&2; exit 13; }
-cd /var/lib/corediscover-fleet 2>/dev/null || closed
-[ -d units ] || exit 0
-cd /var/lib/corediscover-fleet/units 2>/dev/null && [ -r . ] || closed
-[ ! -e ../loaded ] || [ -x ../loaded ] || closed
-for unit in *; do
-  [ -f "$unit" ] || continue
-  # Skip stray files whose names systemd would reject.
-  case $unit in *[!A-Za-z0-9:_.@\\-]*) continue ;; esac
-  [ -r "$unit" ] || closed
-  desired=inactive
-  [ -e "../loaded/$unit" ] && [ -e "/etc/systemd/system/$unit" ] && desired=loaded
-  [ $desired = loaded ] && [ -L "/etc/systemd/system/multi-user.target.wants/$unit" ] && desired=launched
-  describe unit "$unit" "$desired" "./$unit"
-done"#;
+pub const SCRIPT: &str = probe::script! {
+    text("machine-id", "cat /etc/machine-id 2>/dev/null"),
+    text("user", "id -u"),
+    text("hostname", "uname -n"),
+    // A 32-bit systemd kills our sandboxed units even on a 64-bit kernel, which the 32-bit Raspberry Pi OS has.
+    text("architecture", r#"[ "$(getconf LONG_BIT 2>/dev/null)" = 32 ] && printf '32-bit '; uname -m"#),
+    text("connection", r#"printf %s "$SSH_CONNECTION""#),
+    flag("systemd", "[ -d /run/systemd/system ]"),
+    flag("scheduler", "[ -d /var/lib/corediscover-scheduler ]"),
+    shell("
+        [ -r /etc/corediscover/corediscover.yaml ] &&
+          grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf &&
+          file_field settings /etc/corediscover/corediscover.yaml"),
+
+    // `describe KIND NAME DESIRED PATH` reports a unit as two fields: its file and its state.
+    shell(r#"
+        describe() {
+          file_field "$1 $2 $3" "$4"
+          field state
+          systemctl show --property=LoadState,ActiveState,SubState -- "$2"
+        }"#),
+    // corediscover's own units.
+    shell(r#"
+        for unit in packages install agent registrator containers resolved proxy template reboot tokens scheduler; do
+          unit=corediscover-$unit.service
+          [ -e "/var/lib/corediscover-fleet/units/$unit" ] && continue
+          for prefix in /etc /run /usr/lib /lib; do
+            [ -r "$prefix/systemd/system/$unit" ] || continue
+            describe own "$unit" launched "$prefix/systemd/system/$unit"
+            break
+          done
+        done"#),
+    // The scheduler's units. Their content is left out, because the executor may replace a file while it is read.
+    shell(r#"
+        for marker in /run/systemd/system/*.d/corediscover-scheduler.conf; do
+          file=${marker%.d/*}
+          [ -e "$file" ] && describe scheduled "${file##*/}" launched /dev/null
+        done"#),
+    // The submitted units. Stray files whose names systemd would reject are skipped.
+    shell(r#"
+        closed() { echo "this user may not read /var/lib/corediscover-fleet or its contents" >&2; exit 13; }
+        [ ! -d /var/lib/corediscover-fleet ] || cd /var/lib/corediscover-fleet 2>/dev/null || closed
+        if [ -d /var/lib/corediscover-fleet/units ]; then
+          cd /var/lib/corediscover-fleet/units 2>/dev/null && [ -r . ] || closed
+          [ ! -e ../loaded ] || [ -x ../loaded ] || closed
+          for unit in *; do
+            [ -f "$unit" ] || continue
+            case $unit in *[!A-Za-z0-9:_.@\\-]*) continue ;; esac
+            [ -r "$unit" ] || closed
+            desired=inactive
+            [ -e "../loaded/$unit" ] && [ -e "/etc/systemd/system/$unit" ] && desired=loaded
+            [ $desired = loaded ] && [ -L "/etc/systemd/system/multi-user.target.wants/$unit" ] && desired=launched
+            describe unit "$unit" "$desired" "./$unit"
+          done
+        fi"#),
+};
 
 /// Exit code of [`SCRIPT`] if the user may not read the units.
 pub const CLOSED: i32 = 13;
@@ -200,14 +205,20 @@ pub struct SurveyError(String);
 /// If a line cannot be parsed.
 pub fn parse(answer: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
     let mut survey = Survey::default();
-    let mut rest = answer.as_ref();
-    while let Some((line, after)) = split_line(rest) {
-        rest = after;
-        let (key, value) = line.split_once(' ').unwrap_or((&line, ""));
+    let report = Report::parse(answer.as_ref());
+    if let Some(line) = report.stray_line {
+        return Err(SurveyError(line));
+    }
+    let mut fields = report.fields.iter();
+    while let Some(field) = fields.next() {
+        let value = field.text();
         let value = value.trim();
-        match key {
-            "machine-id" => value.clone_into(&mut survey.machine_id),
-            "user" => survey.user = value.parse().map_err(|_| SurveyError(line.clone()))?,
+        match field.name {
+            "machine-id" => match value.lines().nth(1) {
+                None => value.clone_into(&mut survey.machine_id),
+                Some(extra) => return Err(SurveyError(extra.to_owned())),
+            },
+            "user" => survey.user = value.parse().map_err(|_| SurveyError(format!("user {value}")))?,
             "hostname" => value.clone_into(&mut survey.hostname),
             "architecture" => value.clone_into(&mut survey.architecture),
             // From sshd: the client's address and port, then the server's.
@@ -217,24 +228,17 @@ pub fn parse(answer: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
             }
             "systemd" => survey.systemd = true,
             "scheduler" => survey.has_scheduler = true,
-            "unit" | "own" | "scheduled" => {
-                let (unit, after) = parse_unit(value, rest).ok_or_else(|| SurveyError(line.clone()))?;
-                let units = match key {
-                    "own" => &mut survey.own,
-                    "scheduled" => &mut survey.scheduled,
-                    _ => &mut survey.units,
-                };
-                units.push(unit);
-                rest = after;
-            }
             "settings" => {
-                let (file, after) = cut(value, rest).ok_or_else(|| SurveyError(line.clone()))?;
                 // An invalid file is ignored here: the agent reports it and does not start.
-                let file = text::decode(file).ok().and_then(|file| spec_file::read(&file).ok());
+                let file = text::decode(field.bytes).ok().and_then(|file| spec_file::read(&file).ok());
                 survey.settings = file.unwrap_or_default();
-                rest = after;
             }
-            _ => return Err(SurveyError(line)),
+            name => match parse_unit(field, fields.next()) {
+                Some(("unit", unit)) => survey.units.push(unit),
+                Some(("own", unit)) => survey.own.push(unit),
+                Some(("scheduled", unit)) => survey.scheduled.push(unit),
+                _ => return Err(SurveyError(format!("{name} {}", field.bytes.len()))),
+            },
         }
     }
     if survey.machine_id.is_empty() {
@@ -244,48 +248,26 @@ pub fn parse(answer: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
     Ok(survey)
 }
 
-/// Splits off the first line.
-fn split_line(bytes: &[u8]) -> Option<(String, &[u8])> {
-    let end = bytes.iter().position(|byte| *byte == b'\n')?;
-    Some((String::from_utf8_lossy(&bytes[..end]).into_owned(), &bytes[end + 1..]))
-}
-
-/// Splits off `length` bytes of file content and the line break that follows them.
-fn cut<'a>(length: &str, bytes: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let length: usize = length.parse().ok()?;
-    Some((bytes.get(..length)?, bytes.get(length..)?.strip_prefix(b"\n")?))
-}
-
-/// Parses a unit. `head` is the text after the word `unit`. Also returns the rest of the output.
-fn parse_unit<'a>(head: &str, rest: &'a [u8]) -> Option<(UnitRecord, &'a [u8])> {
-    let mut words = head.split_whitespace();
-    let (name, desired) = (words.next()?, words.next()?.parse().ok()?);
-    let (text, rest) = cut(words.next()?, rest)?;
-    let mut unit = UnitRecord {
+/// Parses the two fields that the script's `describe` prints. Returns the unit's kind and the unit.
+fn parse_unit<'a>(file: &Field<'a>, state: Option<&Field<'_>>) -> Option<(&'a str, UnitRecord)> {
+    let mut words = file.name.split_whitespace();
+    let (kind, name, desired) = (words.next()?, words.next()?, words.next()?);
+    let state = state.filter(|field| field.name == "state")?.text();
+    let unit = UnitRecord {
         name: name.to_owned(),
-        text: String::from_utf8_lossy(text).into_owned(),
-        desired,
-        load: String::new(),
-        active: String::new(),
-        sub: String::new(),
+        text: file.text().into_owned(),
+        desired: desired.parse().ok()?,
+        load: property(&state, "LoadState").to_owned(),
+        active: property(&state, "ActiveState").to_owned(),
+        sub: property(&state, "SubState").to_owned(),
     };
-    let mut rest = rest;
-    loop {
-        let (line, after) = split_line(rest)?;
-        rest = after;
-        match line.split_once('=') {
-            Some(("LoadState", value)) => value.clone_into(&mut unit.load),
-            Some(("ActiveState", value)) => value.clone_into(&mut unit.active),
-            Some(("SubState", value)) => value.clone_into(&mut unit.sub),
-            None if line == "end" => return Some((unit, rest)),
-            _ => {}
-        }
-    }
+    Some((kind, unit))
 }
 
 #[cfg(test)]
 mod tests {
     use super::{CLOSED, Desired, IpAddr, LOADED, SCRIPT, SYSTEM, TARGET, UNITS, hash, parse};
+    use crate::model::probe::output_of;
 
     #[test]
     fn script_uses_the_same_directories_as_the_constants() {
@@ -297,7 +279,8 @@ mod tests {
 
     #[test]
     fn script_lists_all_corediscover_units() {
-        let names = SCRIPT.lines().find_map(|line| line.strip_prefix("for unit in ")?.strip_suffix("; do"));
+        let names =
+            SCRIPT.lines().find_map(|line| line.trim().strip_prefix("for unit in ")?.strip_suffix("; do"));
         let names: Vec<String> =
             names.unwrap().split(' ').map(|name| format!("corediscover-{name}.service")).collect();
         assert_eq!(names, corediscover_provision::model::units::KNOWN);
@@ -306,14 +289,22 @@ mod tests {
     #[test]
     fn the_scripts_output_is_parsed() {
         let text = "[Service]\nExecStart=/bin/true\nend\n";
-        let answer = format!(
-            "machine-id 0123\nuser 1000\nhostname host-1\narchitecture x86_64\nconnection 10.0.0.9 5 10.0.0.1 22\n\
-             systemd yes\nunit web.service launched  {}\n{text}\nLoadState=loaded\nActiveState=active\nSubState=running\n\
-             end\nunit a.service inactive 0\n\nLoadState=not-found\nActiveState=inactive\nSubState=dead\nend\n\
-             own corediscover-agent.service launched 0\n\nLoadState=loaded\nActiveState=active\nSubState=running\nend\n\
-             settings 17\nclient: 10.0.0.7\n\n",
-            text.len()
-        );
+        let running = ("state", "LoadState=loaded\nActiveState=active\nSubState=running\n");
+        let answer = output_of(&[
+            ("machine-id", "0123\n"),
+            ("user", "1000\n"),
+            ("hostname", "host-1\n"),
+            ("architecture", "x86_64\n"),
+            ("connection", "10.0.0.9 5 10.0.0.1 22"),
+            ("systemd", ""),
+            (&format!("unit web.service launched  {}", text.len()), text),
+            running,
+            ("unit a.service inactive 0", ""),
+            ("state", "LoadState=not-found\nActiveState=inactive\nSubState=dead\n"),
+            ("own corediscover-agent.service launched 0", ""),
+            running,
+            ("settings 17", "client: 10.0.0.7\n"),
+        ]);
         let survey = parse(&answer).unwrap();
         assert_eq!((survey.machine_id.as_str(), survey.user, survey.systemd), ("0123", 1000, true));
         assert_eq!(survey.reached_at.unwrap().to_string(), "10.0.0.1");
@@ -327,8 +318,8 @@ mod tests {
         assert_eq!(by_id.node_name(), "0123");
         assert_eq!(survey.settings.client, ["10.0.0.7".parse::<IpAddr>().unwrap()]);
         // Invalid UTF-8 does not change the length.
-        let odd = [b"machine-id 0123\nunit b.service loaded 2\n\xff#\nend\n".as_slice(), answer.as_bytes()]
-            .concat();
+        let odd =
+            [b"\n\x1eunit b.service loaded 2\n\xff#\n\x1estate\n".as_slice(), answer.as_bytes()].concat();
         assert_eq!(parse(odd).unwrap().units[1].text, "\u{fffd}#");
         let failed = parse(answer.replace("=active", "=failed")).unwrap();
         assert_eq!(failed.units[1].state(), "loaded");
@@ -339,9 +330,9 @@ mod tests {
         for answer in [
             "",
             "hello\n",
-            "user x\n",
-            "machine-id a\nunit b launched 5\nab\n",
-            "machine-id a\nunit b gone 0\n\nend\n",
+            &output_of(&[("machine-id", "a"), ("user", "x")]),
+            &output_of(&[("machine-id", "a"), ("unit b launched 5", "ab")]),
+            &output_of(&[("machine-id", "a"), ("unit b gone 0", ""), ("state", "")]),
         ] {
             assert!(parse(answer).is_err(), "{answer}");
         }

@@ -5,6 +5,8 @@
 
 mod facts;
 mod inheritance;
+mod inspection;
+mod prerequisites;
 mod program;
 mod refusal;
 mod security;
@@ -23,8 +25,9 @@ use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::spec::{SERVERS_DEFAULT, Servers};
 use corediscover_provision::model::units::AGENT;
 
-pub use self::facts::{Facts, HEAD, MemberView, SCRIPT, Seen};
+pub use self::facts::{Facts, HEAD, MemberView, Seen};
 pub use self::inheritance::{Customisation, Inheritance};
+pub use self::inspection::SCRIPT;
 pub use self::program::{is_newer, keeps_program};
 pub use self::refusal::Refusal;
 pub use self::security::security_mode;

@@ -7,6 +7,7 @@ use super::{
     Customisation, Facts, HEAD, Inheritance, Networks, Plan, RequestedSettings, Role, outsiders, plan,
     smaller_first,
 };
+use crate::model::probe::output_of;
 use crate::model::proxy_exposure::ProxyCommand;
 
 fn blank(number: u8) -> Facts {
@@ -230,7 +231,10 @@ fn rejects_setting_that_differs_from_members_with_a_hint() {
 fn settings_file_takes_precedence_over_unit_flags() {
     let mut there = member(1, true, 7);
     let unit = there.unit.clone().unwrap();
-    there.read(&format!("file unit\n{unit}\nfile settings\n# Ours\ndomain: \"corp.example\"\ndns_port: \"8601\"\n\nfile birth\n"));
+    there.read(&output_of(&[
+        ("unit", &unit),
+        ("settings", "# Ours\ndomain: \"corp.example\"\ndns_port: \"8601\"\n"),
+    ]));
     there.cluster = Some(ClusterId::from_random(7));
     assert_eq!(settled(&[there.clone(), blank(2)], &RequestedSettings::default()), "dc1 corp.example 8601");
     let refusal = settled(std::slice::from_ref(&there), &asked("", "", "", "53"));
@@ -249,7 +253,7 @@ fn rejects_duplicate_host_name_or_machine_id() {
          systemd-machine-id-setup; reboot)",
     );
     let mut there = blank(1);
-    there.read("file boot\n6c9a1a5e-3d1b-4a55-9d1c-0d2f5f7a7d10\nfile unit\n");
+    there.read(&output_of(&[("boot-id", "6c9a1a5e-3d1b-4a55-9d1c-0d2f5f7a7d10\n"), ("unit", "")]));
     let again = Facts { name: "10.0.0.1".to_owned(), ..there.clone() };
     check(&[there, again], None, "host-1 and 10.0.0.1 are the same machine: list it only once");
     let namesake = Facts { hostname: "HOST-1".to_owned(), ..blank(2) };
@@ -343,13 +347,13 @@ fn machines_without_a_leader_or_not_seen_by_all_are_outsiders() {
 #[test]
 fn rejects_new_machine_with_host_name_of_unlisted_member() {
     let mut there = member(1, true, 7);
-    there.read(&format!(
-        "file unit\n{}\nfile members\n[{{\"name\":\"host-1\",\"status\":\"alive\",\"address\":\"10.0.0.1:8301\",\
-         \"tags\":{{\"cluster\":\"{}\"}}}},{{\"name\":\"Host-5\",\"status\":\"alive\",\"address\":\"10.0.0.9:8301\"}},\
-         {{\"name\":\"host-6\",\"status\":\"failed\",\"address\":\"10.0.0.8:8301\"}}]\n",
-        there.unit.clone().unwrap(),
-        ClusterId::from_random(7)
-    ));
+    let members = serde_json::json!([
+        {"name": "host-1", "status": "alive", "address": "10.0.0.1:8301",
+         "tags": {"cluster": ClusterId::from_random(7).to_string()}},
+        {"name": "Host-5", "status": "alive", "address": "10.0.0.9:8301"},
+        {"name": "host-6", "status": "failed", "address": "10.0.0.8:8301"},
+    ]);
+    there.read(&output_of(&[("unit", &there.unit.clone().unwrap()), ("members", &members.to_string())]));
     check(&[there.clone(), blank(6)], None, "stays client join 10.0.0.1");
     check(
         &[there, blank(5)],
@@ -363,19 +367,30 @@ fn rejects_new_machine_with_host_name_of_unlisted_member() {
 fn the_scripts_output_is_parsed() {
     let cluster = ClusterId::from_random(7);
     let mut facts = blank(1);
-    facts.read(&format!(
-        "file unit\n# {HEAD}\nfile birth\n{{\"cluster\":\"{cluster}\"}}\n\nfile members\n\nfile parts\ndocker\nagent\nstale\n\
-         unit corediscover-agent.service\nunit corediscover-containers.service\nunit corediscover-resolved.service\n\
-         enabled corediscover-agent.service\nenabled corediscover-resolved.service\n\
-         down corediscover-resolved.service\nstarting corediscover-agent.service\n\
-         restarting corediscover-registrator.service\nstarting corediscover-registrator.service\n\
-         file version\ncorediscover 0.1.0 (compatible)\nfile peers\n\
-         {{\n  \"data\": [\n    \"10.0.0.2:8301\",\n    \"[fd00::1]:8301\"\n  ],\n  \"format\": 1\n}}\n"
-    ));
+    facts.read(&output_of(&[
+        ("unit", &format!("# {HEAD}")),
+        ("bootstrap", &format!(r#"{{"cluster":"{cluster}"}}"#)),
+        ("members", ""),
+        ("docker", ""),
+        ("agent", ""),
+        ("stale-agent", ""),
+        (
+            "installed-units",
+            "corediscover-agent.service\ncorediscover-containers.service\ncorediscover-resolved.service\n",
+        ),
+        ("enabled-unit", "corediscover-agent.service\nActiveState=inactive\nJob=12\n"),
+        ("enabled-unit", "corediscover-resolved.service\nActiveState=failed\nJob=\n"),
+        ("enabled-unit", "corediscover-registrator.service\nActiveState=activating\nSubState=auto-restart\n"),
+        ("version", "corediscover 0.1.0 (compatible)\n"),
+        ("peers", r#"{"data": ["10.0.0.2:8301", "[fd00::1]:8301"], "format": 1}"#),
+    ]));
     assert_eq!(facts.remembers, [std::net::IpAddr::from([10, 0, 0, 2]), "fd00::1".parse().unwrap()]);
     let containers = "corediscover-containers.service";
     assert_eq!(facts.units, ["corediscover-agent.service", containers, "corediscover-resolved.service"]);
-    assert_eq!(facts.enabled, ["corediscover-agent.service", "corediscover-resolved.service"]);
+    assert_eq!(
+        facts.enabled,
+        ["corediscover-agent.service", "corediscover-registrator.service", "corediscover-resolved.service"]
+    );
     assert_eq!(facts.down, ["corediscover-resolved.service"]);
     assert_eq!(facts.starting, ["corediscover-agent.service", "corediscover-registrator.service"]);
     assert_eq!(facts.restarting, ["corediscover-registrator.service"]);
@@ -383,12 +398,16 @@ fn the_scripts_output_is_parsed() {
     assert!(facts.is_ours() && facts.docker && !facts.resolved && facts.runs && facts.stale);
     assert_eq!(facts.cluster, Some(cluster.clone()));
     let mut facts = blank(1);
-    facts.read(&format!(
-        "file unit\nfile birth\n\nfile members\n[{{\"name\":\"host-1\",\"tags\":{{\"cluster\":\"{cluster}\"}}}}]\n"
-    ));
+    facts.read(&output_of(&[
+        ("unit", ""),
+        ("members", &format!(r#"[{{"name":"host-1","tags":{{"cluster":"{cluster}"}}}}]"#)),
+    ]));
     assert_eq!((facts.cluster, facts.unit), (Some(cluster.clone()), None));
     let mut facts = blank(1);
-    facts.read(&format!("file birth\n{{\"born\":true,\"accepted\":{{\"cluster_id\":\"{cluster}\"}}}}\n"));
+    facts.read(&output_of(&[(
+        "bootstrap",
+        &format!(r#"{{"born":true,"accepted":{{"cluster_id":"{cluster}"}}}}"#),
+    )]));
     assert_eq!(facts.cluster, Some(cluster));
 }
 
@@ -396,10 +415,27 @@ fn the_scripts_output_is_parsed() {
 fn parses_the_state_of_the_proxy_unit() {
     let mut facts = blank(1);
     let proxy = "corediscover-proxy.service";
-    facts.read(&format!(
-        "file parts\nunit {proxy}\nenabled {proxy}\ndown {proxy}\nstarting {proxy}\nrestarting {proxy}\n"
-    ));
-    assert_eq!([facts.enabled, facts.down, facts.starting, facts.restarting], [[proxy]; 4]);
+    for (properties, [down, starting, restarting]) in [
+        ("", [false; 3]),
+        ("ActiveState=active\nJob=0", [false; 3]),
+        ("ActiveState=failed", [true, false, false]),
+        ("ActiveState=failed\nJob=7", [false, true, false]),
+        ("ActiveState=activating\nSubState=auto-restart-queued", [false, true, true]),
+        ("ActiveState=inactive\nConditionResult=yes\nConditionTimestampMonotonic=5", [true, false, false]),
+        ("ActiveState=inactive\nConditionResult=no\nConditionTimestampMonotonic=0", [true, false, false]),
+        ("ActiveState=inactive\nConditionResult=no\nConditionTimestampMonotonic=5", [false; 3]),
+    ] {
+        facts.read(&output_of(&[
+            ("installed-units", proxy),
+            ("enabled-unit", &format!("{proxy}\n{properties}")),
+        ]));
+        let lists = [&facts.units, &facts.enabled, &facts.down, &facts.starting, &facts.restarting];
+        assert_eq!(
+            lists.map(|units| *units == [proxy]),
+            [false, true, down, starting, restarting],
+            "{properties}"
+        );
+    }
 }
 
 #[test]
@@ -440,11 +476,16 @@ fn missing_programs_are_reported_unless_their_unit_is_installed() {
     assert_eq!(blank(1).left_out(), [docker, resolved]);
     assert_eq!(Facts { docker: true, ..blank(1) }.left_out(), [resolved]);
     let mut podman = blank(1);
-    podman.read("file parts\nhas-podman\nresolved\n");
+    podman.read(&output_of(&[("podman", ""), ("resolved", "")]));
     let notes = podman.left_out();
     assert!(notes.len() == 1 && notes[0].contains("systemctl enable --now podman.socket"), "{notes:?}");
     let mut groupless = blank(1);
-    groupless.read("file systemd\nsystemd 237\n+PAM\nfile parts\ndocker\nno-group\nresolved\n");
+    groupless.read(&output_of(&[
+        ("systemd", "systemd 237\n+PAM\n"),
+        ("docker", ""),
+        ("lacks-docker-group", ""),
+        ("resolved", ""),
+    ]));
     let notes = groupless.left_out();
     assert!(
         notes.len() == 1 && notes[0].contains(": groupadd --system docker && chgrp docker "),

@@ -24,12 +24,13 @@ pub fn token_warning(machines: &[Facts], is_changed: impl Fn(usize) -> bool) -> 
 #[cfg(test)]
 mod tests {
     use super::{Facts, token_warning};
+    use crate::model::probe::output_of;
 
     #[test]
     fn warns_only_about_changed_machines_that_start_enforcing_acls() {
-        let machine = |name: &str, parts: &str| {
+        let machine = |name: &str, flag: &str| {
             let mut facts = Facts { name: name.to_owned(), ..Facts::default() };
-            facts.read(&format!("file parts\n{parts}\n"));
+            facts.read(&output_of(&[(flag, "")]));
             facts
         };
         let machines = [machine("closed", "denies"), machine("kept", "agent"), machine("new", "")];

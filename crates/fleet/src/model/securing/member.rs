@@ -13,29 +13,29 @@ use corediscover_resolver::model::version;
 use serde::Deserialize;
 
 use crate::doctor::command_line::{commands, variable};
+use crate::model::probe::{self, Report};
 
-/// Shell script that runs as root on a machine. It contains no user input. The settings file comes last, so that
-/// its content is not searched for headings.
-pub const SCRIPT: &str = r#"export LC_ALL=C
-systemctl --version 2>/dev/null
-tokens=corediscover-tokens.service
-systemctl is-active --quiet $tokens && systemctl is-enabled --quiet $tokens && echo passes-tokens
-for unit in registrator proxy template reboot; do
-  unit=corediscover-$unit.service
-  pid=$(systemctl show --property=MainPID -- $unit | cut -d= -f2)
-  case $(readlink "/proc/${pid:-0}/exe") in
-    */corediscover*) grep -qF $tokens "/proc/$pid/exe" || echo "old $unit" ;;
-  esac
-done
-unit=corediscover-template.service
-pid=$(systemctl show --property=MainPID -- $unit | cut -d= -f2)
-if grep -qs '^Uid:[[:space:]]*[1-9]' "/proc/${pid:-0}/status" &&
-  ! grep -qsri token "/proc/$pid/environ" "/proc/$pid/cmdline" /etc/corediscover/templates; then
-  echo template-needs-token
-fi
-echo; echo '=== unit'; systemctl cat corediscover-agent.service 2>/dev/null
-echo; echo '=== settings'; cat /etc/corediscover/corediscover.yaml 2>/dev/null
-exit 0"#;
+/// Shell script that runs as root on a machine and prints its [`Installation`].
+pub const SCRIPT: &str = probe::script! {
+    text("unit", "systemctl cat corediscover-agent.service 2>/dev/null"),
+    text("settings", "cat /etc/corediscover/corediscover.yaml 2>/dev/null"),
+    text("systemd", "systemctl --version 2>/dev/null"),
+    shell("tokens=corediscover-tokens.service"),
+    flag("passes-tokens", "systemctl is-active --quiet $tokens && systemctl is-enabled --quiet $tokens"),
+    // A binary that reads machine tokens contains the name of their unit.
+    text("old-units", r#"
+        for unit in registrator proxy template reboot; do
+          unit=corediscover-$unit.service
+          pid=$(systemctl show --property=MainPID -- $unit | cut -d= -f2)
+          case $(readlink "/proc/${pid:-0}/exe") in
+            */corediscover*) grep -qF $tokens "/proc/$pid/exe" || echo $unit ;;
+          esac
+        done"#),
+    flag("template-needs-token", r#"
+        pid=$(systemctl show --property=MainPID -- corediscover-template.service | cut -d= -f2)
+        grep -qs '^Uid:[[:space:]]*[1-9]' "/proc/${pid:-0}/status" &&
+          ! grep -qsri token "/proc/$pid/environ" "/proc/$pid/cmdline" /etc/corediscover/templates"#),
+};
 
 /// A machine in the operator's list.
 #[derive(Debug, Clone, Default)]
@@ -122,15 +122,15 @@ pub struct Installation {
 impl Installation {
     /// Parses the output of [`SCRIPT`].
     pub fn read(output: &str) -> Self {
-        let (head, rest) = output.split_once("\n=== unit\n").unwrap_or((output, ""));
-        let (unit, settings) = rest.split_once("\n=== settings\n").unwrap_or((rest, ""));
+        let report = Report::parse(output.as_bytes());
+        let (unit, settings) = (&*report.text("unit"), &*report.text("settings"));
         let reads_file = variable(&[unit], VARIABLE).is_some_and(|path| path == FILE);
         let file = spec_file::read(settings).ok().filter(|_| reads_file).unwrap_or_default();
         Self {
-            systemd: version(head),
-            passes_tokens: head.lines().any(|line| line == "passes-tokens"),
-            old_units: head.lines().filter_map(|line| line.strip_prefix("old ")).map(str::to_owned).collect(),
-            template_needs_token: head.lines().any(|line| line == "template-needs-token"),
+            systemd: version(&report.text("systemd")),
+            passes_tokens: report.has("passes-tokens"),
+            old_units: report.lines("old-units"),
+            template_needs_token: report.has("template-needs-token"),
             is_secure: InForce::of(unit).unwrap_or_default().under(&file).secure,
             uses_etcd: commands(&[unit])
                 .iter()

@@ -10,13 +10,18 @@ use corediscover_model::sync::servers::TAG_CLUSTER;
 use corediscover_provision::model::in_force::drop_in;
 
 use super::{Goal, Installation, Member, Peer, Refusal, Step, plan};
+use crate::model::probe::output_of;
 
 const TIME: Duration = Duration::from_secs(30);
 
-fn installation(head: &str, drop_in: &str, settings: &str) -> Installation {
-    Installation::read(&format!(
-        "systemd 252\n{head}\n=== unit\n[Service]\nExecStart=/x agent\n{drop_in}\n=== settings\n{settings}"
-    ))
+/// `field` is the name of an additional field, optionally followed by a space and its value.
+fn installation(field: &str, drop_in: &str, settings: &str) -> Installation {
+    Installation::read(&output_of(&[
+        ("systemd", "systemd 252\n"),
+        field.split_once(' ').unwrap_or((field, "")),
+        ("unit", &format!("[Service]\nExecStart=/x agent\n{drop_in}")),
+        ("settings", settings),
+    ]))
 }
 
 fn tag(member: &mut Member, name: &str, value: &str) {
@@ -124,7 +129,7 @@ fn every_member_must_be_listed_alive_and_new_enough() {
     );
     let template = refusal(&|member| member.installation = installation("template-needs-token", "", ""));
     assert_eq!(template, Some(Refusal::TemplateUser("b".into())));
-    let old = refusal(&|member| member.installation = installation("old proxy", "", ""));
+    let old = refusal(&|member| member.installation = installation("old-units proxy", "", ""));
     assert_eq!(old, Some(Refusal::OldUnits("proxy on b".into())));
 }
 

@@ -1,0 +1,216 @@
+//! The probe that collects a machine's [`Facts`], and the interpretation of its fields.
+
+use std::net::{IpAddr, SocketAddr};
+
+use corediscover_model::acl::SecurityStatus;
+use corediscover_model::names::ClusterId;
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_provision::model::tokens::TOKENS;
+use corediscover_provision::model::{spec_file, units};
+use corediscover_resolver::model::version;
+use serde_json::Value;
+
+use super::facts::{Facts, MemberView};
+use super::prerequisites::DOCKER_SOCKET;
+use crate::doctor::docker::make_group;
+use crate::model::networks::Networks;
+use crate::model::probe::{self, Report, property};
+
+/// Shell script that runs as root on a machine and prints its state for [`Facts::read`].
+pub const SCRIPT: &str = probe::script! {
+    // The operating system.
+    text("addresses", "cat /proc/net/fib_trie"),
+    text("routes", "cat /proc/net/route"),
+    text("boot-id", "cat /proc/sys/kernel/random/boot_id"),
+    text("systemd", "systemctl --version 2>/dev/null"),
+    flag("selinux", "[ -e /sys/fs/selinux/enforce ]"),
+    flag("haproxy", "[ -x /usr/sbin/haproxy ] || command -v haproxy"),
+    flag("resolved", "systemctl is-active --quiet systemd-resolved.service"),
+
+    // The container engine. Docker's socket may be a link to Podman's.
+    shell("
+        engine=
+        command -v podman >/dev/null && engine=podman
+        if [ -S /var/run/docker.sock ]; then
+          case $(readlink -f /var/run/docker.sock) in */podman/*) engine=podman ;; *) engine=docker ;; esac
+        fi"),
+    flag("docker", "[ -S /var/run/docker.sock ]"),
+    flag("podman", "command -v podman"),
+    flag("engine-is-podman", r#"[ "$engine" = podman ]"#),
+    flag("lacks-docker-group", r#"[ -n "$engine" ] && command -v getent && ! getent group docker"#),
+    flag("podman-lacks-dns", r#"
+        [ "$engine" = podman ] &&
+          ! grep -Rqs '^[^#]*169\.254\.53\.1' /etc/containers/containers.conf /etc/containers/containers.conf.d"#),
+
+    // The agent's configuration.
+    text("unit", "cat /etc/systemd/system/corediscover-agent.service 2>/dev/null"),
+    text("settings", "
+        grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf &&
+          cat /etc/corediscover/corediscover.yaml 2>/dev/null"),
+    text("wan", "cat /etc/corediscover/wan.yaml 2>/dev/null"),
+
+    // The cluster, according to the data directory and the running agent.
+    shell("data=/var/lib/private/corediscover; [ -d $data ] || data=/var/lib/corediscover"),
+    text("bootstrap", "cat $data/gossip-birth.json 2>/dev/null"),
+    text("peers", "cat $data/peers.json 2>/dev/null"),
+    text("members", "/opt/bin/corediscover members --json 2>/dev/null"),
+
+    // The agent and its binary.
+    text("security", "/opt/bin/corediscover operator security --json 2>/dev/null"),
+    text("version", "/opt/bin/corediscover version 2>/dev/null"),
+    flag("agent", "systemctl is-active --quiet corediscover-agent.service"),
+    flag("denies", "
+        CONSUL_HTTP_TOKEN='' CONSUL_HTTP_TOKEN_FILE='' /opt/bin/corediscover info 2>&1 |
+          grep -q 'Permission denied'"),
+    flag("stale-agent", r#"
+        pid=$(systemctl show --property=MainPID corediscover-agent.service | cut -d= -f2)
+        [ "${pid:-0}" -gt 0 ] && ! [ "/proc/$pid/exe" -ef /opt/bin/corediscover ]"#),
+    // The other units may run a binary from another package, which we must not replace.
+    text("stale-units", r#"
+        for unit in registrator proxy template reboot tokens scheduler; do
+          pid=$(systemctl show --property=MainPID "corediscover-$unit.service" | cut -d= -f2)
+          case $(readlink "/proc/${pid:-0}/exe") in */opt/bin/corediscover' (deleted)') echo $unit ;; esac
+        done"#),
+
+    // Our units.
+    text("installed-units", r#"
+        for file in /etc/systemd/system/corediscover-*.service; do
+          if [ -e "$file" ] || [ -L "$file" ]; then echo "${file##*/}"; fi
+        done"#),
+    // Each enabled unit has a field with its name and, unless its link is dangling, its properties.
+    shell(r#"
+        for link in /etc/systemd/system/multi-user.target.wants/corediscover-*.service; do
+          [ -L "$link" ] || continue
+          unit=${link##*/}
+          field enabled-unit
+          echo "$unit"
+          [ -e "$link" ] || continue
+          systemctl show --property=ActiveState,SubState,Job,ConditionResult,ConditionTimestampMonotonic -- "$unit"
+        done"#),
+};
+
+impl Facts {
+    /// Adds the output of [`SCRIPT`].
+    pub fn read(&mut self, output: &str) {
+        let report = Report::parse(output.as_bytes());
+        self.read_system(&report);
+        self.read_container_engine(&report);
+        self.read_configuration(&report);
+        self.read_cluster(&report);
+        self.read_agent(&report);
+        self.read_units(&report);
+    }
+
+    fn read_system(&mut self, report: &Report<'_>) {
+        self.networks = Networks::parse(&report.text("addresses"), &report.text("routes"));
+        report.text("boot-id").trim().clone_into(&mut self.boot_id);
+        self.systemd = version(&report.text("systemd"));
+        self.selinux = report.has("selinux");
+        self.haproxy = report.has("haproxy");
+        self.resolved = report.has("resolved");
+    }
+
+    fn read_container_engine(&mut self, report: &Report<'_>) {
+        self.docker = report.has("docker");
+        self.podman = report.has("podman");
+        self.group_fix = report
+            .has("lacks-docker-group")
+            .then(|| make_group(DOCKER_SOCKET, report.has("engine-is-podman")));
+        self.podman_lacks_dns = report.has("podman-lacks-dns");
+    }
+
+    fn read_configuration(&mut self, report: &Report<'_>) {
+        // An edited file may have Windows line endings, or lack the last one.
+        let file = |name: &str| format!("{}\n", report.text(name)).replace("\r\n", "\n");
+        self.unit = Some(file("unit")).filter(|unit| !unit.trim().is_empty());
+        // A damaged file is reported by the agent, which does not start with it.
+        self.settings = spec_file::read(&file("settings")).unwrap_or_default();
+        self.wan = spec_file::read(&file("wan")).unwrap_or_default().wan;
+    }
+
+    fn read_cluster(&mut self, report: &Report<'_>) {
+        // A damaged file counts as empty, as it does for the agent.
+        let [bootstrap, peers, members] = ["bootstrap", "peers", "members"]
+            .map(|name| serde_json::from_str::<Value>(&report.text(name)).unwrap_or_default());
+        self.cluster = gossiped_cluster(&members, &self.hostname).or_else(|| saved_cluster(&bootstrap));
+        self.remembers = elements(&peers["data"]).filter_map(ip_of).collect();
+        self.members = elements(&members).filter_map(live_member).collect();
+    }
+
+    fn read_agent(&mut self, report: &Report<'_>) {
+        let security = serde_json::from_str::<SecurityStatus>(&report.text("security"));
+        self.security = security.ok().map(|status| status.mode);
+        // The output has the form `corediscover 0.1.0 (compatible with …)`.
+        self.version = report.text("version").split_whitespace().nth(1).map(str::to_owned);
+        self.runs = report.has("agent");
+        self.denies = report.has("denies");
+        self.stale = report.has("stale-agent") || !report.text("stale-units").is_empty();
+    }
+
+    fn read_units(&mut self, report: &Report<'_>) {
+        let installed = report.text("installed-units");
+        let is_installed = |unit: &&str| installed.lines().any(|name| name == *unit);
+        // The proxy's unit is left out, so that it is written and enabled again whenever it is requested.
+        self.units = units::ALL.into_iter().chain([TOKENS]).filter(is_installed).collect();
+        self.enabled = enabled_units(report, |_| true);
+        self.down = enabled_units(report, is_down);
+        self.starting = enabled_units(report, is_starting);
+        self.restarting = enabled_units(report, is_restarting);
+    }
+}
+
+/// Our enabled units whose systemd properties satisfy `predicate`.
+fn enabled_units(report: &Report<'_>, predicate: fn(&str) -> bool) -> Vec<&'static str> {
+    let matches = |unit: &&str| {
+        report.all("enabled-unit").any(|value| {
+            value.split_once('\n').is_some_and(|(name, properties)| name == *unit && predicate(properties))
+        })
+    };
+    units::ALL.into_iter().chain([PROXY, TOKENS]).filter(matches).collect()
+}
+
+fn is_starting(properties: &str) -> bool {
+    let has_job = property(properties, "Job").starts_with(|digit| matches!(digit, '1'..='9'));
+    has_job || property(properties, "ActiveState") == "activating"
+}
+
+fn is_restarting(properties: &str) -> bool {
+    property(properties, "SubState").starts_with("auto-restart")
+}
+
+fn is_down(properties: &str) -> bool {
+    // The result is also `no` if systemd has never evaluated the unit's conditions.
+    let was_skipped = property(properties, "ConditionResult") == "no"
+        && property(properties, "ConditionTimestampMonotonic") != "0";
+    match property(properties, "ActiveState") {
+        _ if is_starting(properties) => false,
+        "failed" => true,
+        "inactive" => !was_skipped,
+        _ => false,
+    }
+}
+
+/// The cluster in the machine's own row of `members --json`.
+fn gossiped_cluster(members: &Value, hostname: &str) -> Option<ClusterId> {
+    let own = elements(members).find(|member| member["name"] == hostname)?;
+    own["tags"]["cluster"].as_str()?.parse().ok()
+}
+
+/// The cluster in the agent's bootstrap record. An accepted proposal applies only once its cluster has formed.
+fn saved_cluster(record: &Value) -> Option<ClusterId> {
+    let formed = record["accepted"]["cluster_id"].as_str().filter(|_| record["born"] == true);
+    record["cluster"].as_str().or(formed)?.parse().ok()
+}
+
+fn live_member(row: &Value) -> Option<MemberView> {
+    let member = MemberView { hostname: row["name"].as_str()?.to_owned(), address: ip_of(&row["address"])? };
+    (row["status"] == "alive").then_some(member)
+}
+
+fn ip_of(socket_address: &Value) -> Option<IpAddr> {
+    Some(socket_address.as_str()?.parse::<SocketAddr>().ok()?.ip())
+}
+
+fn elements(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
