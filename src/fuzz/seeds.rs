@@ -54,10 +54,13 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         ]),
         "etcd_v2" => etcd_answers(),
         "fleet" => texts(&[
-            "machine-id 0123\nuser 0\nhostname a\narchitecture x86_64\nconnection 10.0.0.9 5 10.0.0.1 22\nsystemd yes\n\
-             unit a.service launched 26\n[Service]\nExecStart=/bin/a\n\n\nLoadState=loaded\nActiveState=active\nend\n",
-            "file /proc/net/fib_trie\n     |-- 10.0.0.1\n        /32 host LOCAL\nfile /proc/net/route\nIface\n\
-             eth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\nfile birth\n{\"born\":true}\nfile members\n[{\"name\":\"a\"}]\n",
+            "\n\x1emachine-id\n0123\n\x1euser\n0\n\x1ehostname\na\n\x1earchitecture\nx86_64\
+             \n\x1econnection\n10.0.0.9 5 10.0.0.1 22\n\x1esystemd\n\
+             \n\x1eunit a.service launched 27\n[Service]\nExecStart=/bin/a\n\
+             \n\x1estate\nLoadState=loaded\nActiveState=active\n\x1eend\n",
+            "\n\x1eaddresses\n     |-- 10.0.0.1\n        /32 host LOCAL\
+             \n\x1eroutes\nIface\neth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\
+             \n\x1ebootstrap\n{\"born\":true}\n\x1emembers\n[{\"name\":\"a\"}]\n",
             "host,!h?st*,|1|AAAA|BBBB ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAA x\n@revoked * ssh-rsa AAAA\n",
             "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaC1rZXktdjEAAAAACmFlczI1Ni1jdHI=\n",
             "core@[fd00::1]:22 role=web,disk=ssd # x\nHost a\n  HostName 10.0.0.1\n  Port 22\n  IdentityFile \"/k\"\n",
