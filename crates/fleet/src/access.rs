@@ -45,12 +45,12 @@ impl Machine {
     /// # Errors
     /// If the subcommand fails. Its output is left out of the error, because it may be a secret.
     pub fn agent_output(&self, words: &[&str], input: &[u8]) -> anyhow::Result<String> {
-        let answer = self.subcommand(words, input)?;
-        self.check_allowed(&answer)?;
-        if answer.code == 0 {
-            return Ok(answer.text());
+        let output = self.subcommand(words, input)?;
+        self.check_allowed(&output)?;
+        if output.code == 0 {
+            return Ok(output.text());
         }
-        let errors = answer.errors();
+        let errors = output.errors();
         let (error, advice) = super::down::refusal(&errors);
         Err(fault(format!("`corediscover {}` failed: {error}", words.join(" ")), advice))
     }
@@ -60,9 +60,9 @@ impl Machine {
     /// # Errors
     /// If the agent denies the request, or the connection is lost.
     pub fn permitted_status(&self) -> anyhow::Result<Value> {
-        let answer = self.subcommand(&["status", "--json"], &[])?;
-        self.check_allowed(&answer)?;
-        Ok(serde_json::from_slice(&answer.stdout).unwrap_or_default())
+        let output = self.subcommand(&["status", "--json"], &[])?;
+        self.check_allowed(&output)?;
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
     }
 
     /// Checks that the agent lets us read the cluster's state. An agent that does not respond passes the check.
@@ -70,14 +70,14 @@ impl Machine {
     /// # Errors
     /// If a token is needed, or the given one is rejected.
     pub fn check_access(&self) -> anyhow::Result<()> {
-        self.subcommand(&["status", "--json"], &[]).map_or(Ok(()), |answer| self.check_allowed(&answer))
+        self.subcommand(&["status", "--json"], &[]).map_or(Ok(()), |output| self.check_allowed(&output))
     }
 
-    fn check_allowed(&self, answer: &Answer) -> anyhow::Result<()> {
-        if !answer.is_denied() {
+    fn check_allowed(&self, output: &Answer) -> anyhow::Result<()> {
+        if !output.is_denied() {
             return Ok(());
         }
-        let errors = answer.errors();
+        let errors = output.errors();
         let (cause, _) = super::down::refusal(&errors);
         if self.has_token() {
             return Err(fault(

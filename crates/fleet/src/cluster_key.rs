@@ -30,10 +30,10 @@ impl Machine {
     /// # Errors
     /// If the connection is lost, or the key cannot be read.
     pub fn key_ring(&self) -> anyhow::Result<Option<KeyRing>> {
-        let answer = self.connection.look(&self.words_as_root(&["sh", "-c", SCRIPT]))?;
+        let output = self.connection.look(&self.words_as_root(&["sh", "-c", SCRIPT]))?;
         // The output is left out of the error because it may contain part of a key.
-        ensure!(answer.code == 0, "reading the cluster's key failed with code {}", answer.code);
-        Ok(read(&answer.text()))
+        ensure!(output.code == 0, "reading the cluster's key failed with code {}", output.code);
+        Ok(read(&output.text()))
     }
 
     /// Copies the key to a new machine, for its agent's first start.

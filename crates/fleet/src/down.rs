@@ -38,27 +38,27 @@ impl Machine {
         let words = [&[own.unwrap_or(NEW_BINARY_PATH), "uninstall"], flags].concat();
         let agent = self.agent_variable();
         let (words, input) = self.connection.with_token(&with_variable(agent.as_deref(), &words));
-        let answer = self.run_as_root(&words, &input);
+        let output = self.run_as_root(&words, &input);
         if own.is_none() {
             self.run_as_root(&["rm", "-f", "--", NEW_BINARY_PATH], &[])?
                 .expect_success("removing the uploaded binary")?;
         }
-        let answer = answer?;
-        if answer.code != 0 {
-            let said = answer.errors();
-            let (error, advice) = refusal(&said);
+        let output = output?;
+        if output.code != 0 {
+            let stderr = output.errors();
+            let (error, advice) = refusal(&stderr);
             return Err(fault(error, advice));
         }
-        Ok(answer.text() + &answer.errors())
+        Ok(output.text() + &output.errors())
     }
 }
 
 /// Extracts the error and the hint from the output of `uninstall`, skipping any notes before them.
-pub(super) fn refusal(said: &str) -> (&str, &str) {
+pub(super) fn refusal(stderr: &str) -> (&str, &str) {
     let starts = |line: &str| line.starts_with("error: ") || line.starts_with("Error ");
-    let notes: usize = said.split_inclusive('\n').take_while(|line| !starts(line)).map(str::len).sum();
-    let said = said.get(notes..).filter(|error| !error.is_empty()).unwrap_or(said).trim();
-    let (error, advice) = said.split_once("\nhint: ").unwrap_or((said, "run the same command again"));
+    let notes: usize = stderr.split_inclusive('\n').take_while(|line| !starts(line)).map(str::len).sum();
+    let stderr = stderr.get(notes..).filter(|error| !error.is_empty()).unwrap_or(stderr).trim();
+    let (error, advice) = stderr.split_once("\nhint: ").unwrap_or((stderr, "run the same command again"));
     (error.strip_prefix("error: ").unwrap_or(error), advice)
 }
 
@@ -68,12 +68,12 @@ mod tests {
 
     #[test]
     fn extracts_error_and_hint_after_notes() {
-        for (said, error, advice) in [
+        for (stderr, error, advice) in [
             ("error: no\n -> why\nhint: do it\n", "no\n -> why", "do it"),
             ("a note\nanother\nError leaving: no\nhint: do it\n", "Error leaving: no", "do it"),
             ("sudo: no\n", "sudo: no", "run the same command again"),
         ] {
-            assert_eq!(refusal(said), (error, advice));
+            assert_eq!(refusal(stderr), (error, advice));
         }
     }
 }

@@ -68,14 +68,14 @@ impl Machine {
     /// If it cannot be reached, has an unexpected host key, or rejects the login.
     pub fn reach(target: &Target, settings: &Settings) -> anyhow::Result<Self> {
         let connection = Connection::open(target, settings)?;
-        let answer = connection.look(&["sh", "-c", survey::SCRIPT])?;
-        let advice = if answer.code == survey::CLOSED {
+        let output = connection.look(&["sh", "-c", survey::SCRIPT])?;
+        let advice = if output.code == survey::CLOSED {
             "make fleet's files readable: run `chmod -R a+rX /var/lib/corediscover-fleet` there as root"
         } else {
             "log in by hand and check that this user's shell runs commands"
         };
-        answer.expect_success("reading the machine's state").hint(advice)?;
-        let survey = survey::parse(&answer.stdout)
+        output.expect_success("reading the machine's state").hint(advice)?;
+        let survey = survey::parse(&output.stdout)
             .context("this machine lacks a POSIX shell or systemd")
             .hint("log in by hand to check; a login script that prints text also causes this error")?;
         Ok(Self { target: target.clone(), connection, survey })
@@ -126,10 +126,10 @@ impl Machine {
             return Ok(());
         }
         // The error output is matched below, so it must not be localised.
-        let answer = self.connection.look(&["env", "LC_ALL=C", "sudo", "-n", "--", "true"])?;
+        let output = self.connection.look(&["env", "LC_ALL=C", "sudo", "-n", "--", "true"])?;
         let user = &self.connection.user;
-        let errors = answer.errors();
-        match answer.code {
+        let errors = output.errors();
+        match output.code {
             0 => Ok(()),
             127 => Err(fault(
                 format!("{user} is not root, and sudo is not installed"),

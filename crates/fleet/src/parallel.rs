@@ -46,9 +46,9 @@ mod tests {
     #[test]
     fn results_are_in_order_and_each_is_reported_once() {
         let items: Vec<usize> = (0..100).collect();
-        let mut told = 0;
-        let results = on_all(&items, |item| item * 2, |_, _| told += 1);
-        assert_eq!((results[99], results.len(), told), (198, 100, 100));
+        let mut reported = 0;
+        let results = on_all(&items, |item| item * 2, |_, _| reported += 1);
+        assert_eq!((results[99], results.len(), reported), (198, 100, 100));
         assert_eq!(on_all(&[0_u8; 0], |_| (), |_, ()| ()).len(), 0);
     }
 }

@@ -41,9 +41,9 @@ impl Machine {
     /// # Errors
     /// If the connection is lost.
     pub fn cluster_status(&self) -> anyhow::Result<Value> {
-        let answer = self.subcommand(&["status", "--json"], &[])?;
+        let output = self.subcommand(&["status", "--json"], &[])?;
         // Without a leader the command fails, but still prints the agent's view.
-        Ok(serde_json::from_slice(&answer.stdout).unwrap_or_default())
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
     }
 
     /// Lists the services and checks of the machine's agent, and the machine's containers.
@@ -74,8 +74,8 @@ impl Machine {
         let settings = facts.in_force().unwrap_or_default();
         let (domain, port) = (settings.domain.as_str(), settings.dns_port.number().to_string());
         let words = [self.program(), "resolved", "status", "--json", "--domain", domain, "--dns-port", &port];
-        let answer = self.connection.look(&self.words_as_root(&words))?;
-        let status: Value = serde_json::from_slice(&answer.stdout).unwrap_or_default();
+        let output = self.connection.look(&self.words_as_root(&words))?;
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         Ok(status["Container"].as_str().zip(status["ContainerFix"].as_str()).map(|(cause, fix)| {
             format!("warning: containers cannot resolve names in the domain {domain}: {cause}. Run there as root: {fix}")
         }))
@@ -92,10 +92,10 @@ impl Machine {
         let clock = Clock::read(&seconds, i64::midpoint(before, seconds_now()));
         let (words, input) = self.connection.with_token(&[self.program(), "doctor", "--json"]);
         let words = if self.check_root().is_ok() { self.words_as_root(&words) } else { words };
-        let answer = self.connection.run_within(&words, &input, Some(self.connection.query_timeout()))?;
-        let report = serde_json::from_slice::<Value>(&answer.stdout)
+        let output = self.connection.run_within(&words, &input, Some(self.connection.query_timeout()))?;
+        let report = serde_json::from_slice::<Value>(&output.stdout)
             .ok()
-            .with_context(|| format!("cannot run `corediscover doctor` there: {}", answer.errors().trim()));
+            .with_context(|| format!("cannot run `corediscover doctor` there: {}", output.errors().trim()));
         Ok((report.hint("`corediscover fleet up` installs the binary on machines that lack it")?, clock))
     }
 }

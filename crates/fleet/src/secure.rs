@@ -87,8 +87,8 @@ impl Machine {
     }
 
     fn installation(&self) -> anyhow::Result<Installation> {
-        let answer = self.connection.look(&self.words_as_root(&["sh", "-c", SCRIPT]))?;
-        Ok(Installation::read(&answer.expect_success("reading the machine's settings")?))
+        let output = self.connection.look(&self.words_as_root(&["sh", "-c", SCRIPT]))?;
+        Ok(Installation::read(&output.expect_success("reading the machine's settings")?))
     }
 
     fn agent_json<T: DeserializeOwned>(&self, words: &[&str]) -> anyhow::Result<T> {

@@ -32,11 +32,11 @@ impl Machine {
     /// If the settings of this machine cannot be changed.
     pub fn settings(&self) -> anyhow::Result<State> {
         self.check_root()?;
-        let answer = self
+        let output = self
             .connection
             .look(&self.words_as_root(&["sh", "-c", SCRIPT]))?
             .expect_success("reading the machine's settings")?;
-        let state = State::read(&answer).map_err(|error| {
+        let state = State::read(&output).map_err(|error| {
             advise(error.into(), "fix this or leave this machine out; nothing was changed")
         })?;
         let help = self.connection.look(&[state.program.as_str(), "agent", "--help"])?;
@@ -98,8 +98,8 @@ impl Machine {
         let later = later.join(" ");
         let mut words = vec!["sh", "-c", CHANGE_SCRIPT, "sh", NEW_FILE, FILE, &later, AGENT];
         words.extend(first.iter().copied());
-        let answer = self.connection.run_within(&self.words_as_root(&words), &[], Some(limit))?;
-        answer
+        let output = self.connection.run_within(&self.words_as_root(&words), &[], Some(limit))?;
+        output
             .expect_success("the restart")
             .map(|_| ())
             .hint("`journalctl -u 'corediscover-*'` on that machine shows the units' logs")

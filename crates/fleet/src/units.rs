@@ -111,14 +111,14 @@ impl Machine {
 
     fn submit(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let (path, mark) = (format!("{SYSTEM}/{name}"), format!("{LOADED}/{name}"));
-        let answer = self.run_as_root(&["sh", "-c", OWNER_SCRIPT, "sh", &path, &mark], &[])?;
-        if answer.code == NOT_OURS {
+        let output = self.run_as_root(&["sh", "-c", OWNER_SCRIPT, "sh", &path, &mark], &[])?;
+        if output.code == NOT_OURS {
             return Err(fault(
                 format!("{path} exists already and was not created by fleet"),
                 "give the unit another name, or remove that file if it is not needed",
             ));
         }
-        answer.expect_success("checking the unit's file")?;
+        output.expect_success("checking the unit's file")?;
         self.put_file_if_other(&format!("{UNITS}/{name}"), text.as_bytes(), UNIT_MODE).map(|_| ())
     }
 

@@ -135,8 +135,8 @@ impl Machine {
         let words = with_variable(agent.as_deref(), &["sh", "-c", SCRIPT]);
         let (words, input) = self.connection.with_token(&words);
         let words = self.words_as_root(&words);
-        let answer = self.connection.run_within(&words, &input, Some(self.connection.query_timeout()))?;
-        facts.read(&answer.expect_success("reading the machine's state")?);
+        let output = self.connection.run_within(&words, &input, Some(self.connection.query_timeout()))?;
+        facts.read(&output.expect_success("reading the machine's state")?);
         Ok(facts)
     }
 
@@ -250,8 +250,8 @@ impl Machine {
     /// If systemd reports an error.
     pub fn restart(&self, limit: Duration) -> anyhow::Result<()> {
         let words = [&["sh", "-c", RESTART_SCRIPT, "sh", AGENT], &OTHERS[..]].concat();
-        let answer = self.connection.run_within(&self.words_as_root(&words), &[], Some(limit))?;
-        answer
+        let output = self.connection.run_within(&self.words_as_root(&words), &[], Some(limit))?;
+        output
             .expect_success("the restart")
             .map(|_| ())
             .hint(format!("`journalctl -u {AGENT}` on that machine shows the agent's log"))
@@ -280,7 +280,7 @@ impl Machine {
     /// # Errors
     /// If the connection is lost.
     pub fn ask_agent(&self, words: &[&str]) -> anyhow::Result<Option<String>> {
-        let answer = self.subcommand(words, &[])?;
-        Ok((answer.code == 0).then(|| answer.text()))
+        let output = self.subcommand(words, &[])?;
+        Ok((output.code == 0).then(|| output.text()))
     }
 }

@@ -61,16 +61,16 @@ impl Connection {
         input: &[u8],
         limit: Option<Duration>,
     ) -> anyhow::Result<Answer> {
-        let mut answer = Answer { stdout: Vec::new(), stderr: Vec::new(), code: 0 };
-        answer.code = self.run_streaming(words, input, limit, &mut |from, bytes| {
-            let kept = if from == Stream::Stdout { &mut answer.stdout } else { &mut answer.stderr };
+        let mut output = Answer { stdout: Vec::new(), stderr: Vec::new(), code: 0 };
+        output.code = self.run_streaming(words, input, limit, &mut |from, bytes| {
+            let kept = if from == Stream::Stdout { &mut output.stdout } else { &mut output.stderr };
             if kept.len() + bytes.len() > OUTPUT_BYTES_MAX {
                 bail!("the command's output exceeds {OUTPUT_BYTES_MAX} bytes");
             }
             kept.extend_from_slice(bytes);
             Ok(())
         })?;
-        Ok(answer)
+        Ok(output)
     }
 
     /// Like [`Connection::run_within`], but streams output of any size to `sink`. Returns the exit code.

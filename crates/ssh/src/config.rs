@@ -14,7 +14,7 @@ use crate::model::route::{LocalUser, Route};
 use crate::model::ssh_config::{Line, parse};
 
 /// Directory of the system-wide configuration.
-pub(super) const SYSTEM_FOLDER: &str = "/etc/ssh";
+pub(super) const SYSTEM_DIRECTORY: &str = "/etc/ssh";
 /// Maximum nesting depth of `Include`, as in OpenSSH.
 const DEPTH_MAX: usize = 16;
 /// Mode bit of a world-writable file.
@@ -40,7 +40,7 @@ impl Config {
             let dir = home.join(".ssh");
             files.push(load(&dir.join("config"), &dir, Some(home), 0)?);
         }
-        let dir = Path::new(SYSTEM_FOLDER);
+        let dir = Path::new(SYSTEM_DIRECTORY);
         files.push(load(&dir.join("ssh_config"), dir, home, 0)?);
         Ok(Self { files, home: home.map(Path::to_owned), user: user.to_owned(), tunnel: None })
     }

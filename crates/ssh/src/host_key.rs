@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use ssh2::{MethodType, Session};
 
 use super::Settings;
-use super::config::SYSTEM_FOLDER;
+use super::config::SYSTEM_DIRECTORY;
 use super::identity::seconds_since_1970;
 use crate::model::certificate::{Certificate, SUFFIX, blob_of};
 use crate::model::known_hosts::{
@@ -58,7 +58,7 @@ impl<'a> KnownFiles<'a> {
                 }
             };
         let system = paths(&route.system_known_hosts)
-            .unwrap_or_else(|| usual(Path::new(SYSTEM_FOLDER), "ssh_known_hosts"));
+            .unwrap_or_else(|| usual(Path::new(SYSTEM_DIRECTORY), "ssh_known_hosts"));
         let added_to = own.first().filter(|path| *path != Path::new("/dev/null")).cloned();
         let mut files = Vec::new();
         for path in own {

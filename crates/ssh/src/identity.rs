@@ -82,7 +82,7 @@ impl Keys {
         if let Some(passphrase) = known.get(file) {
             return Ok(passphrase.clone());
         }
-        let passphrase = passphrase::ask(&file.display().to_string())?;
+        let passphrase = passphrase::prompt(&file.display().to_string())?;
         known.insert(file.to_owned(), passphrase.clone());
         Ok(passphrase)
     }

@@ -22,7 +22,7 @@ const UNVERIFIED: i32 = -19;
 /// libssh2's errors if the connection was lost (`LIBSSH2_ERROR_SOCKET_SEND`, `_SOCKET_DISCONNECT`, `_SOCKET_RECV`).
 const GONE: [i32; 3] = [-7, -13, -43];
 /// libssh2's error after a timeout (`LIBSSH2_ERROR_TIMEOUT`).
-const NO_ANSWER: i32 = -9;
+const TIMED_OUT: i32 = -9;
 /// sshd's name for public key authentication.
 const BY_KEY: &str = "publickey";
 /// Command that shows sshd's authentication settings.
@@ -250,11 +250,11 @@ impl Login<'_> {
                 }
                 Err(error) => Some(error.code()),
             },
-            code if code == NO_ANSWER || GONE.contains(&code) => Some(error.code()),
+            code if code == TIMED_OUT || GONE.contains(&code) => Some(error.code()),
             _ => return Ok(false),
         };
         self.tried.push(name);
-        end.map_or(Ok(true), |code| Err(self.end(code == ErrorCode::Session(NO_ANSWER))))
+        end.map_or(Ok(true), |code| Err(self.end(code == ErrorCode::Session(TIMED_OUT))))
     }
 
     /// Returns the error for a machine that closed the connection or stopped responding while a key was being

@@ -22,7 +22,7 @@ const MESSAGE_BYTES_MAX: u32 = 35_000;
 /// # Errors
 /// If the two sides have no key exchange, host key algorithm, cipher or MAC in common.
 pub(super) fn explain(session: &Session, transport: &Transport, timeout: Duration) -> anyhow::Result<()> {
-    let Ok(message) = ask(transport, timeout) else { return Ok(()) };
+    let Ok(message) = fetch(transport, timeout) else { return Ok(()) };
     let Some(offers) = Offers::parse(&message) else { return Ok(()) };
     for (what, setting, kind, theirs) in [
         ("key exchanges", "KexAlgorithms", MethodType::Kex, offers.exchanges),
@@ -41,7 +41,7 @@ pub(super) fn explain(session: &Session, transport: &Transport, timeout: Duratio
 }
 
 /// Reads the machine's first SSH message.
-fn ask(transport: &Transport, timeout: Duration) -> std::io::Result<Vec<u8>> {
+fn fetch(transport: &Transport, timeout: Duration) -> std::io::Result<Vec<u8>> {
     // `TcpStream` is used for its timeouts, which work on any socket.
     let mut stream = TcpStream::from(transport.socket.try_clone()?);
     stream.set_read_timeout(Some(timeout))?;

@@ -31,9 +31,9 @@ impl Answer {
         if self.code == 0 {
             return Ok(self.text());
         }
-        let said = self.errors();
-        let said = if said.trim().is_empty() { self.text() } else { said };
-        bail!("{what} failed with code {}: {}", self.code, said.trim());
+        let message = self.errors();
+        let message = if message.trim().is_empty() { self.text() } else { message };
+        bail!("{what} failed with code {}: {}", self.code, message.trim());
     }
 
     /// Whether the command failed because the agent rejected its token, or the lack of one.

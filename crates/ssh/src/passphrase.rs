@@ -15,7 +15,7 @@ const TERMINAL: &str = "/dev/tty";
 const NO_CHARACTER: u8 = 0;
 
 /// Prompts for the passphrase of `what` without echoing the input.
-pub(super) fn ask(what: &str) -> anyhow::Result<String> {
+pub(super) fn prompt(what: &str) -> anyhow::Result<String> {
     let terminal = OpenOptions::new()
         .read(true)
         .write(true)
@@ -29,11 +29,11 @@ pub(super) fn ask(what: &str) -> anyhow::Result<String> {
         modes.special_codes[SpecialCodeIndex::VSUSP] = NO_CHARACTER;
     })?;
     let mut line = String::new();
-    let mut ask = || -> std::io::Result<usize> {
+    let mut prompt = || -> std::io::Result<usize> {
         (&terminal).write_all(format!("Passphrase of {what}: ").as_bytes())?;
         BufReader::new(&terminal).read_line(&mut line)
     };
-    let count = ask().context("cannot read the passphrase")?;
+    let count = prompt().context("cannot read the passphrase")?;
     drop(silenced);
     if count == 0 {
         return Err(fault(

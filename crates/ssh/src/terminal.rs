@@ -15,7 +15,7 @@ use super::modes::ModesGuard;
 /// Terminal type if `TERM` is not set.
 const TERMINAL_DEFAULT: &str = "xterm";
 /// Maximum interval between two checks of the window size.
-const LOOK_WAIT: Timespec = Timespec { tv_sec: 0, tv_nsec: 250_000_000 };
+const RESIZE_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 250_000_000 };
 /// Bytes transferred at once.
 const CHUNK_BYTES: usize = 16 << 10;
 
@@ -73,7 +73,7 @@ impl Connection {
                 PollFd::new(&self.transport.socket, directions(&self.session)),
                 PollFd::from_borrowed_fd(stdin.as_fd(), keys),
             ];
-            match poll(&mut ready_to, Some(&LOOK_WAIT)) {
+            match poll(&mut ready_to, Some(&RESIZE_INTERVAL)) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
                 Err(error) => return Err(error).context("cannot wait for the machine"),
             }

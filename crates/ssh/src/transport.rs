@@ -21,7 +21,7 @@ use crate::model::route::Route;
 /// Idle time after which the kernel sends keep-alive probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
 /// Time without a reply after which the connection is closed.
-const UNANSWERED_MAX: Duration = Duration::from_secs(30);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes transferred at once through a jump host; an SSH packet holds 32 KiB.
 const CHUNK_BYTES: usize = 32 << 10;
 /// Maximum time to wait for data before the state of both sides is checked again.
@@ -191,5 +191,5 @@ fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     socket
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_AFTER))?;
-    socket.set_tcp_user_timeout(Some(UNANSWERED_MAX))
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }

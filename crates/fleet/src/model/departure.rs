@@ -141,14 +141,14 @@ mod tests {
         let member = |name: &str, role: &str| json!({"name": name, "role": role, "status": "alive"});
         let status =
             json!({"members": [member("a", "leader"), member("b", "server"), member("c", "client")]});
-        let told = |names: &[&str]| {
+        let summary = |names: &[&str]| {
             let leaving = |name| Leaving { name, status: &status };
             let machines: Vec<Leaving<'_>> = names.iter().copied().map(leaving).collect();
             let order = order(&machines).into_iter();
             order.map(|(number, whole)| format!("{}{}", names[number], u8::from(whole))).collect::<String>()
         };
-        assert_eq!(told(&["a", "b", "c"]), "c1b1a1");
-        assert_eq!(told(&["a", "c"]), "c0a0");
+        assert_eq!(summary(&["a", "b", "c"]), "c1b1a1");
+        assert_eq!(summary(&["a", "c"]), "c0a0");
         let status =
             json!({"members": [member("a", "leader"), {"name": "c", "role": "client", "status": "failed"}]});
         assert_eq!(order(&[Leaving { name: "a", status: &status }]), [(0, false)], "c may come back");

@@ -20,8 +20,8 @@ pub struct Clock(Option<i64>);
 
 impl Clock {
     /// Compares the output of `date +%s` with our own time, in seconds since 1970.
-    pub fn read(answer: &str, ours: i64) -> Self {
-        Self(answer.trim().parse::<i64>().ok().and_then(|theirs| theirs.checked_sub(ours)))
+    pub fn read(output: &str, ours: i64) -> Self {
+        Self(output.trim().parse::<i64>().ok().and_then(|theirs| theirs.checked_sub(ours)))
     }
 
     pub(super) fn is_known(self) -> bool {
@@ -167,26 +167,29 @@ mod tests {
     #[test]
     fn compares_clocks_with_the_median() {
         let clock = |name: &str, seconds: &str| (name.to_owned(), Clock::read(seconds, 1_000));
-        let told = |clocks: &[(String, Clock)]| {
+        let summary = |clocks: &[(String, Clock)]| {
             let found = together(&[], clocks);
             let lines =
                 found.iter().map(|common| format!("{} {}", common.machines[0], common.finding.symptom));
             lines.collect::<Vec<_>>().join("; ")
         };
-        assert_eq!(told(&[clock("a", "1003\n"), clock("b", "1000\n"), clock("c", "?")]), "");
+        assert_eq!(summary(&[clock("a", "1003\n"), clock("b", "1000\n"), clock("c", "?")]), "");
         // The local clock may be the wrong one.
-        assert_eq!(told(&[clock("a", "5000"), clock("b", "5001")]), "");
+        assert_eq!(summary(&[clock("a", "5000"), clock("b", "5001")]), "");
         assert_eq!(
-            told(&[clock("a", "1090"), clock("b", "1000"), clock("c", "1001")]),
+            summary(&[clock("a", "1090"), clock("b", "1000"), clock("c", "1001")]),
             "a the clock is 89 s ahead of that of c"
         );
-        assert_eq!(told(&[clock("a", "1000"), clock("b", "940")]), "a the clock is 60 s ahead of that of b");
+        assert_eq!(
+            summary(&[clock("a", "1000"), clock("b", "940")]),
+            "a the clock is 60 s ahead of that of b"
+        );
         // Extreme values from a machine must not overflow.
         assert_eq!(
-            told(&[clock("a", "9223372036854775807"), clock("b", "-9000000000000000000")]),
+            summary(&[clock("a", "9223372036854775807"), clock("b", "-9000000000000000000")]),
             "a the clock is 18223372036854775807 s ahead of that of b"
         );
-        assert_eq!(told(&[clock("a", "-9223372036854775808"), clock("b", "1000")]), "");
-        assert_eq!(told(&[]), "");
+        assert_eq!(summary(&[clock("a", "-9223372036854775808"), clock("b", "1000")]), "");
+        assert_eq!(summary(&[]), "");
     }
 }

@@ -121,7 +121,7 @@ mod tests {
             }),
             containers: "2026-12-21T08:01:02.5Z /web.1\n2026-12-21T09:00:00Z /other\n".to_owned(),
         };
-        let told: Vec<String> = runs
+        let summary: Vec<String> = runs
             .instances("core-1")
             .into_iter()
             .map(|one| {
@@ -129,7 +129,7 @@ mod tests {
             })
             .collect();
         assert_eq!(
-            told,
+            summary,
             [
                 "old 80 [] [] passing",
                 "web 32768 [web.1] [2026-12-21 08:01] passing",

@@ -25,15 +25,16 @@ pub struct NoPlace(pub Vec<String>);
 ///
 /// # Errors
 /// When no machine matches, with the reason for each.
-pub fn place(unit: &str, asks: &Requirements, hosts: &[Host<'_>]) -> Result<usize, NoPlace> {
+pub fn place(unit: &str, requirements: &Requirements, hosts: &[Host<'_>]) -> Result<usize, NoPlace> {
     let mut best: Option<(usize, &Host<'_>)> = None;
     let mut reasons = Vec::new();
     for (number, host) in hosts.iter().enumerate() {
-        if let Some(reason) = objection(unit, asks, host) {
+        if let Some(reason) = objection(unit, requirements, host) {
             reasons.push(format!("{}: {reason}", host.name));
             continue;
         }
-        let load = |host: &Host<'_>| host.units.iter().filter(|(_, asks)| !asks.global).count();
+        let load =
+            |host: &Host<'_>| host.units.iter().filter(|(_, requirements)| !requirements.global).count();
         if best.is_none_or(|(_, other)| (load(host), host.id) < (load(other), other.id)) {
             best = Some((number, host));
         }
@@ -42,16 +43,16 @@ pub fn place(unit: &str, asks: &Requirements, hosts: &[Host<'_>]) -> Result<usiz
 }
 
 /// Returns the reason why `host` cannot run the unit, or `None` if it can.
-pub fn objection(unit: &str, asks: &Requirements, host: &Host<'_>) -> Option<String> {
-    if let Some(reason) = asks.objection(host.id, host.metadata) {
+pub fn objection(unit: &str, requirements: &Requirements, host: &Host<'_>) -> Option<String> {
+    if let Some(reason) = requirements.objection(host.id, host.metadata) {
         return Some(reason);
     }
     let others = || host.units.iter().filter(|(name, _)| *name != unit);
-    if let Some(peer) = asks.machine_of.iter().find(|peer| !others().any(|(name, _)| name == peer)) {
+    if let Some(peer) = requirements.machine_of.iter().find(|peer| !others().any(|(name, _)| name == peer)) {
         return Some(format!("it does not have {peer}"));
     }
     others()
-        .find(|(name, theirs)| asks.conflicts_with(name) || theirs.conflicts_with(unit))
+        .find(|(name, theirs)| requirements.conflicts_with(name) || theirs.conflicts_with(unit))
         .map(|(name, _)| format!("the unit conflicts with {name}"))
 }
 
@@ -68,7 +69,7 @@ mod tests {
         hosts: Vec<(&'static str, &'static str, Metadata, Vec<Unit>)>,
     }
 
-    fn asks(name: &str, section: &str) -> Requirements {
+    fn requirements(name: &str, section: &str) -> Requirements {
         Requirements::read(name, &format!("[X-Fleet]\n{section}")).unwrap()
     }
 
@@ -83,7 +84,7 @@ mod tests {
         ) -> Self {
             let metadata =
                 if metadata.is_empty() { Metadata::new() } else { parse_metadata(metadata).unwrap() };
-            let units = units.iter().map(|(unit, section)| (*unit, asks(unit, section))).collect();
+            let units = units.iter().map(|(unit, section)| (*unit, requirements(unit, section))).collect();
             self.hosts.push((name, id, metadata, units));
             self
         }
@@ -96,10 +97,10 @@ mod tests {
                     name,
                     id,
                     metadata,
-                    units: units.iter().map(|(name, asks)| (*name, asks)).collect(),
+                    units: units.iter().map(|(name, requirements)| (*name, requirements)).collect(),
                 })
                 .collect();
-            place(unit, &asks(unit, section), &hosts)
+            place(unit, &requirements(unit, section), &hosts)
                 .map(|number| self.hosts[number].0)
                 .map_err(|error| error.to_string())
         }

@@ -52,14 +52,14 @@ pub fn schedule(
     wanted: &[UnitToPlace],
     missing: &[&str],
 ) -> Vec<Result<Vec<usize>, String>> {
-    let asks_of = |name: &str, text: &str| Requirements::read(name, text).unwrap_or_default();
+    let requirements_of = |name: &str, text: &str| Requirements::read(name, text).unwrap_or_default();
     let held: Vec<Vec<(String, Requirements)>> = known
         .iter()
         .map(|machine| {
             let units = machine.survey.units.iter();
             units
                 .filter(|unit| !is_template(&unit.name))
-                .map(|unit| (unit.name.clone(), asks_of(&unit.name, &unit.text)))
+                .map(|unit| (unit.name.clone(), requirements_of(&unit.name, &unit.text)))
                 .collect()
         })
         .collect();
@@ -231,14 +231,14 @@ mod tests {
                 survey,
             })
             .collect();
-        let told: Vec<String> = schedule(&known, units, missing)
+        let summary: Vec<String> = schedule(&known, units, missing)
             .into_iter()
             .map(|result| match result {
                 Ok(numbers) => numbers.iter().map(|number| known[*number].name).collect::<Vec<_>>().join("+"),
                 Err(why) => why,
             })
             .collect();
-        assert_eq!(told.join("; "), want);
+        assert_eq!(summary.join("; "), want);
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub const SCRIPT: &str = probe::script! {
 };
 
 /// Units that are only API clients of the agent.
-const ASKING: [&str; 4] = [PROXY, TEMPLATE, REBOOT, SCHEDULER];
+const API_CLIENTS: [&str; 4] = [PROXY, TEMPLATE, REBOOT, SCHEDULER];
 
 /// Flags that show that an agent has its own configuration files.
 const OWN_FILES: [&str; 3] = ["config-dir", "config-file", "hcl"];
@@ -97,8 +97,8 @@ impl State {
     ///
     /// # Errors
     /// When the machine's settings cannot be changed.
-    pub fn read(answer: &str) -> Result<Self, Refusal> {
-        let report = Report::parse(answer.as_bytes());
+    pub fn read(output: &str) -> Result<Self, Refusal> {
+        let report = Report::parse(output.as_bytes());
         let unit = report.text("unit");
         // Drop comments, because they may mention flags.
         let lines = unit.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
@@ -169,8 +169,8 @@ impl State {
     pub fn followers(&self, new: &InForce) -> [Vec<&str>; 2] {
         let moves = new.spec().agent_address() != self.now.spec().agent_address();
         let running = self.running.iter().map(String::as_str);
-        let (asking, first): (Vec<&str>, Vec<&str>) = running.partition(|unit| ASKING.contains(unit));
-        [first, if moves { asking } else { Vec::new() }]
+        let (clients, first): (Vec<&str>, Vec<&str>) = running.partition(|unit| API_CLIENTS.contains(unit));
+        [first, if moves { clients } else { Vec::new() }]
     }
 
     /// Describes the changes, one line per setting.
@@ -200,7 +200,7 @@ mod tests {
     use super::{PROXY, RESOLVED, Refusal, State};
     use crate::model::probe::output_of;
 
-    fn answer(unit: &str, settings: &str) -> String {
+    fn output(unit: &str, settings: &str) -> String {
         output_of(&[
             ("unit", &format!("# /etc/systemd/system/corediscover-agent.service\n{unit}")),
             ("settings", settings),
@@ -214,7 +214,7 @@ mod tests {
         let spec = read(spec).unwrap().into_spec(Format::Units).unwrap();
         let files = unit_files(&spec, Manager::Systemd).unwrap();
         let unit = files.into_iter().find(|file| file.name == AGENT).unwrap();
-        answer(&format!("{}\n{more}", unit.text), settings)
+        output(&format!("{}\n{more}", unit.text), settings)
     }
 
     #[test]
@@ -248,18 +248,18 @@ mod tests {
 
     #[test]
     fn rejects_settings_that_the_machine_cannot_use() {
-        let refused = |answer: &str| State::read(answer).unwrap_err();
-        assert_eq!(refused(&answer("", "")), Refusal::NoAgent);
+        let refused = |output: &str| State::read(output).unwrap_err();
+        assert_eq!(refused(&output("", "")), Refusal::NoAgent);
         assert_eq!(
-            refused(&answer("[Service]\nExecStart=/usr/bin/consul-template x\n", "")),
+            refused(&output("[Service]\nExecStart=/usr/bin/consul-template x\n", "")),
             Refusal::NoAgent
         );
         let packaged = packaged_unit_files().unwrap().remove(0).text;
-        assert_eq!(refused(&answer(&packaged, "")), Refusal::OwnFiles("config-dir"));
+        assert_eq!(refused(&output(&packaged, "")), Refusal::OwnFiles("config-dir"));
         assert_eq!(refused(&machine("", "", "servers: 3\n")), Refusal::Unused);
         assert!(matches!(refused(&machine("", &drop_in(), "dns_port: x\n")), Refusal::Damaged(_)));
         let strange = "[Service]\nExecStart=/x agent -dns-port ${PORT}\n";
-        assert_eq!(refused(&answer(strange, "")), Refusal::Strange("-dns-port ${PORT}".to_owned()));
+        assert_eq!(refused(&output(strange, "")), Refusal::Strange("-dns-port ${PORT}".to_owned()));
         let state = State::read(&machine("", "", "")).unwrap();
         let bridge = read("dns_port: 53\nclient: 127.0.0.1,172.17.0.1\n").unwrap();
         assert_eq!(state.changed(&bridge), Err(Refusal::Containers));

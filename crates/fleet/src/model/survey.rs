@@ -203,9 +203,9 @@ pub struct SurveyError(String);
 ///
 /// # Errors
 /// If a line cannot be parsed.
-pub fn parse(answer: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
+pub fn parse(output: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
     let mut survey = Survey::default();
-    let report = Report::parse(answer.as_ref());
+    let report = Report::parse(output.as_ref());
     if let Some(line) = report.stray_line {
         return Err(SurveyError(line));
     }
@@ -290,7 +290,7 @@ mod tests {
     fn the_scripts_output_is_parsed() {
         let text = "[Service]\nExecStart=/bin/true\nend\n";
         let running = ("state", "LoadState=loaded\nActiveState=active\nSubState=running\n");
-        let answer = output_of(&[
+        let output = output_of(&[
             ("machine-id", "0123\n"),
             ("user", "1000\n"),
             ("hostname", "host-1\n"),
@@ -305,7 +305,7 @@ mod tests {
             running,
             ("settings 17", "client: 10.0.0.7\n"),
         ]);
-        let survey = parse(&answer).unwrap();
+        let survey = parse(&output).unwrap();
         assert_eq!((survey.machine_id.as_str(), survey.user, survey.systemd), ("0123", 1000, true));
         assert_eq!(survey.reached_at.unwrap().to_string(), "10.0.0.1");
         let [a, web] = survey.units.as_slice() else { panic!("two units") };
@@ -319,22 +319,22 @@ mod tests {
         assert_eq!(survey.settings.client, ["10.0.0.7".parse::<IpAddr>().unwrap()]);
         // Invalid UTF-8 does not change the length.
         let odd =
-            [b"\n\x1eunit b.service loaded 2\n\xff#\n\x1estate\n".as_slice(), answer.as_bytes()].concat();
+            [b"\n\x1eunit b.service loaded 2\n\xff#\n\x1estate\n".as_slice(), output.as_bytes()].concat();
         assert_eq!(parse(odd).unwrap().units[1].text, "\u{fffd}#");
-        let failed = parse(answer.replace("=active", "=failed")).unwrap();
+        let failed = parse(output.replace("=active", "=failed")).unwrap();
         assert_eq!(failed.units[1].state(), "loaded");
     }
 
     #[test]
     fn unexpected_output_is_an_error() {
-        for answer in [
+        for output in [
             "",
             "hello\n",
             &output_of(&[("machine-id", "a"), ("user", "x")]),
             &output_of(&[("machine-id", "a"), ("unit b launched 5", "ab")]),
             &output_of(&[("machine-id", "a"), ("unit b gone 0", ""), ("state", "")]),
         ] {
-            assert!(parse(answer).is_err(), "{answer}");
+            assert!(parse(output).is_err(), "{output}");
         }
     }
 

@@ -247,13 +247,13 @@ mod tests {
         let targets = parse_file("# ours\ncore@a  role=web,disk=ssd # fast\n\nb:23\n").unwrap();
         assert_eq!(targets[0].metadata["disk"], "ssd");
         assert_eq!((targets[1].name.as_str(), targets[1].port), ("b:23", Some(23)));
-        for (text, said) in [
+        for (text, message) in [
             ("a\nb role\n", "line 2: `role` is not valid metadata"),
             ("a role=web x\n", "line 1: unexpected word `x`"),
             ("a\n\n;b\n", "line 3: `;b` is not a valid machine"),
             ("# nobody\n", "no machines are listed"),
         ] {
-            assert!(parse_file(text).unwrap_err().to_string().starts_with(said), "{text}");
+            assert!(parse_file(text).unwrap_err().to_string().starts_with(message), "{text}");
         }
     }
 }

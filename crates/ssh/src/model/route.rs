@@ -219,8 +219,8 @@ impl Route {
     ) -> Result<Self, RouteError> {
         let own = target.vagrant.as_ref().map(|text| [parse("vagrant ssh-config", text)]);
         let user = target.user.as_deref().or(user);
-        let asked = MatchContext { host: &target.host, user, local_user: here.user };
-        let options = options(own.as_ref().map_or(files, |own| own.as_slice()), &asked);
+        let context = MatchContext { host: &target.host, user, local_user: here.user };
+        let options = options(own.as_ref().map_or(files, |own| own.as_slice()), &context);
         let port = match (target.port, options.get("Port")) {
             (Some(port), _) => port,
             (None, Some(line)) => {
@@ -296,11 +296,12 @@ fn via(options: &Options<'_>, tokens: &Tokens<'_>) -> Result<Via, RouteError> {
 
 /// The unsupported lines, such as "`BindAddress` in ~/.ssh/config line 3".
 fn unread(options: &Options<'_>) -> Vec<String> {
-    let asks = |line: &&Line| !["no", "none", "any"].contains(&line.words[0].to_ascii_lowercase().as_str());
-    let settings = UNREAD.iter().filter_map(|keyword| options.get(keyword).filter(asks));
-    let told = |line: &Line| format!("`{}` in {}", line.keyword, line.place);
+    let is_enabled =
+        |line: &&Line| !["no", "none", "any"].contains(&line.words[0].to_ascii_lowercase().as_str());
+    let settings = UNREAD.iter().filter_map(|keyword| options.get(keyword).filter(is_enabled));
+    let describe = |line: &Line| format!("`{}` in {}", line.keyword, line.place);
     let conditions = options.unread.iter().map(|line| format!("`Match {}` in {}", line.rest, line.place));
-    settings.map(told).chain(conditions).collect()
+    settings.map(describe).chain(conditions).collect()
 }
 
 #[cfg(test)]

@@ -114,8 +114,8 @@ fn words(text: &str) -> Vec<String> {
 }
 
 /// The lines that apply to a host, from the user's file and then the system's.
-pub fn options<'a>(files: &'a [Vec<Line>], asked: &MatchContext) -> Options<'a> {
-    let mut pass = Pass { asked, is_last: false, wants_last: false, options: Options::default() };
+pub fn options<'a>(files: &'a [Vec<Line>], context: &MatchContext) -> Options<'a> {
+    let mut pass = Pass { context, is_last: false, wants_last: false, options: Options::default() };
     for lines in files {
         pass.read(lines);
     }
@@ -130,7 +130,7 @@ pub fn options<'a>(files: &'a [Vec<Line>], asked: &MatchContext) -> Options<'a> 
 }
 
 struct Pass<'a, 'b> {
-    asked: &'b MatchContext<'b>,
+    context: &'b MatchContext<'b>,
     is_last: bool,
     wants_last: bool,
     options: Options<'a>,
@@ -141,7 +141,7 @@ impl<'a> Pass<'a, '_> {
         let mut applies = true;
         for line in lines {
             if line.sets("Host") {
-                applies = is_listed(line.words.iter().map(String::as_str), self.asked.host);
+                applies = is_listed(line.words.iter().map(String::as_str), self.context.host);
             } else if line.sets("Match") {
                 applies = self.matches(line);
             } else if applies && line.sets("Include") {
@@ -189,10 +189,10 @@ impl<'a> Pass<'a, '_> {
     fn actual(&self, condition: &str) -> Option<&str> {
         let set = |keyword| self.options.get(keyword).and_then(|line| line.words.first()).map(String::as_str);
         match condition {
-            "originalhost" => Some(self.asked.host),
-            "host" => Some(set("HostName").filter(|name| !name.contains('%')).unwrap_or(self.asked.host)),
-            "user" => Some(self.asked.user.or_else(|| set("User")).unwrap_or(self.asked.local_user)),
-            "localuser" => Some(self.asked.local_user),
+            "originalhost" => Some(self.context.host),
+            "host" => Some(set("HostName").filter(|name| !name.contains('%')).unwrap_or(self.context.host)),
+            "user" => Some(self.context.user.or_else(|| set("User")).unwrap_or(self.context.local_user)),
+            "localuser" => Some(self.context.local_user),
             _ => None,
         }
     }
@@ -205,8 +205,8 @@ mod tests {
     #[track_caller]
     fn check(text: &str, host: &str, keyword: &str, want: Option<&str>) {
         let files = [parse("config", text)];
-        let asked = MatchContext { host, user: None, local_user: "me" };
-        let options = options(&files, &asked);
+        let context = MatchContext { host, user: None, local_user: "me" };
+        let options = options(&files, &context);
         assert_eq!(options.get(keyword).map(|line| line.words.join(" ")).as_deref(), want, "{host}: {text}");
     }
 

@@ -91,7 +91,7 @@ pub fn plan(facts: &[Facts], asked: &RequestedSettings) -> Result<Plan, Refusal>
         Some(servers) => servers,
         None => usual_servers(facts.len()),
     };
-    tell_apart(facts)?;
+    check_distinct(facts)?;
     let cluster = one_cluster(facts)?;
     let addresses = addresses(facts)?;
     if let Some((one, other)) = twice(&addresses) {
@@ -160,7 +160,7 @@ fn usual_servers(machines: usize) -> Servers {
     if machines < usize::from(SERVERS_DEFAULT) { Servers::one() } else { Servers::default() }
 }
 
-fn tell_apart(facts: &[Facts]) -> Result<(), Refusal> {
+fn check_distinct(facts: &[Facts]) -> Result<(), Refusal> {
     let lives: Vec<_> =
         facts.iter().map(|facts| (&facts.machine_id, &facts.hostname, &facts.boot_id)).collect();
     if let Some((one, other)) = twice(&lives).filter(|(one, _)| !facts[*one].boot_id.is_empty()) {
@@ -314,13 +314,13 @@ fn addresses(facts: &[Facts]) -> Result<Vec<IpAddr>, Refusal> {
     let networks: Vec<Networks> = facts.iter().map(|facts| facts.networks.clone()).collect();
     let shared = common(&networks);
     let seen: BTreeSet<IpAddr> = facts.iter().filter_map(|facts| facts.reached_at).collect();
-    let told_apart = seen.len() == facts.len() && seen.iter().all(|address| !address.is_loopback());
+    let are_distinct = seen.len() == facts.len() && seen.iter().all(|address| !address.is_loopback());
     let address = |(number, facts): (usize, &Facts)| {
         facts
             .advertise
             .or_else(|| shared.as_ref().map(|shared| shared[number]))
             .or(direct[number])
-            .or(facts.reached_at.filter(|address| told_apart && leads_there(*address)))
+            .or(facts.reached_at.filter(|address| are_distinct && leads_there(*address)))
             .or_else(|| facts.advertised())
             .ok_or_else(|| Refusal::Address(facts.name.clone()))
     };

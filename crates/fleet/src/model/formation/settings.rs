@@ -52,10 +52,10 @@ impl RequestedSettings {
     pub(super) fn settle(&self, members: &[&Facts], anybody_is_new: bool) -> Result<Settings, Refusal> {
         let units: Vec<(&Facts, &str)> =
             members.iter().filter_map(|member| Some((*member, member.unit.as_deref()?))).collect();
-        let datacenters = said(&units, "datacenter", None, |_| None);
-        let domains = said(&units, "domain", Some(Domain::default()), |file| file.domain.clone());
-        let ports = said(&units, "dns-port", Some(DnsPort::default()), |file| file.dns_port);
-        let servers: Vec<(&Facts, Servers)> = said(&units, "bootstrap-expect", None, |_| None);
+        let datacenters = flag_values(&units, "datacenter", None, |_| None);
+        let domains = flag_values(&units, "domain", Some(Domain::default()), |file| file.domain.clone());
+        let ports = flag_values(&units, "dns-port", Some(DnsPort::default()), |file| file.dns_port);
+        let servers: Vec<(&Facts, Servers)> = flag_values(&units, "bootstrap-expect", None, |_| None);
         let refuse = |member: &Facts, flag, has: String, asked: String, how: String| {
             Err(Refusal::Settled { name: member.name.clone(), flag, has, asked, how })
         };
@@ -99,16 +99,16 @@ impl RequestedSettings {
 }
 
 /// Returns each member's value of a setting: from `in_file`, else from `flag` in its unit, else the default
-/// `unsaid`. Units with an unparsable value were edited by hand and are skipped.
-fn said<'a, T: std::str::FromStr + Clone>(
+/// `default`. Units with an unparsable value were edited by hand and are skipped.
+fn flag_values<'a, T: std::str::FromStr + Clone>(
     units: &[(&'a Facts, &str)],
     flag: &str,
-    unsaid: Option<T>,
+    default: Option<T>,
     in_file: impl Fn(&Draft) -> Option<T>,
 ) -> Vec<(&'a Facts, T)> {
     let of_unit = |unit: &str| match flag_in_unit(unit, flag) {
         Some(text) => text.parse().ok(),
-        None => unsaid.clone(),
+        None => default.clone(),
     };
     let of = |member: &Facts, unit: &str| in_file(&member.settings).or_else(|| of_unit(unit));
     units.iter().filter_map(|(member, unit)| Some((*member, of(member, unit)?))).collect()
@@ -116,13 +116,13 @@ fn said<'a, T: std::str::FromStr + Clone>(
 
 /// Finds the first member whose value differs from the requested one.
 fn other<'a, 'b, T: PartialEq>(
-    said: &'b [(&'a Facts, T)],
+    flag_values: &'b [(&'a Facts, T)],
     asked: Option<&'b T>,
 ) -> Option<(&'a Facts, &'b T, &'b T)> {
     let asked = asked?;
-    said.iter().find(|(_, has)| has != asked).map(|(member, has)| (*member, has, asked))
+    flag_values.iter().find(|(_, has)| has != asked).map(|(member, has)| (*member, has, asked))
 }
 
-fn first<T: Clone>(said: &[(&Facts, T)]) -> Option<T> {
-    said.first().map(|(_, has)| has.clone())
+fn first<T: Clone>(flag_values: &[(&Facts, T)]) -> Option<T> {
+    flag_values.first().map(|(_, has)| has.clone())
 }

@@ -28,7 +28,7 @@ fn member(number: u8, server: bool, cluster: u128) -> Facts {
     Facts { unit: Some(unit), cluster: Some(ClusterId::from_random(cluster)), runs: true, ..blank(number) }
 }
 
-fn told(plan: &Plan) -> String {
+fn summary(plan: &Plan) -> String {
     let parts = plan.parts.iter().map(|part| match part.becomes {
         Some(Role::Server) => "server",
         Some(Role::Client) => "client",
@@ -44,7 +44,7 @@ fn check(facts: &[Facts], servers: Option<&str>, want: &str) {
         servers: servers.map(|count| count.parse().unwrap()),
         ..RequestedSettings::default()
     };
-    let got = plan(facts, &asked).map_or_else(|error| error.to_string(), |plan| told(&plan));
+    let got = plan(facts, &asked).map_or_else(|error| error.to_string(), |plan| summary(&plan));
     assert_eq!(got, want);
 }
 
@@ -128,12 +128,12 @@ fn rejects_machines_of_other_clusters() {
 
 #[test]
 fn rejects_machine_whose_peers_are_all_unlisted() {
-    let said = "host-2 has data from a cluster with other machines (10.0.7.1, 10.0.7.2), none of which is in the list: add \
+    let message = "host-2 has data from a cluster with other machines (10.0.7.1, 10.0.7.2), none of which is in the list: add \
                 one of them, omit host-2, or reset it";
     let remembers = vec![[10, 0, 7, 1].into(), [10, 0, 7, 2].into()];
     let client = Facts { cluster: None, runs: false, remembers, ..member(2, false, 8) };
-    check(&[member(1, true, 7), client.clone()], None, said);
-    check(&[blank(1), client.clone()], None, said);
+    check(&[member(1, true, 7), client.clone()], None, message);
+    check(&[blank(1), client.clone()], None, message);
     // Its agent advertises an address other than the one that we connect to.
     let unit = member(1, true, 7).unit.unwrap().replace("10.0.0.1", "10.0.7.1");
     let known = Facts { unit: Some(unit), ..member(1, true, 7) };
@@ -193,7 +193,7 @@ fn a_new_machine_gets_the_clusters_settings_by_default() {
 fn rejects_setting_that_differs_from_members_with_a_hint() {
     let members = [member(1, true, 7), member(2, true, 7), member(3, true, 7)];
     assert_eq!(settled(&members, &asked("3", "dc1", "consul", "53")), "dc1 consul 53");
-    let said = |flag: &str, has: &str, asked: &str| {
+    let message = |flag: &str, has: &str, asked: &str| {
         format!(
             "host-1 is already a member, with {flag} {has} instead of {asked}: `fleet up` does not change the settings of \
              members. Omit the flag"
@@ -201,15 +201,15 @@ fn rejects_setting_that_differs_from_members_with_a_hint() {
     };
     let more = [&members[..], &[blank(4), blank(5)]].concat();
     for (asked, want, way) in [
-        (asked("5", "", "", ""), said("--servers", "3", "5"), "`corediscover operator servers set 5` "),
+        (asked("5", "", "", ""), message("--servers", "3", "5"), "`corediscover operator servers set 5` "),
         (
             asked("", "east", "", ""),
-            said("--datacenter", "dc1", "east"),
+            message("--datacenter", "dc1", "east"),
             "Another datacenter needs its own cluster",
         ),
         (
             asked("", "", "corp.example", ""),
-            said("--domain", "consul", "corp.example"),
+            message("--domain", "consul", "corp.example"),
             "fleet apply --set domain=corp.example ",
         ),
     ] {
@@ -218,7 +218,7 @@ fn rejects_setting_that_differs_from_members_with_a_hint() {
     }
     // No machine is new, so the port would not be used.
     let got = settled(&members, &asked("", "", "", "8600"));
-    assert!(got.starts_with(&said("--dns-port", "53", "8600")), "{got}");
+    assert!(got.starts_with(&message("--dns-port", "53", "8600")), "{got}");
     // A value that was changed by hand and cannot be parsed is ignored.
     let unit = member(1, true, 7).unit.unwrap().replace("-datacenter dc1", "-datacenter $WHERE");
     assert_eq!(
@@ -277,8 +277,8 @@ fn a_machine_behind_a_forwarded_port_needs_an_advertise_address() {
         "the address where the other machines can reach host-1 is not known: set it in the --machines file, \
          as in `host-1 advertise=10.0.0.1`",
     );
-    let said = |number: u8| Facts { advertise: Some([172, 28, 128, number].into()), ..behind(number) };
-    check(&[said(3), said(4)], None, "server client join 172.28.128.3");
+    let message = |number: u8| Facts { advertise: Some([172, 28, 128, number].into()), ..behind(number) };
+    check(&[message(3), message(4)], None, "server client join 172.28.128.3");
 }
 
 #[test]
