@@ -1,13 +1,26 @@
-//! Machine provisioning. [`model`] generates and validates user-data and systemd units.
+//! Generates, validates and serves user-data and systemd units.
+//!
+//! [`model`] is pure. It generates user-data and units from a validated [`model::Spec`], with one file for each
+//! format. Its `lint/` has one file for each language. To add a format, add a file to `model/` and describe the
+//! format's capabilities in `model/format.rs`.
 //!
 //! The rest of the crate serves the binary and user-data to booting machines over plain HTTP.
 //! Machines verify the binary against the digest in their user-data, but the user-data itself is not
 //! authenticated, so the server must only run on a trusted network.
+//!
+//! # Design decisions
+//!
+//! - YAML is generated from templates and parsed with granit-parser (`model/yaml.rs`), which reports each value's
+//!   line, column and original spelling. `serde_yaml` is deprecated, and YAML 1.1 parsers such as cloud-init's
+//!   misread its output (`no`, `12:30:45`).
+//! - A machine's settings file takes precedence over the flags in its units (`model/in_force.rs`), and a drop-in
+//!   points the units to it. The units themselves cannot be edited, because CoreOS rewrites them from user-data at
+//!   each boot.
 
-mod answer;
 pub mod model;
 mod program;
 mod programs;
+mod response;
 mod server;
 
 use std::collections::BTreeMap;
@@ -17,10 +30,10 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use corediscover_host::hint::WithHint as _;
 
-#[cfg(any(test, feature = "testing"))]
-pub use self::answer::fuzz_range;
 pub use self::program::{Program, Snapshot};
 pub use self::programs::Programs;
+#[cfg(any(test, feature = "testing"))]
+pub use self::response::fuzz_range;
 pub use self::server::{Bound, bind, bind_with, run};
 use crate::model::binary::{Binary, Download};
 use crate::model::draft::Draft;

@@ -40,7 +40,7 @@ impl Content {
 }
 
 /// Handles a request that arrived on the local address `local`.
-pub(super) fn answer<B>(
+pub(super) fn respond<B>(
     settings: &Settings,
     programs: &Programs,
     local: SocketAddr,
@@ -117,10 +117,10 @@ fn program_at<'a>(programs: &'a Programs, path: &str) -> Option<Result<&'a Progr
     })
 }
 
-fn send(content: Content, asked: &HeaderMap) -> Response<Full<Bytes>> {
+fn send(content: Content, request_headers: &HeaderMap) -> Response<Full<Bytes>> {
     let Content { bytes, kind, tag } = content;
     let length = bytes.len();
-    let value = |name: &HeaderName| asked.get(name).and_then(|value| value.to_str().ok());
+    let value = |name: &HeaderName| request_headers.get(name).and_then(|value| value.to_str().ok());
     let known = value(&IF_NONE_MATCH).is_some_and(|list| {
         list.split(',')
             .map(str::trim)
@@ -246,7 +246,7 @@ mod tests {
     use hyper::header::RETRY_AFTER;
     use hyper::{Request, StatusCode};
 
-    use super::{Programs, Range, Settings, answer, range};
+    use super::{Programs, Range, Settings, range, respond};
     use crate::model::draft::Draft;
 
     #[tokio::test]
@@ -266,7 +266,7 @@ mod tests {
             ("/ignition", StatusCode::OK, "ignition"),
         ] {
             let request = Request::get(path).body(()).unwrap();
-            let response = answer(&settings, &program, listen, &request);
+            let response = respond(&settings, &program, listen, &request);
             assert_eq!(response.status(), status, "{path}");
             assert!(response.headers().get(RETRY_AFTER).is_none(), "{path}");
             let text = response.into_body().collect().await.unwrap().to_bytes();
@@ -274,7 +274,7 @@ mod tests {
         }
         // The binary is being replaced and will exist again soon.
         drop(file);
-        let response = answer(&settings, &program, listen, &Request::get("/ignition").body(()).unwrap());
+        let response = respond(&settings, &program, listen, &Request::get("/ignition").body(()).unwrap());
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert!(response.headers().get(RETRY_AFTER).is_some());
     }

@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::answer::answer;
+use super::response::respond;
 use super::{Programs, Settings};
 use crate::model::served::missing_binary;
 
@@ -35,7 +35,7 @@ const CONNECTION_DEADLINE: Duration = Duration::from_mins(15);
 /// Grace period for downloads at shutdown. It is shorter than the overall shutdown deadline for tasks.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// Delay after a failed accept, for example when file descriptors run out, to avoid a busy loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
 /// A server that has bound its address but is not yet serving requests.
 pub struct Bound {
@@ -122,7 +122,7 @@ pub async fn run(bound: Bound, stop: CancellationToken) -> anyhow::Result<()> {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_DELAY).await;
                 }
             },
         }
@@ -167,7 +167,7 @@ async fn serve(
         let (settings, programs) = (settings.clone(), programs.clone());
         async move {
             let look = runtime::spawn_blocking(move || {
-                let response = answer(&settings, &programs, local, &request);
+                let response = respond(&settings, &programs, local, &request);
                 tracing::info!(
                     %peer,
                     method = %request.method(),

@@ -60,10 +60,14 @@ impl Query {
     }
 
     /// Sends the query, after a backoff if it has failed before.
-    async fn ask(self, client: &Client, options: &[(String, String)]) -> (Self, Result<Reply, ClientError>) {
+    async fn fetch(
+        self,
+        client: &Client,
+        options: &[(String, String)],
+    ) -> (Self, Result<Reply, ClientError>) {
         if self.failures > 0 {
-            let pause = RETRY_FIRST.saturating_mul(1 << (self.failures - 1).min(16));
-            tokio::time::sleep(pause.min(RETRY_LAST)).await;
+            let delay = RETRY_FIRST.saturating_mul(1 << (self.failures - 1).min(16));
+            tokio::time::sleep(delay.min(RETRY_LAST)).await;
         } else if self.instances > 0 {
             let instances = u32::try_from(self.instances).unwrap_or(u32::MAX);
             tokio::time::sleep(DELAY_PER_INSTANCE.saturating_mul(instances).min(DELAY_MAX)).await;
@@ -73,8 +77,8 @@ impl Query {
         if self.takes_copy {
             options.push(("stale", ""));
         }
-        let answer = client.watch(&self.question(), &options).await;
-        (self, answer)
+        let response = client.watch(&self.question(), &options).await;
+        (self, response)
     }
 
     fn question(&self) -> Question<'_> {
@@ -94,24 +98,24 @@ impl Query {
     }
 }
 
-/// Publishes the catalog to `told` once it is complete, and again after every change. Never returns.
+/// Publishes the catalog to `publisher` once it is complete, and again after every change. Never returns.
 ///
 /// After a failure, the proxy continues with the last known state.
 pub(super) async fn follow(
     client: &Client,
     options: &[(String, String)],
-    told: &watch::Sender<Option<Catalog>>,
+    publisher: &watch::Sender<Option<Catalog>>,
 ) {
     let mut known = WatchState::default();
     let mut open = FuturesUnordered::new();
     for subject in [Subject::Names, Subject::Limits] {
-        open.push(Query::new(subject).ask(client, options));
+        open.push(Query::new(subject).fetch(client, options));
     }
-    while let Some((mut query, answer)) = open.next().await {
-        if let (Subject::Limits, Ok(reply)) = (&query.subject, &answer) {
+    while let Some((mut query, response)) = open.next().await {
+        if let (Subject::Limits, Ok(reply)) = (&query.subject, &response) {
             known.note_hidden_limits(client.lack(reply, reply.status == NOT_FOUND));
         }
-        match answer.map_err(anyhow::Error::new).and_then(|reply| known.learn(&query, reply)) {
+        match response.map_err(anyhow::Error::new).and_then(|reply| known.learn(&query, reply)) {
             Ok(index) => {
                 // The index goes backwards after a snapshot restore. Reset it, or later changes would be
                 // missed.
@@ -126,19 +130,19 @@ pub(super) async fn follow(
                 query.failures = query.failures.saturating_add(1);
                 // At startup without a leader, a stale read is better than nothing. Later it could be older
                 // than the current state.
-                query.takes_copy = told.borrow().is_none();
+                query.takes_copy = publisher.borrow().is_none();
                 known.complain(&query, &error);
             }
         }
         for name in known.unfollowed() {
-            open.push(Query::new(Subject::Service(name)).ask(client, options));
+            open.push(Query::new(Subject::Service(name)).fetch(client, options));
         }
         if known.is_wanted(&query.subject) {
-            open.push(query.ask(client, options));
+            open.push(query.fetch(client, options));
         }
         if known.has_news && known.is_complete() {
             known.has_news = false;
-            told.send_replace(Some(known.catalog.clone()));
+            publisher.send_replace(Some(known.catalog.clone()));
         }
     }
 }

@@ -3,6 +3,15 @@
 //! Instances are added and removed with runtime commands ([`model`]). A change that needs a new configuration
 //! starts a new process, which takes over the old one's sockets so that no connection is refused. If anything
 //! fails, the working process keeps running.
+//!
+//! [`model`] is pure, and maps services and tags to HAProxy's configuration and runtime commands. `follow` watches
+//! the catalog, and `supervisor` runs HAProxy.
+//!
+//! # Flows
+//!
+//! - **Proxying a request:** HAProxy looks up `HOST./PATH/` in a map → backend → server.
+//! - **Updating the proxy:** catalog → `groups` → `Site::change` → commands on HAProxy's socket. If the runtime API
+//!   cannot apply the change: `config` → `haproxy -c` → a new process that takes over the old one's sockets (`-x`).
 
 mod follow;
 pub mod model;
@@ -62,18 +71,18 @@ pub async fn run(
     create_private_folder(&settings.folder)?;
     let certificate = settings.site.certificate.as_deref();
     let program = Program::find(settings.image.as_deref(), &settings.folder, certificate).await?;
-    let (told, heard) = watch::channel(None);
+    let (publisher, updates) = watch::channel(None);
     let (options, stop) = (settings.options.clone(), spawner.stop_token());
     let following = stop.clone();
     spawner.start("catalog", async move {
         tokio::select! {
-            () = follow::follow(&client, &options, &told) => {}
+            () = follow::follow(&client, &options, &publisher) => {}
             () = following.cancelled() => {}
         }
         Ok(())
     });
     let mut supervisor = Supervisor::new(settings, program);
-    let kept = supervisor.keep(heard, &reread, &stop).await;
+    let kept = supervisor.keep(updates, &reread, &stop).await;
     supervisor.end().await;
     kept
 }

@@ -21,9 +21,9 @@ use crate::model::{COMMANDS_MAX, Command as Order, refusal, request};
 /// Time allowed for HAProxy to read its configuration and start listening.
 const START_WAIT: Duration = Duration::from_secs(30);
 /// Interval between checks of whether HAProxy is listening.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout for runtime commands.
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Grace period for in-flight requests when the proxy stops. The whole shutdown must fit within
 /// `tasks::STOP_DEADLINE`.
 const GRACE: Duration = Duration::from_secs(4);
@@ -61,8 +61,8 @@ impl Files {
         words.extend(["-c", "-f", &path]);
         let Err(error) = program::run(words[0], &words[1..], START_WAIT).await else { return Ok(()) };
         self.remove();
-        let said = format!("{error:#}");
-        let alerts: Vec<&str> = said.lines().filter(|line| line.contains(ALERT)).collect();
+        let messages = format!("{error:#}");
+        let alerts: Vec<&str> = messages.lines().filter(|line| line.contains(ALERT)).collect();
         if alerts.is_empty() {
             return Err(error);
         }
@@ -131,13 +131,13 @@ impl Process {
         let deadline = Instant::now() + START_WAIT;
         loop {
             if let Some(status) = self.child.try_wait().context("cannot watch HAProxy")? {
-                bail!("HAProxy exited ({status}): {}", self.said());
+                bail!("HAProxy exited ({status}): {}", self.messages());
             }
-            if self.ask("show info").await.is_ok() {
+            if self.send_command("show info").await.is_ok() {
                 return Ok(());
             }
             anyhow::ensure!(Instant::now() < deadline, "HAProxy is not listening after {START_WAIT:?}");
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -148,8 +148,8 @@ impl Process {
     pub(super) async fn order(&self, orders: &[Order]) -> anyhow::Result<()> {
         let map = self.files.map.display().to_string();
         for some in orders.chunks(COMMANDS_MAX) {
-            let answer = self.ask(&request(some, &map)).await?;
-            if let Some(refusal) = refusal(some, &answer) {
+            let response = self.send_command(&request(some, &map)).await?;
+            if let Some(refusal) = refusal(some, &response) {
                 bail!("HAProxy did not apply a command: {refusal}");
             }
         }
@@ -158,21 +158,21 @@ impl Process {
     }
 
     /// Returns the alerts in HAProxy's log, or the whole log if there are none.
-    pub(super) fn said(&self) -> String {
-        let said = std::fs::read_to_string(&self.files.log).unwrap_or_default();
-        let alerts: Vec<&str> = said.lines().filter(|line| line.contains(ALERT)).collect();
-        if alerts.is_empty() { said.trim().replace('\n', "; ") } else { alerts.join("; ") }
+    pub(super) fn messages(&self) -> String {
+        let messages = std::fs::read_to_string(&self.files.log).unwrap_or_default();
+        let alerts: Vec<&str> = messages.lines().filter(|line| line.contains(ALERT)).collect();
+        if alerts.is_empty() { messages.trim().replace('\n', "; ") } else { alerts.join("; ") }
     }
 
-    async fn ask(&self, text: &str) -> anyhow::Result<String> {
+    async fn send_command(&self, text: &str) -> anyhow::Result<String> {
         let exchange = async {
             let mut stream = UnixStream::connect(&self.files.socket).await?;
             stream.write_all(format!("{text}\n").as_bytes()).await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            anyhow::Ok(answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await?;
+            anyhow::Ok(response)
         };
-        timeout(ANSWER_WAIT, exchange)
+        timeout(RESPONSE_TIMEOUT, exchange)
             .await
             .context("HAProxy did not respond in time")?
             .context("HAProxy does not respond")

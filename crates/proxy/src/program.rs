@@ -17,9 +17,9 @@ const NAME: &str = "haproxy";
 /// The default image.
 const IMAGE: &str = "haproxy:lts";
 /// Directories that may contain the binary but are often missing from a user's `PATH`.
-const SYSTEM_FOLDERS: [&str; 2] = ["/usr/sbin", "/usr/local/sbin"];
+const SYSTEM_DIRECTORIES: [&str; 2] = ["/usr/sbin", "/usr/local/sbin"];
 /// Timeout for short commands.
-const ANSWER_WAIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for pulling an image.
 const FETCH_WAIT: Duration = Duration::from_mins(10);
 /// HAProxy's capabilities in a container: to bind low ports, drop to an unprivileged user and signal the
@@ -54,7 +54,7 @@ impl Program {
         if image.is_some() {
             "--image is set".clone_into(&mut reason);
         } else if let Some(found) = find(NAME, &path) {
-            let output = program::run(&found, &["-v"], ANSWER_WAIT).await?;
+            let output = program::run(&found, &["-v"], RESPONSE_TIMEOUT).await?;
             match Build::parse(&output) {
                 Some(build) if build.version >= Build::OLDEST.version => {
                     return Ok(Self { words: vec![found], is_root: geteuid().is_root(), build });
@@ -94,7 +94,7 @@ async fn build_in_image(words: &[String], image: &str) -> anyhow::Result<Build> 
     const ADVICE: &str = "name an image that has a current HAProxy with --image, such as `haproxy:lts`";
     let mut arguments: Vec<&str> = words[1..].iter().map(String::as_str).collect();
     arguments.push("-v");
-    let output = program::run(&words[0], &arguments, ANSWER_WAIT)
+    let output = program::run(&words[0], &arguments, RESPONSE_TIMEOUT)
         .await
         .with_context(|| format!("cannot run HAProxy from the image {image}"))
         .hint(ADVICE)?;
@@ -143,7 +143,7 @@ fn container(docker: &str, image: &str, dir: &Path, certificate: Option<&str>) -
 /// Pulls the image unless Docker already has it.
 async fn fetch(docker: &str, image: &str) -> anyhow::Result<()> {
     let inspect = ["image", "inspect", "--format", "{{.Id}}", image];
-    if program::run(docker, &inspect, ANSWER_WAIT).await.is_ok() {
+    if program::run(docker, &inspect, RESPONSE_TIMEOUT).await.is_ok() {
         return Ok(());
     }
     tracing::info!("pulling the Docker image {image}");
@@ -152,7 +152,7 @@ async fn fetch(docker: &str, image: &str) -> anyhow::Result<()> {
 
 /// Searches `path` and the system directories for an executable.
 fn find(name: &str, path: &OsStr) -> Option<String> {
-    let dirs = std::env::split_paths(path).chain(SYSTEM_FOLDERS.iter().map(PathBuf::from));
+    let dirs = std::env::split_paths(path).chain(SYSTEM_DIRECTORIES.iter().map(PathBuf::from));
     let is_program = |file: &PathBuf| {
         std::fs::metadata(file).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
     };

@@ -21,11 +21,11 @@ use super::program::Program;
 use crate::model::{self as proxy, Build, DesiredRouting, Grace, Groups, Kind, Limits, Listeners, Site};
 
 /// Minimum interval between reloads. It doubles after each failure, up to the maximum.
-const RENEW_PAUSE: Duration = Duration::from_secs(1);
-const RENEW_PAUSE_MAX: Duration = Duration::from_mins(1);
+const RENEW_DELAY: Duration = Duration::from_secs(1);
+const RENEW_DELAY_MAX: Duration = Duration::from_mins(1);
 /// How long unused backends are kept, since services often come back. Ports that were in use are retried at
 /// the same interval.
-const TIDY_PAUSE: Duration = Duration::from_mins(1);
+const TIDY_INTERVAL: Duration = Duration::from_mins(1);
 /// Maximum number of old processes. Each exits when its last connection, such as a WebSocket, closes.
 const RETIRED_MAX: usize = 8;
 
@@ -96,7 +96,7 @@ impl Supervisor {
     /// If HAProxy fails to start the first time.
     pub(super) async fn keep(
         &mut self,
-        mut heard: watch::Receiver<Option<Catalog>>,
+        mut updates: watch::Receiver<Option<Catalog>>,
         reread: &Notify,
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
@@ -104,18 +104,18 @@ impl Supervisor {
             let wake = [self.renew_at, self.tidy_at, self.grace_ends].into_iter().flatten().min();
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                changed = heard.changed() => if changed.is_err() {
+                changed = updates.changed() => if changed.is_err() {
                     // The sender is only dropped at shutdown.
                     return Ok(());
                 },
                 () = reread.notified() => (self.is_stale, self.failures) = (true, 0),
                 () = until(wake) => {}
                 () = ended(&mut self.current) => if let Some(process) = self.current.take() {
-                    tracing::warn!("restarting HAProxy, which has exited: {}", process.said());
+                    tracing::warn!("restarting HAProxy, which has exited: {}", process.messages());
                     self.retired.push(process);
                 },
             }
-            let catalog = heard.borrow_and_update().clone();
+            let catalog = updates.borrow_and_update().clone();
             if let Some(catalog) = catalog {
                 self.follow(&catalog).await?;
             }
@@ -153,12 +153,12 @@ impl Supervisor {
             }
             // Schedule this even without unused backends, because the machine may gain an address that makes
             // an instance point back at the proxy.
-            self.tidy_at.get_or_insert(now + TIDY_PAUSE);
+            self.tidy_at.get_or_insert(now + TIDY_INTERVAL);
         } else {
             is_needed = true;
         }
-        let pause = RENEW_PAUSE.saturating_mul(1 << self.failures.min(16)).min(RENEW_PAUSE_MAX);
-        let earliest = self.renewed.map_or(now, |renewed| renewed + pause);
+        let delay = RENEW_DELAY.saturating_mul(1 << self.failures.min(16)).min(RENEW_DELAY_MAX);
+        let earliest = self.renewed.map_or(now, |renewed| renewed + delay);
         self.renew_at = is_needed.then_some(earliest);
         if is_needed && earliest <= now {
             self.renew_at = None;
@@ -227,7 +227,7 @@ impl Supervisor {
                 }
                 (self.site, self.limits) = (site, limits.clone());
                 (self.has_served, self.is_stale, self.failures) = (true, false, 0);
-                self.tidy_at.get_or_insert(Instant::now() + TIDY_PAUSE);
+                self.tidy_at.get_or_insert(Instant::now() + TIDY_INTERVAL);
             }
             Err(error) if !self.has_served => return Err(error),
             Err(error) => {
@@ -236,7 +236,7 @@ impl Supervisor {
                 );
                 self.failures = self.failures.saturating_add(1);
                 self.is_stale = true;
-                self.renew_at = Some(Instant::now() + RENEW_PAUSE);
+                self.renew_at = Some(Instant::now() + RENEW_DELAY);
             }
         }
         Ok(())

@@ -12,7 +12,7 @@ use super::system::{self, Reread};
 use crate::model::{DELEGATE, UNSETTLED};
 
 /// Mode of world-readable directories.
-const MODE_PUBLIC_FOLDER: u32 = 0o755;
+const MODE_PUBLIC_DIRECTORY: u32 = 0o755;
 
 /// The changes made so far. The resolver is reloaded once, after all changes.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ fn unsettled() -> anyhow::Result<Option<Reread>> {
 /// Creates a directory that the resolver, which does not run as root, can read. Ignores the umask.
 fn make_public(dir: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    std::fs::set_permissions(dir, Permissions::from_mode(MODE_PUBLIC_FOLDER))
+    std::fs::set_permissions(dir, Permissions::from_mode(MODE_PUBLIC_DIRECTORY))
 }
 
 /// Whether the file's content differs from `text`.

@@ -84,8 +84,8 @@ pub fn check_bridge(address: IpAddr) -> anyhow::Result<()> {
 
 /// Returns the bridge's current address and its address after dockerd's next start. Containers with an
 /// explicit `--dns` may use either. Addresses that other machines can reach are excluded.
-pub(super) fn bridges(asked: Option<IpAddr>, changes: &mut Changes) -> anyhow::Result<Vec<IpAddr>> {
-    if let Some(address) = asked {
+pub(super) fn bridges(requested: Option<IpAddr>, changes: &mut Changes) -> anyhow::Result<Vec<IpAddr>> {
+    if let Some(address) = requested {
         return Ok(vec![address]);
     }
     let configured =
@@ -195,7 +195,7 @@ fn is_idle(changes: &mut Changes) -> bool {
 }
 
 /// Whether Docker's `daemon.json` lists the resolver's address as a DNS server.
-pub(super) fn is_told() -> anyhow::Result<bool> {
+pub(super) fn is_configured() -> anyhow::Result<bool> {
     let text = read()?;
     // dockerd cannot use an invalid file.
     Ok(without_server(&text, address()).is_ok_and(|left| left.is_some()))
@@ -203,7 +203,7 @@ pub(super) fn is_told() -> anyhow::Result<bool> {
 
 /// Whether the running dockerd still gives our address to containers, although it was removed from the file.
 pub(super) fn still_gives(started: &str) -> anyhow::Result<bool> {
-    Ok(read_if_there(Path::new(TOLD))?.is_some_and(|told| told == started.as_bytes()))
+    Ok(read_if_there(Path::new(TOLD))?.is_some_and(|marker| marker == started.as_bytes()))
 }
 
 /// Removes the setting of [`add`]. Returns true if a running dockerd still uses it: Docker keeps the old DNS address

@@ -46,7 +46,7 @@ pub fn firewall() -> Firewall {
 
 /// Fails if the firewall blocks queries from containers: those in Docker's default network, if it exists, and those
 /// in user-defined networks.
-pub(super) fn must_let_containers_ask() -> anyhow::Result<()> {
+pub(super) fn must_allow_container_queries() -> anyhow::Result<()> {
     if let Some(network) = interfaces::network(BRIDGE)? {
         must_be_answered(Some(network), &format!("arrives on {BRIDGE}"))?;
     }
@@ -57,11 +57,11 @@ pub(super) fn must_let_containers_ask() -> anyhow::Result<()> {
 }
 
 fn must_be_answered(bridge: Option<(Ipv4Addr, u32)>, what: &str) -> anyhow::Result<()> {
-    let asked = TestLink::new().and_then(|outside| outside.ask(bridge));
-    let asked = asked.context(
+    let outcome = TestLink::new().and_then(|outside| outside.query(bridge));
+    let outcome = outcome.context(
         "cannot test whether containers can reach the resolver, so Docker was not configured to use it",
     )?;
-    let Err(why) = asked else { return Ok(()) };
+    let Err(why) = outcome else { return Ok(()) };
     let firewall = firewall();
     let kept = firewall.kept().map_or_else(String::new, |how| format!(", and {how}"));
     Err(fault(
@@ -105,7 +105,7 @@ impl TestLink {
 
     /// Sends a query from inside the namespace, through the bridge if there is one. The outer error means
     /// that the test could not be set up, and the inner one that the query got no answer.
-    fn ask(&self, bridge: Option<(Ipv4Addr, u32)>) -> anyhow::Result<anyhow::Result<()>> {
+    fn query(&self, bridge: Option<(Ipv4Addr, u32)>) -> anyhow::Result<anyhow::Result<()>> {
         let (gateway, prefix) = bridge.unwrap_or(OWN_NETWORK);
         if bridge.is_some() {
             system::run("ip", &["link", "set", &self.link, "master", BRIDGE])?;
@@ -119,7 +119,7 @@ impl TestLink {
             system::run("ip", &["link", "set", INSIDE, "up"])?;
             system::run("ip", &["address", "add", &format!("{own}/{prefix}"), "dev", INSIDE])?;
             system::run("ip", &["route", "add", "default", "via", &gateway.to_string()])?;
-            Ok(probe::ask((LINK_ADDRESS, STANDARD_PORT).into(), "localhost").map(drop))
+            Ok(probe::query((LINK_ADDRESS, STANDARD_PORT).into(), "localhost").map(drop))
         })
     }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::bail;
 
 use super::network::Namespace;
-use super::state::{Lookup, ask};
+use super::state::{Lookup, query};
 use super::system;
 use crate::model::{LINK_ADDRESS, STANDARD_PORT};
 
@@ -42,9 +42,9 @@ pub fn ask_inside(pid: u32, name: &str) -> anyhow::Result<ContainerQuery> {
     let name = name.to_owned();
     let network = Namespace::open(&process.join("ns/net"))?;
     network.within(move || {
-        let answer = ask((server, STANDARD_PORT).into(), &name);
+        let answer = query((server, STANDARD_PORT).into(), &name);
         let behind = (server.is_loopback() && answer != Lookup::Found)
-            .then(|| ask((LINK_ADDRESS, STANDARD_PORT).into(), &name));
+            .then(|| query((LINK_ADDRESS, STANDARD_PORT).into(), &name));
         Ok(ContainerQuery { server, answer, behind })
     })
 }

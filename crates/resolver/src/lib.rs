@@ -1,8 +1,11 @@
-//! Configures systemd-resolved to forward queries for the cluster's domain to the agent, optionally for
+//! Manages the DNS settings of systemd-resolved and Docker.
+//!
+//! The crate configures systemd-resolved to forward queries for the cluster's domain to the agent, optionally for
 //! containers too, and undoes that configuration.
 //!
-//! [`model`] generates the configuration; the rest of the crate handles files, programs and sockets. Only
-//! settings that differ are changed, so a repeated run does nothing, and the resolver restarts at most once.
+//! [`model`] is pure, and generates the settings for systemd-resolved, Docker and firewalls. The rest of the crate
+//! applies them on this machine, through files, programs and sockets. Only settings that differ are changed, so a
+//! repeated run does nothing, and the resolver restarts at most once.
 
 mod changes;
 mod docker;
@@ -126,7 +129,7 @@ pub fn apply(wanted: &DesiredSetup) -> anyhow::Result<ApplyReport> {
     check_names(target, version, &mut changes)?;
     if let Some(containers) = wanted.containers {
         must_answer_containers()?;
-        firewall::must_let_containers_ask()?;
+        firewall::must_allow_container_queries()?;
         docker::add(containers.restart, &mut changes)?;
     }
     let (changes, notes) = changes.into_parts();
@@ -142,7 +145,7 @@ pub fn apply(wanted: &DesiredSetup) -> anyhow::Result<ApplyReport> {
 pub fn restore() -> anyhow::Result<(Vec<String>, Vec<String>)> {
     system::must_be_root("resolved restore")?;
     let mut changes = Changes::default();
-    if docker::is_told()? {
+    if docker::is_configured()? {
         let version = system::version()?;
         system::must_resolve()?;
         must_serve_containers(version)?;
@@ -234,7 +237,7 @@ pub fn withdraw() -> anyhow::Result<(Vec<String>, bool)> {
 /// the agent does not answer.
 fn check_names(target: &Target, version: u32, changes: &mut Changes) -> anyhow::Result<()> {
     let name = format!("7f{:06x}.addr.{}", std::process::id() & 0x00ff_ffff, target.domain);
-    if let Some(why) = reason(state::ask(target.agent, &name)) {
+    if let Some(why) = reason(state::query(target.agent, &name)) {
         changes.note(format!(
             "did not test name resolution in {}, because the agent does not answer for that domain yet: {why}. \
              Run `corediscover resolved status` to test it",
@@ -242,7 +245,7 @@ fn check_names(target: &Target, version: u32, changes: &mut Changes) -> anyhow::
         ));
         return Ok(());
     }
-    let Some(why) = reason(state::ask_resolver(&name, version)?) else { return Ok(()) };
+    let Some(why) = reason(state::query_resolver(&name, version)?) else { return Ok(()) };
     Err(fault(
         format!(
             "the agent resolves {name}, but systemd-resolved does not, although it is configured to query the agent: {why}"
@@ -303,7 +306,7 @@ fn prepare_containers(wanted: Containers, changes: &mut Changes) -> anyhow::Resu
 /// Checks that the resolver answers before Docker is configured to use it; otherwise containers could not resolve any
 /// name. [`firewall()`] checks whether containers can reach it.
 fn must_answer_containers() -> anyhow::Result<()> {
-    probe::ask((LINK_ADDRESS, 53).into(), "localhost")
+    probe::query((LINK_ADDRESS, 53).into(), "localhost")
         .with_context(|| format!("the resolver does not answer at {LINK_ADDRESS}:53, on {LINK}"))
         .hint("`ss -lnptu` shows which program uses the port, `journalctl -u systemd-resolved` shows the resolver's log")
         .map(drop)

@@ -8,7 +8,7 @@ use corediscover_model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, encode_quer
 use corediscover_model::dns::{Name, RecordType};
 
 /// Timeout of one attempt; the server is on this machine or in its network.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Attempts, since a datagram may be lost while the resolver starts.
 const TRIES_MAX: u32 = 3;
 
@@ -25,11 +25,11 @@ pub(super) struct DnsAnswer {
 ///
 /// # Errors
 /// If the server does not answer.
-pub(super) fn ask(server: SocketAddr, name: &str) -> anyhow::Result<DnsAnswer> {
+pub(super) fn query(server: SocketAddr, name: &str) -> anyhow::Result<DnsAnswer> {
     let name: Name = name.parse().with_context(|| format!("`{name}` is not a valid name"))?;
-    let answer = ask_for(server, &name, RecordType::A)?;
+    let answer = query_type(server, &name, RecordType::A)?;
     if answer.rcode == 0 && answer.records == 0 {
-        return ask_for(server, &name, RecordType::AAAA);
+        return query_type(server, &name, RecordType::AAAA);
     }
     Ok(answer)
 }
@@ -39,32 +39,32 @@ pub(super) fn ask(server: SocketAddr, name: &str) -> anyhow::Result<DnsAnswer> {
 /// # Errors
 /// If the server does not answer.
 pub fn has_address(server: SocketAddr, name: &str) -> anyhow::Result<bool> {
-    ask(server, name).map(|answer| answer.rcode == 0 && answer.records > 0)
+    query(server, name).map(|answer| answer.rcode == 0 && answer.records > 0)
 }
 
-fn ask_for(server: SocketAddr, name: &Name, kind: RecordType) -> anyhow::Result<DnsAnswer> {
+fn query_type(server: SocketAddr, name: &Name, kind: RecordType) -> anyhow::Result<DnsAnswer> {
     let question = encode_query(name, kind);
     let any =
         if server.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
     let mut tries = 0;
     loop {
         tries += 1;
-        match ask_once(server, any, &question) {
+        match query_once(server, any, &question) {
             Ok(answer) => return Ok(answer),
             Err(_) if tries < TRIES_MAX => {}
             // The kernel's error for a timeout.
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                bail!("no answer from {server} within {ANSWER_WAIT:?} ({tries} attempts)");
+                bail!("no answer from {server} within {QUERY_TIMEOUT:?} ({tries} attempts)");
             }
             Err(error) => return Err(error).with_context(|| format!("no answer from {server}")),
         }
     }
 }
 
-fn ask_once(server: SocketAddr, any: IpAddr, question: &[u8]) -> std::io::Result<DnsAnswer> {
+fn query_once(server: SocketAddr, any: IpAddr, question: &[u8]) -> std::io::Result<DnsAnswer> {
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(server)?;
-    socket.set_read_timeout(Some(ANSWER_WAIT))?;
+    socket.set_read_timeout(Some(QUERY_TIMEOUT))?;
     socket.send(question)?;
     let mut answer = vec![0; MESSAGE_BYTES_MAX];
     loop {
@@ -85,7 +85,7 @@ mod tests {
     use corediscover_model::dns::RecordType;
     use corediscover_model::dns::wire::question_end;
 
-    use super::{DnsAnswer, ask};
+    use super::{DnsAnswer, query};
 
     #[test]
     fn finds_name_with_only_an_ipv6_address() {
@@ -101,7 +101,7 @@ mod tests {
                 server.send_to(&bytes[..length], client).unwrap();
             }
         });
-        let found = ask(address, "consul.service.consul").unwrap();
+        let found = query(address, "consul.service.consul").unwrap();
         assert_eq!(found, DnsAnswer { rcode: 0, records: 1 });
     }
 }

@@ -97,14 +97,14 @@ pub fn status(target: &Target) -> anyhow::Result<Status> {
         resolves,
         mode,
         settings,
-        docker: docker::is_told()?,
-        agent: ask_agent(target.agent, &name),
+        docker: docker::is_configured()?,
+        agent: query_agent(target.agent, &name),
         machine: if resolves {
-            ask_resolver(&name, systemd)?
+            query_resolver(&name, systemd)?
         } else {
             Lookup::Failed("systemd-resolved is not running".to_owned())
         },
-        container: (!containers.is_empty()).then(|| ask((LINK_ADDRESS, STANDARD_PORT).into(), &name)),
+        container: (!containers.is_empty()).then(|| query((LINK_ADDRESS, STANDARD_PORT).into(), &name)),
         containers,
         name,
     })
@@ -120,14 +120,14 @@ fn text_of(path: &str) -> anyhow::Result<Option<String>> {
     Ok(read_if_there(Path::new(path))?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-pub(super) fn ask(server: SocketAddr, name: &str) -> Lookup {
-    outcome(server, probe::ask(server, name))
+pub(super) fn query(server: SocketAddr, name: &str) -> Lookup {
+    outcome(server, probe::query(server, name))
 }
 
 /// Queries the agent. SERVFAIL means that it is running but has no copy of the catalog yet, so the name
 /// counts as unknown.
-fn ask_agent(agent: SocketAddr, name: &str) -> Lookup {
-    match probe::ask(agent, name) {
+fn query_agent(agent: SocketAddr, name: &str) -> Lookup {
+    match probe::query(agent, name) {
         Ok(answer) if answer.rcode == Rcode::ServFail as u8 => Lookup::Unknown,
         answer => outcome(agent, answer),
     }
@@ -144,14 +144,14 @@ fn outcome(server: SocketAddr, answer: anyhow::Result<probe::DnsAnswer>) -> Look
 }
 
 /// Looks up a name as programs on this machine do.
-pub(super) fn ask_resolver(name: &str, version: u32) -> anyhow::Result<Lookup> {
+pub(super) fn query_resolver(name: &str, version: u32) -> anyhow::Result<Lookup> {
     if version < RESOLVECTL_SINCE {
-        return Ok(ask((STUB, STANDARD_PORT).into(), name));
+        return Ok(query((STUB, STANDARD_PORT).into(), name));
     }
     let output = system::output("resolvectl", &["--legend=no", "query", name])?;
     if output.status.success() {
         return Ok(Lookup::Found);
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Ok(if said.ends_with("not found") { Lookup::Unknown } else { Lookup::Failed(said) })
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Ok(if stderr.ends_with("not found") { Lookup::Unknown } else { Lookup::Failed(stderr) })
 }

@@ -25,8 +25,8 @@ pub(super) fn read_configuration(path: impl AsRef<Path>) -> anyhow::Result<Vec<u
 pub(super) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = output(program, arguments)?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`{program} {}` failed: {}", arguments.join(" "), said.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("`{program} {}` failed: {}", arguments.join(" "), stderr.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

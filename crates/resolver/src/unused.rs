@@ -36,7 +36,7 @@ pub fn container_problem(apply: &str) -> anyhow::Result<Option<ContainerProblem>
             format!("{} # then restart the containers", setup_command()),
         ),
         None => return Ok(None),
-        Some(started) if !docker::is_told()? && !docker::still_gives(&started)? => (
+        Some(started) if !docker::is_configured()? && !docker::still_gives(&started)? => (
             format!("`dns` in {DAEMON_FILE} does not list {LINK_ADDRESS}"),
             format!("{apply} --docker --restart-docker always {RESTART_NOTE}"),
         ),

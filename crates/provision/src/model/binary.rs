@@ -182,10 +182,10 @@ fn parse_source(text: &str) -> Result<Binary, SpecError> {
 /// on Flatcar.
 pub(super) fn link_line(path: &str) -> Option<String> {
     let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
-    let (link_folder, _) = LINK_PATH.rsplit_once('/')?;
-    let is_found = [link_folder, "/usr/bin", "/bin"].contains(&dir);
+    let (link_directory, _) = LINK_PATH.rsplit_once('/')?;
+    let is_found = [link_directory, "/usr/bin", "/bin"].contains(&dir);
     (!is_found)
-        .then(|| format!("test -e {LINK_PATH} || test ! -w {link_folder} || ln -sf {path} {LINK_PATH}"))
+        .then(|| format!("test -e {LINK_PATH} || test ! -w {link_directory} || ln -sf {path} {LINK_PATH}"))
 }
 
 /// Whether `text` consists of exactly `digits` hex digits.

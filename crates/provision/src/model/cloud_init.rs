@@ -15,7 +15,7 @@ use super::units::{INSTALL, Manager, RESOLVED, UnitFile, unit_files};
 /// The unit that installs missing packages. Only cloud-init machines have it, because it needs apt.
 pub(super) const PACKAGES: &str = "corediscover-packages.service";
 /// Maximum delay between retries, in seconds.
-const PAUSE_MAX: u8 = 60;
+const RETRY_DELAY_MAX: u8 = 60;
 /// Indentation of a unit's text, which is under `content:` in `write_files`.
 const CONTENT_INDENT: usize = 6;
 
@@ -84,7 +84,7 @@ fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
         needs,
         architecture_check: spec.binary.architecture_check(),
         awaited_by: RESOLVED,
-        pause_max: PAUSE_MAX,
+        pause_max: RETRY_DELAY_MAX,
         ending: Manager::Systemd.ending(),
     };
     Ok(UnitFile { name: PACKAGES, text: render("packages", &values)? })

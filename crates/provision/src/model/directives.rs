@@ -264,8 +264,8 @@ mod tests {
     fn units_state_their_minimum_systemd_version() {
         for (manager, since) in [(Manager::Systemd, 239), (Manager::Fleet, 219)] {
             for file in unit_files(&Spec::default(), manager).unwrap() {
-                let said = format!("for systemd {since} and later");
-                assert!(file.text.lines().next().unwrap().contains(&said), "{}", file.text);
+                let note = format!("for systemd {since} and later");
+                assert!(file.text.lines().next().unwrap().contains(&note), "{}", file.text);
             }
         }
     }

@@ -196,7 +196,7 @@ const REASONS: &[(&str, &str)] = &[
 
 /// Adds the comments to `text`. Each is shown once, above the first line that it explains.
 pub fn explain(text: &str) -> String {
-    let mut told = [false; REASONS.len()];
+    let mut explained = [false; REASONS.len()];
     let mut result = String::with_capacity(text.len() * 2);
     let mut continues = false;
     for line in text.lines() {
@@ -207,7 +207,7 @@ pub fn explain(text: &str) -> String {
             REASONS.iter().position(|(start, _)| content.starts_with(start) || bare.starts_with(start));
         // Never insert a comment inside a continued line, because fleet's parser ends the line there.
         if let Some(position) = reason.filter(|_| !continues)
-            && !std::mem::replace(&mut told[position], true)
+            && !std::mem::replace(&mut explained[position], true)
         {
             result.push_str(indent);
             result.push_str("# ");

@@ -121,7 +121,7 @@ pub fn drop_in() -> String {
 /// Returns the spec file keys of the settings in `draft` that only apply during provisioning.
 pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
     let files = &draft.etcd_files;
-    let said = [
+    let fields = [
         ("servers", draft.servers.is_some()),
         ("etcd", !draft.etcd.is_empty()),
         ("etcd_ca", files.ca.is_some()),
@@ -146,7 +146,7 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("translate_wan_addrs", draft.wan.translate.is_some()),
         ("primary_datacenter", draft.wan.primary.is_some()),
     ];
-    said.into_iter().filter(|(_, is_said)| *is_said).map(|(name, _)| name).collect()
+    fields.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
 }
 
 /// Whether a command line in the unit has the flag `-secure`.

@@ -15,7 +15,7 @@ pub const TEMPLATE: &str = "corediscover-template.service";
 struct Values<'a> {
     #[serde(flatten)]
     unit: ClientUnit<'a>,
-    folder: &'a str,
+    directory: &'a str,
 }
 
 /// Generates the unit for `spec`.
@@ -24,7 +24,7 @@ struct Values<'a> {
 /// Only if a built-in template is broken.
 pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError> {
     let unit = ClientUnit::new(spec, manager, Directives::new(spec, manager));
-    Ok(UnitFile { name: TEMPLATE, text: render("template", &Values { unit, folder: FOLDER })? })
+    Ok(UnitFile { name: TEMPLATE, text: render("template", &Values { unit, directory: FOLDER })? })
 }
 
 #[cfg(test)]

@@ -114,7 +114,7 @@ struct Machine {
 
 #[derive(Serialize)]
 struct UploadPath {
-    folder: String,
+    directory: String,
     file: String,
 }
 
@@ -146,8 +146,8 @@ pub fn vagrant_with(
     let spec = Spec { etcd, ..spec.clone() };
     let brought = match &spec.binary {
         Binary::Path(path) => {
-            let (folder, file) = path.rsplit_once('/').unwrap_or(("", path));
-            Some(UploadPath { folder: folder.to_owned(), file: file.to_owned() })
+            let (directory, file) = path.rsplit_once('/').unwrap_or(("", path));
+            Some(UploadPath { directory: directory.to_owned(), file: file.to_owned() })
         }
         Binary::Download { .. } | Binary::Image(_) | Binary::PerArchitecture(_) => None,
     };

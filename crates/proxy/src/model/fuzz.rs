@@ -15,7 +15,7 @@ const MAP: &str = "/run/1.map";
 /// response to commands. Asserts that none of them can inject a line into HAProxy's input.
 pub fn answers(bytes: &[u8]) {
     let mut lines = bytes.splitn(3, |byte| *byte == b'\n');
-    let [rows, keys, said] = [(); 3].map(|()| lines.next().unwrap_or_default());
+    let [rows, keys, response] = [(); 3].map(|()| lines.next().unwrap_or_default());
     let services = Services::from([("web".to_owned(), instances(rows).unwrap_or_default().into())]);
     let limits = Limits::read(keys).map_or_else(|_| Limits::default(), |(limits, _)| limits);
     let settings = Settings {
@@ -48,9 +48,9 @@ pub fn answers(bytes: &[u8]) {
     assert_eq!(site.change(&wanted), Change::default(), "a new configuration needs no further changes");
     let mut commands = site.change(&Groups::new()).commands;
     commands.extend(site.change(&wanted).commands);
-    let said = String::from_utf8_lossy(said);
+    let response = String::from_utf8_lossy(response);
     for some in commands.chunks(COMMANDS_MAX) {
         assert!(!request(some, MAP).contains('\n'), "a request is one line");
-        black_box(refusal(some, &said));
+        black_box(refusal(some, &response));
     }
 }

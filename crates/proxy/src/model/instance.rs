@@ -131,12 +131,12 @@ mod tests {
              "Checks": [{"CheckID": "serfHealth", "Status": "passing"}]}
         ]"#;
         let read = instances(body.as_bytes()).unwrap();
-        let told = |instance: &Instance| {
+        let summary = |instance: &Instance| {
             let Instance { address, port, healthy, .. } = instance.clone();
             (address, port, instance.container_port(), healthy)
         };
-        assert_eq!(told(&read[0]), ("10.0.0.1".to_owned(), 80, None, false));
-        assert_eq!(told(&read[1]), ("172.17.0.2".to_owned(), 32768, Some(80), true));
+        assert_eq!(summary(&read[0]), ("10.0.0.1".to_owned(), 80, None, false));
+        assert_eq!(summary(&read[1]), ("172.17.0.2".to_owned(), 32768, Some(80), true));
         assert_eq!(instances(b"null").unwrap(), []);
         assert!(instances(b"{}").is_err());
     }

@@ -48,17 +48,17 @@ pub fn highest_hosts(own: Ipv4Addr, prefix: u32) -> impl Iterator<Item = Ipv4Add
 ///
 /// # Errors
 /// Returns the reason why the address is unsuitable.
-pub fn check(asked: IpAddr, facts: &Facts) -> Result<(), BridgeError> {
+pub fn check(requested: IpAddr, facts: &Facts) -> Result<(), BridgeError> {
     // Unwraps IPv4-mapped addresses: `::ffff:0.0.0.0` is `0.0.0.0`.
-    let address = asked.to_canonical();
+    let address = requested.to_canonical();
     if address.is_unspecified() {
-        return Err(BridgeError::Unspecified(asked));
+        return Err(BridgeError::Unspecified(requested));
     }
     if address.is_loopback() {
-        return Err(BridgeError::Loopback(asked));
+        return Err(BridgeError::Loopback(requested));
     }
     if address.is_multicast() {
-        return Err(BridgeError::Multicast(asked));
+        return Err(BridgeError::Multicast(requested));
     }
     // The resolver always answers on this address.
     if address == LINK_ADDRESS {
@@ -70,10 +70,10 @@ pub fn check(asked: IpAddr, facts: &Facts) -> Result<(), BridgeError> {
             IpAddr::V4(v4) => v4.is_private() || v4.is_link_local(),
             IpAddr::V6(v6) => v6.is_unique_local(),
         };
-        return if is_private { Ok(()) } else { Err(BridgeError::Public(asked)) };
+        return if is_private { Ok(()) } else { Err(BridgeError::Public(requested)) };
     }
     match there.find(|entry| !is_container_interface(&entry.interface, facts)) {
-        Some(entry) => Err(BridgeError::Outside { address: asked, interface: entry.interface.clone() }),
+        Some(entry) => Err(BridgeError::Outside { address: requested, interface: entry.interface.clone() }),
         None => Ok(()),
     }
 }

@@ -96,8 +96,8 @@ impl Mode {
     ///
     /// # Errors
     /// If this version does not support the mode or the agent's port.
-    pub fn choose(asked: Option<Self>, version: u32, port: u16) -> Result<Self, ModeError> {
-        let mode = match asked {
+    pub fn choose(requested: Option<Self>, version: u32, port: u16) -> Result<Self, ModeError> {
+        let mode = match requested {
             Some(mode) if version < mode.since() => return Err(ModeError::Version { mode, version }),
             Some(mode) => mode,
             None if version >= DELEGATE_SINCE => Self::Delegate,

@@ -60,7 +60,7 @@ pub fn has_use(name: &str, docker: bool, resolver: bool) -> bool {
 /// they take about 15 seconds, which is acceptable at boot. A machine without a binary retries indefinitely.
 const TRIES: u8 = 5;
 /// Maximum delay between retries, in seconds.
-const PAUSE_MAX: u8 = 60;
+const RETRY_DELAY_MAX: u8 = 60;
 /// Where the Debian package puts the binary.
 const PACKAGED_BINARY: &str = "/usr/bin/corediscover";
 /// Where the Debian package puts the agent's configuration.
@@ -165,7 +165,7 @@ struct RegistratorValues<'a> {
 #[derive(Serialize)]
 struct InstallValues<'a> {
     binary: &'a str,
-    folder: &'a str,
+    directory: &'a str,
     file: &'a str,
     url: Option<String>,
     sha512: Option<&'a str>,
@@ -390,12 +390,12 @@ fn install(spec: &Spec, manager: Manager) -> Result<Option<String>, RenderError>
         Binary::Image(name) => (None, None, Some(name.as_str())),
     };
     let binary = spec.binary_path();
-    let (folder, file) = binary.rsplit_once('/').unwrap_or(("", binary));
+    let (directory, file) = binary.rsplit_once('/').unwrap_or(("", binary));
     render(
         "install",
         &InstallValues {
             binary,
-            folder,
+            directory,
             file,
             url,
             sha512,
@@ -404,7 +404,7 @@ fn install(spec: &Spec, manager: Manager) -> Result<Option<String>, RenderError>
             image,
             image_binary: IMAGE_BINARY_PATH,
             tries: TRIES,
-            pause_max: PAUSE_MAX,
+            pause_max: RETRY_DELAY_MAX,
             ending: manager.ending(),
         },
     )
