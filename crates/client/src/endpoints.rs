@@ -31,6 +31,12 @@ impl Client {
         Ok(Some(leader).filter(|leader| !leader.is_empty()))
     }
 
+    /// The datacenters other than the agent's own; empty if the request fails.
+    pub async fn other_datacenters(&self) -> Vec<String> {
+        let all: Vec<String> = self.get_json("/v1/catalog/datacenters", &[]).await.unwrap_or_default();
+        all.into_iter().skip(1).collect()
+    }
+
     /// Milliseconds since the agent's last contact with the leader; `None` if there was none.
     ///
     /// # Errors
@@ -80,7 +86,7 @@ impl Client {
     /// # Errors
     /// Same as [`Client::get`].
     pub async fn snapshot(&self, query: Query<'_>) -> Result<Reply, ClientError> {
-        self.ask(Method::GET, "/v1/snapshot", query, Bytes::new(), SNAPSHOT_TIME_MAX).await
+        self.request_within(Method::GET, "/v1/snapshot", query, Bytes::new(), SNAPSHOT_TIME_MAX).await
     }
 
     /// `PUT /v1/snapshot`: replaces the whole catalog.
@@ -88,7 +94,7 @@ impl Client {
     /// # Errors
     /// Same as [`Client::get`].
     pub async fn restore_snapshot(&self, query: Query<'_>, file: Bytes) -> Result<Reply, ClientError> {
-        self.ask(Method::PUT, "/v1/snapshot", query, file, SNAPSHOT_TIME_MAX).await
+        self.request_within(Method::PUT, "/v1/snapshot", query, file, SNAPSHOT_TIME_MAX).await
     }
 
     /// `PUT /v1/agent/service/register`. Existing checks of the service that `definition` does not mention are kept.
@@ -155,7 +161,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`].
     pub async fn kv_get_tree(&self, prefix: &str, query: Query<'_>) -> Result<Reply, ClientError> {
-        self.ask(Method::GET, &kv_path(prefix), query, Bytes::new(), SNAPSHOT_TIME_MAX).await
+        self.request_within(Method::GET, &kv_path(prefix), query, Bytes::new(), SNAPSHOT_TIME_MAX).await
     }
 
     /// All KV entries with this prefix. Uses the snapshot timeout, because the response can take long on a
@@ -266,7 +272,7 @@ impl Client {
             self.get_blocking(&path, &query, WAIT_MAX).await
         } else {
             // The response may be a whole KV tree, which takes long on a slow link.
-            self.ask(Method::GET, &path, &query, Bytes::new(), SNAPSHOT_TIME_MAX).await
+            self.request_within(Method::GET, &path, &query, Bytes::new(), SNAPSHOT_TIME_MAX).await
         }
     }
 
@@ -277,12 +283,13 @@ impl Client {
     /// Same as [`Client::get_json`].
     pub async fn reads_all(&self) -> Result<bool, ClientError> {
         let path = "/v1/internal/acl/authorize";
-        let questions = ["key", "node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
-        let body = json_body(path, &questions)?;
-        let reply = self.ask(Method::POST, path, &[], body, REQUEST_TIME_MAX).await?.accepted()?;
-        let answers: Vec<Value> = serde_json::from_slice(&reply.body)
+        let permissions =
+            ["key", "node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
+        let body = json_body(path, &permissions)?;
+        let reply = self.request_within(Method::POST, path, &[], body, REQUEST_TIME_MAX).await?.accepted()?;
+        let decisions: Vec<Value> = serde_json::from_slice(&reply.body)
             .map_err(|source| ClientError::Answer { path: path.to_owned(), source })?;
-        Ok(answers.iter().all(|answer| answer["Allow"] == true))
+        Ok(decisions.iter().all(|decision| decision["Allow"] == true))
     }
 
     /// `GET /v1/catalog/datacenters`.
@@ -335,7 +342,7 @@ impl Client {
     /// Same as [`Client::register_service`]. The response body gives the reason for a denial.
     pub async fn fleet_lock(&self, path: &str, node: &str) -> Result<(), ClientError> {
         let body = json_body(path, &json!({ "client_params": { "group": "default", "id": node } }))?;
-        self.ask(Method::POST, path, &[], body, REQUEST_TIME_MAX).await?.accepted().map(drop)
+        self.request_within(Method::POST, path, &[], body, REQUEST_TIME_MAX).await?.accepted().map(drop)
     }
 }
 
@@ -370,7 +377,7 @@ impl Client {
             KeyChange::Remove => (Method::DELETE, KEYRING_PATH),
         };
         let body = json_body(path, &json!({ "Key": key }))?;
-        self.ask(method, path, query, body, REQUEST_TIME_MAX).await
+        self.request_within(method, path, query, body, REQUEST_TIME_MAX).await
     }
 }
 
@@ -403,7 +410,7 @@ mod tests {
     use super::{Client, ClientError, Question, Value, kv_path};
 
     /// Measures how long a client waits for an agent that accepts a request and never responds.
-    async fn measure_timeout<T>(ask: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Duration {
+    async fn measure_timeout<T>(call: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Duration {
         let agent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = agent.local_addr().unwrap().to_string().parse().unwrap();
         let client = Client::new(address, Secret::default()).unwrap();
@@ -415,8 +422,8 @@ mod tests {
             tokio::time::pause();
             stream
         };
-        let (answer, _stream) = tokio::join!(ask(client), silent);
-        assert!(answer.is_err());
+        let (result, _stream) = tokio::join!(call(client), silent);
+        assert!(result.is_err());
         begin.elapsed()
     }
 

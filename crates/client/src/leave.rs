@@ -23,7 +23,8 @@ impl Client {
     /// status 409.
     pub async fn leave_with(&self, force: bool) -> Result<Option<String>, ClientError> {
         let query: &[_] = if force { &[("force", "true")] } else { &[] };
-        let reply = self.ask(Method::PUT, "/v1/agent/leave", query, Bytes::new(), LEAVE_TIME_MAX).await?;
+        let reply =
+            self.request_within(Method::PUT, "/v1/agent/leave", query, Bytes::new(), LEAVE_TIME_MAX).await?;
         Ok(Some(reply.accepted()?.text()).filter(|warning| !warning.is_empty()))
     }
 
@@ -32,8 +33,9 @@ impl Client {
     /// # Errors
     /// Same as [`Client::leave_with`]. Releases before 0.4 respond with status 404.
     pub async fn prepare_leave(&self) -> Result<(), ClientError> {
-        let reply =
-            self.ask(Method::PUT, "/v1/agent/leave/prepare", &[], Bytes::new(), LEAVE_TIME_MAX).await?;
+        let reply = self
+            .request_within(Method::PUT, "/v1/agent/leave/prepare", &[], Bytes::new(), LEAVE_TIME_MAX)
+            .await?;
         reply.accepted().map(drop)
     }
 }

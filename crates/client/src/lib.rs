@@ -2,6 +2,13 @@
 //!
 //! Commands and the registrator use it for all access to agents. It does not log, and repeats a request only with
 //! a replaced token; the caller decides how to handle an error.
+//!
+//! # From a machine token to a request
+//!
+//! The agent writes its machine tokens to `DATA_DIR/tokens`, and [`corediscover_host::machine_tokens`] copies the tokens
+//! of the units to `/run/corediscover-tokens`. The module `machine` reads a token's file, and polls it while queries
+//! block. The token is sent only on a connection whose listener the module `local_agent` has verified against the
+//! agent's user ([`corediscover_host::agent_user`]).
 
 mod address;
 mod endpoints;
@@ -244,7 +251,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`]. A status other than 2xx is not an error here.
     pub async fn get(&self, path: &str, query: Query<'_>) -> Result<Reply, ClientError> {
-        self.ask(Method::GET, path, query, Bytes::new(), REQUEST_TIME_MAX).await
+        self.request_within(Method::GET, path, query, Bytes::new(), REQUEST_TIME_MAX).await
     }
 
     /// Sends a blocking `GET`. The timeout allows for `wait` plus the agent's jitter.
@@ -258,7 +265,7 @@ impl Client {
         wait: Duration,
     ) -> Result<Reply, ClientError> {
         // The agent adds up to a sixteenth of the wait, so that waiting clients do not all return at once.
-        self.ask(Method::GET, path, query, Bytes::new(), wait + wait / 8 + REQUEST_TIME_MAX).await
+        self.request_within(Method::GET, path, query, Bytes::new(), wait + wait / 8 + REQUEST_TIME_MAX).await
     }
 
     /// Sends `PUT path` with `body`.
@@ -271,7 +278,7 @@ impl Client {
         query: Query<'_>,
         body: impl Into<Bytes>,
     ) -> Result<Reply, ClientError> {
-        self.ask(Method::PUT, path, query, body.into(), REQUEST_TIME_MAX).await
+        self.request_within(Method::PUT, path, query, body.into(), REQUEST_TIME_MAX).await
     }
 
     /// Sends `POST path` with `body`.
@@ -284,7 +291,7 @@ impl Client {
         query: Query<'_>,
         body: impl Into<Bytes>,
     ) -> Result<Reply, ClientError> {
-        self.ask(Method::POST, path, query, body.into(), REQUEST_TIME_MAX).await
+        self.request_within(Method::POST, path, query, body.into(), REQUEST_TIME_MAX).await
     }
 
     /// Sends `DELETE path`.
@@ -292,7 +299,7 @@ impl Client {
     /// # Errors
     /// Same as [`Client::get`].
     pub async fn delete(&self, path: &str, query: Query<'_>) -> Result<Reply, ClientError> {
-        self.ask(Method::DELETE, path, query, Bytes::new(), REQUEST_TIME_MAX).await
+        self.request_within(Method::DELETE, path, query, Bytes::new(), REQUEST_TIME_MAX).await
     }
 
     /// Sends `GET path` and parses the response as JSON.
@@ -307,7 +314,7 @@ impl Client {
         self.get(path, query).await?.accepted()?.json(path)
     }
 
-    async fn ask(
+    async fn request_within(
         &self,
         method: Method,
         path: &str,
@@ -461,7 +468,7 @@ mod tests {
             }
         };
         tokio::select! {
-            answer = query => panic!("{answer:?}"),
+            outcome = query => panic!("{outcome:?}"),
             probed = tokio::time::timeout(Duration::from_mins(1), is_probed) => probed.expect("the keepalive timer is active"),
         }
     }

@@ -55,7 +55,7 @@ pub(super) struct MachineAuth {
     /// Held by the one request that polls the file on behalf of all waiting requests.
     poller: tokio::sync::Mutex<()>,
     /// Hashes of the blocking queries that have had a response, each with its token.
-    answered: Mutex<HashSet<u64>>,
+    completed: Mutex<HashSet<u64>>,
 }
 
 impl MachineAuth {
@@ -80,16 +80,16 @@ impl MachineAuth {
         }
     }
 
-    fn answered(&self) -> MutexGuard<'_, HashSet<u64>> {
-        self.answered.lock().unwrap_or_else(PoisonError::into_inner)
+    fn completed(&self) -> MutexGuard<'_, HashSet<u64>> {
+        self.completed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn remember(&self, query: u64) {
-        let mut answered = self.answered();
-        if answered.len() >= QUERIES_MAX {
-            answered.clear();
+        let mut completed = self.completed();
+        if completed.len() >= QUERIES_MAX {
+            completed.clear();
         }
-        answered.insert(query);
+        completed.insert(query);
     }
 }
 
@@ -112,7 +112,7 @@ impl Client {
             verified,
             token: self.token.clone(),
             poller: tokio::sync::Mutex::default(),
-            answered: Mutex::default(),
+            completed: Mutex::default(),
         }));
         Ok(self)
     }
@@ -134,7 +134,7 @@ impl Client {
             // at the same index, so its first query must not block.
             let id = (is_blocking && machine.token.replacements() > 0)
                 .then(|| query_id(path, &immediate, token.as_ref()));
-            let may_block = token == first_token && id.is_none_or(|id| machine.answered().contains(&id));
+            let may_block = token == first_token && id.is_none_or(|id| machine.completed().contains(&id));
             let http = if token.is_some() { &machine.verified } else { &self.http };
             let sent = request(http).query(if may_block { query } else { immediate.as_slice() });
             let response = tokio::select! {

@@ -1,5 +1,6 @@
-//! A test harness that executes thousands of randomised simulation runs with faults. Each run can be replayed
-//! from its seed.
+//! A test harness that executes thousands of randomised simulation runs with faults.
+//!
+//! Only tests use this crate. Each run can be replayed from its seed.
 //!
 //! * [`chance`]: the seeded RNG that supplies all randomness of a run.
 //! * [`explore`]: executes runs on all cores, prints their seeds, and shrinks a failing run.

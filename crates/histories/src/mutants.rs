@@ -67,15 +67,15 @@ pub enum Mutant {
 }
 
 thread_local! {
-    static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
+    static INJECTED: Cell<Option<Mutant>> = const { Cell::new(None) };
 }
 
 /// Injects a fault into the code on this thread. `None` removes it.
 pub fn plant(mutant: Option<Mutant>) {
-    PLANTED.set(mutant);
+    INJECTED.set(mutant);
 }
 
 /// Whether this fault is injected.
 pub fn is(mutant: Mutant) -> bool {
-    PLANTED.get() == Some(mutant)
+    INJECTED.get() == Some(mutant)
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use crate::files::{MODE_PRIVATE, remove_if_there, write_atomic};
-use crate::machine_tokens::{open_directory, read_owned};
+use crate::owned_file::{open_directory, read_owned};
 
 /// The name of a file that contains the agent's UID as a decimal number.
 pub(crate) const FILE: &str = "agent-uid";

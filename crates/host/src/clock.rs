@@ -10,7 +10,7 @@ use super::program;
 /// Files that exist inside containers; systemd (systemd(1)), Docker and Podman create them.
 const CONTAINER_FILES: [&str; 3] = ["/run/systemd/container", "/.dockerenv", "/run/.containerenv"];
 /// Timeout for systemd's response. systemd first has to start a small service.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+const TIMEDATECTL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether this is a container, which uses its host's clock.
 pub fn is_container() -> bool {
@@ -23,7 +23,7 @@ pub fn is_container() -> bool {
 /// If systemd is missing or does not respond.
 pub async fn is_synchronised() -> anyhow::Result<bool> {
     let arguments = ["show", "--property=NTPSynchronized", "--value"];
-    let text = program::run("timedatectl", &arguments, ANSWER_WAIT).await?;
+    let text = program::run("timedatectl", &arguments, TIMEDATECTL_TIMEOUT).await?;
     match text.trim() {
         "yes" => Ok(true),
         "no" => Ok(false),

@@ -11,11 +11,11 @@ use anyhow::Context as _;
 use corediscover_model::host_facts::Socket;
 
 /// Timeout for a listener's response.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The files in which CoreOS, Flatcar and Fedora CoreOS define the groups of their OS image.
 const IMAGE_GROUPS: [&str; 2] = ["/usr/share/baselayout/group", "/usr/lib/group"];
 /// Number of response bytes that are read to identify the server.
-const ANSWER_BYTES_MAX: usize = 4096;
+const RESPONSE_BYTES_MAX: usize = 4096;
 /// Headers that every Docker response has.
 const DOCKER_HEADERS: [&str; 2] = ["\r\napi-version:", "\r\nserver: docker"];
 
@@ -77,7 +77,7 @@ pub fn may_talk(path: &Path) -> anyhow::Result<bool> {
 /// Connects to a listener on this machine. A wildcard listener is reached through loopback; a listener on
 /// `[::]` may accept only IPv4.
 fn connect(at: SocketAddr) -> std::io::Result<TcpStream> {
-    let to = |ip: IpAddr| TcpStream::connect_timeout(&SocketAddr::new(ip, at.port()), ANSWER_WAIT);
+    let to = |ip: IpAddr| TcpStream::connect_timeout(&SocketAddr::new(ip, at.port()), RESPONSE_TIMEOUT);
     match at.ip() {
         IpAddr::V4(v4) if v4.is_unspecified() => to(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(v6) if v6.is_unspecified() => {
@@ -93,21 +93,21 @@ fn connect(at: SocketAddr) -> std::io::Result<TcpStream> {
 /// If there is no response.
 pub fn answers_without_tls(at: SocketAddr) -> anyhow::Result<bool> {
     let mut stream = connect(at)?;
-    stream.set_read_timeout(Some(ANSWER_WAIT))?;
-    stream.set_write_timeout(Some(ANSWER_WAIT))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.write_all(b"GET /_ping HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-    let mut answer = vec![0; ANSWER_BYTES_MAX];
+    let mut response = vec![0; RESPONSE_BYTES_MAX];
     let mut length = 0;
     // Use what has arrived at the timeout: a server that keeps the connection open has already identified itself.
-    while length < answer.len() {
-        match stream.read(&mut answer[length..]) {
+    while length < response.len() {
+        match stream.read(&mut response[length..]) {
             Ok(0) => break,
             Ok(more) => length += more,
             Err(_) if length > 0 => break,
             Err(error) => return Err(error.into()),
         }
     }
-    let head = String::from_utf8_lossy(&answer[..length]).to_ascii_lowercase();
+    let head = String::from_utf8_lossy(&response[..length]).to_ascii_lowercase();
     Ok(head.starts_with("http/") && DOCKER_HEADERS.iter().any(|words| head.contains(words)))
 }
 
@@ -119,25 +119,27 @@ mod tests {
 
     use super::{answers_without_tls, file, group_name, may_talk};
 
-    fn answering(answer: &'static str) -> bool {
+    fn probe_with_response(response: &'static str) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let at = listener.local_addr().unwrap();
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let mut question = [0; 64];
-            assert!(stream.read(&mut question).unwrap() > 0);
-            stream.write_all(answer.as_bytes()).unwrap();
+            let mut request = [0; 64];
+            assert!(stream.read(&mut request).unwrap() > 0);
+            stream.write_all(response.as_bytes()).unwrap();
         });
-        let said = answers_without_tls(at).unwrap();
+        let is_plain = answers_without_tls(at).unwrap();
         server.join().unwrap();
-        said
+        is_plain
     }
 
     #[test]
     fn docker_is_recognised_by_its_response_headers() {
-        assert!(answering("HTTP/1.0 200 OK\r\nApi-Version: 1.41\r\nServer: Docker/20.10\r\n\r\nOK"));
-        assert!(!answering("HTTP/1.0 200 OK\r\nServer: nginx\r\n\r\nOK"));
-        assert!(!answering(
+        assert!(probe_with_response(
+            "HTTP/1.0 200 OK\r\nApi-Version: 1.41\r\nServer: Docker/20.10\r\n\r\nOK"
+        ));
+        assert!(!probe_with_response("HTTP/1.0 200 OK\r\nServer: nginx\r\n\r\nOK"));
+        assert!(!probe_with_response(
             "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"
         ));
     }

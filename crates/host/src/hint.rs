@@ -1,4 +1,4 @@
-//! Errors with a hint that tells the user what to do.
+//! Errors with a hint on what the user can do.
 //!
 //! A hint is a context layer of an [`anyhow::Error`]. `cli::output` prints it last, as `hint: …`.
 
@@ -102,9 +102,9 @@ pub fn report(error: &anyhow::Error) -> String {
     causes.dedup_by(|cause, before| before.ends_with(cause.as_str()));
     let mut lines = Vec::new();
     for (position, cause) in causes.iter().enumerate() {
-        let says_it = ["Error ", "Error!", "Failed "].iter().any(|begin| cause.starts_with(begin));
+        let has_prefix = ["Error ", "Error!", "Failed "].iter().any(|begin| cause.starts_with(begin));
         lines.push(match position {
-            0 if says_it => cause.clone(),
+            0 if has_prefix => cause.clone(),
             0 => format!("error: {cause}"),
             _ => format!(" -> {cause}"),
         });

@@ -90,11 +90,11 @@ mod tests {
     #[test]
     fn binding_a_foreign_address_lists_the_local_addresses() {
         let address = "192.0.2.1".parse().unwrap();
-        let told = |kind: ErrorKind| report(&not_bound(address, kind.into(), "is it in use?"));
-        assert!(told(ErrorKind::AddrInUse).ends_with("\nhint: is it in use?"));
-        let told = told(ErrorKind::AddrNotAvailable);
-        assert!(told.contains("\nhint: this machine has no address 192.0.2.1; it has "), "{told}");
-        assert!(told.contains("127.0.0.1 (lo)"), "{told}");
+        let message = |kind: ErrorKind| report(&not_bound(address, kind.into(), "is it in use?"));
+        assert!(message(ErrorKind::AddrInUse).ends_with("\nhint: is it in use?"));
+        let message = message(ErrorKind::AddrNotAvailable);
+        assert!(message.contains("\nhint: this machine has no address 192.0.2.1; it has "), "{message}");
+        assert!(message.contains("127.0.0.1 (lo)"), "{message}");
     }
 
     #[test]

@@ -3,20 +3,18 @@
 //! The reader is usually root, and the unprivileged agent controls the directory. A compromised agent must not be able
 //! to make root read another file, block, or run out of memory.
 
-use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::fs::{OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use anyhow::Context as _;
 use corediscover_model::acl::{MachineToken, Secret};
-use rustix::fs::{Mode, OFlags, open, openat};
 
 use crate::agent_user;
 use crate::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there};
+use crate::owned_file::{open_directory, open_in, read_owned};
 
-/// Maximum size of a token file, which contains one UUID.
-const FILE_BYTES_MAX: u64 = 64;
 /// The mode of a copy that a group may read.
 const MODE_GROUP: u32 = 0o640;
 
@@ -45,30 +43,6 @@ fn read_checked(data_dir: &Path, token: MachineToken) -> io::Result<Credential> 
         return Err(io::Error::other("its content is not the secret of a token"));
     }
     Ok(Credential { secret: content.trim().into(), agent_uid: agent_user::find(data_dir, owner)? })
-}
-
-/// Follows a symlink, because systemd creates one for the data directory of a `DynamicUser`.
-pub(crate) fn open_directory(path: &Path) -> io::Result<File> {
-    Ok(open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?.into())
-}
-
-fn open_in(directory: &File, name: &str) -> io::Result<File> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(openat(directory, name, flags, Mode::empty())?.into())
-}
-
-/// Returns the content and the owner of a small file that the directory's owner has written.
-pub(crate) fn read_owned(directory: &File, name: &str) -> io::Result<(String, u32)> {
-    let file = open_in(directory, name)?;
-    let metadata = file.metadata()?;
-    // A hard link to another user's file has that user as its owner.
-    if !metadata.is_file() || metadata.uid() != directory.metadata()?.uid() {
-        return Err(io::Error::other("it is not a regular file of the directory's owner"));
-    }
-    if metadata.len() > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
-    }
-    Ok((io::read_to_string(file.take(FILE_BYTES_MAX))?, metadata.uid()))
 }
 
 /// Reads a copy that [`write_copy`] has made; `None` if it is missing or this user may not read it.

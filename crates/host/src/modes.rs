@@ -40,10 +40,10 @@ impl Modes {
     /// checked. Missing files are skipped.
     pub fn file(&mut self, path: &Path, purpose: Purpose) {
         for part in path.ancestors() {
-            self.look(part, purpose);
+            self.inspect(part, purpose);
         }
         match std::fs::canonicalize(path) {
-            Ok(real) if real != path => real.ancestors().for_each(|part| self.look(part, purpose)),
+            Ok(real) if real != path => real.ancestors().for_each(|part| self.inspect(part, purpose)),
             Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 self.unread.push(format!("{}: {error}", path.display()));
             }
@@ -73,12 +73,12 @@ impl Modes {
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                     dirs.push(path.clone());
                 }
-                self.look(&path, purpose);
+                self.inspect(&path, purpose);
             }
         }
     }
 
-    fn look(&mut self, path: &Path, purpose: Purpose) {
+    fn inspect(&mut self, path: &Path, purpose: Purpose) {
         if path.as_os_str().is_empty() || !self.seen.insert(path.to_owned()) {
             return;
         }

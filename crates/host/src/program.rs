@@ -33,8 +33,8 @@ pub async fn run(program: &str, arguments: &[&str], deadline: Duration) -> anyho
         .with_context(|| format!("`{program} {}` took longer than {deadline:?}", arguments.join(" ")))?
         .with_context(|| format!("cannot start {program}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`{program} {}` failed: {}", arguments.join(" "), said.trim());
+        let message = String::from_utf8_lossy(&output.stderr);
+        bail!("`{program} {}` failed: {}", arguments.join(" "), message.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -49,7 +49,7 @@ pub async fn within<T: Send + 'static>(
     deadline: Duration,
     call: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
-    let (sender, answer) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     std::thread::Builder::new()
         .name(what.to_owned())
         .spawn(move || {
@@ -57,7 +57,7 @@ pub async fn within<T: Send + 'static>(
             drop(sender.send(call()));
         })
         .with_context(|| format!("cannot start a thread for: {what}"))?;
-    match tokio::time::timeout(deadline, answer).await {
+    match tokio::time::timeout(deadline, receiver).await {
         Ok(Ok(given)) => given,
         Ok(Err(_)) => bail!("{what}: the thread exited without a result"),
         Err(_) => bail!("{what}: no response within {deadline:?}"),

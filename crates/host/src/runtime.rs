@@ -5,6 +5,7 @@ use std::num::NonZero;
 use std::sync::LazyLock;
 use std::task::Poll;
 
+use anyhow::Context as _;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
@@ -23,6 +24,21 @@ const WORKERS_MAX: usize = 8;
 pub fn build() -> std::io::Result<Runtime> {
     let workers = workers(cores(), std::env::var(WORKERS_VARIABLE).ok().as_deref());
     Builder::new_multi_thread().worker_threads(workers).enable_all().build()
+}
+
+/// Runs an async command to completion.
+pub fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let mut result = None;
+    run_to_its_end(Box::pin(async { result = Some(future.await) }))?;
+    result.context("the command did not run")?
+}
+
+/// The non-generic part of [`block_on`], so that the runtime's code is compiled once rather than for each
+/// command.
+fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> anyhow::Result<()> {
+    let runtime = build();
+    runtime.context("cannot start the runtime's threads")?.block_on(future);
+    Ok(())
 }
 
 /// Runs a computation. If `is_long`, this thread's other tasks move to another thread in the meantime, so
@@ -97,18 +113,18 @@ mod tests {
     async fn spawn_blocking_returns_result_or_panic_and_runs_unawaited() {
         assert_eq!(spawn_blocking(|| "done").await.unwrap(), "done");
         assert!(spawn_blocking(|| panic!("broken")).await.unwrap_err().is_panic());
-        let (tell, told) = mpsc::channel();
-        drop(spawn_blocking(move || tell.send(())));
-        assert_eq!(told.recv_timeout(Duration::from_mins(1)), Ok(()));
+        let (sender, receiver) = mpsc::channel();
+        drop(spawn_blocking(move || sender.send(())));
+        assert_eq!(receiver.recv_timeout(Duration::from_mins(1)), Ok(()));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     #[allow(clippy::disallowed_methods, reason = "this tests the runtime itself")]
     async fn other_tasks_run_during_a_long_computation() {
-        let (beat, heard) = mpsc::channel();
+        let (beat, beats) = mpsc::channel();
         let long = tokio::spawn(compute(true, move || {
             tokio::spawn(async move { beat.send(()) });
-            heard.recv_timeout(Duration::from_mins(1))
+            beats.recv_timeout(Duration::from_mins(1))
         }));
         assert_eq!(long.await.unwrap(), Ok(()));
     }
@@ -119,9 +135,9 @@ mod tests {
         let long = tokio::spawn(compute_each_poll(async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             compute(true, || ()).await;
-            let (beat, heard) = mpsc::channel();
+            let (beat, beats) = mpsc::channel();
             tokio::spawn(async move { beat.send(()) });
-            heard.recv_timeout(Duration::from_mins(1))
+            beats.recv_timeout(Duration::from_mins(1))
         }));
         assert_eq!(long.await.unwrap(), Ok(()));
     }

@@ -20,12 +20,12 @@ const EXIT_AT_ONCE: i32 = 1;
 
 /// Makes a SIGINT that follows a stop signal exit the process immediately, even if shutdown hangs. SIGTERM
 /// never forces an exit, because process managers send it right after the terminal's SIGINT.
-fn end_at_once_when_asked_again() -> std::io::Result<()> {
-    let asked = Arc::new(AtomicBool::new(false));
+fn exit_on_second_interrupt() -> std::io::Result<()> {
+    let is_stopping = Arc::new(AtomicBool::new(false));
     // Register this handler first, so that the first SIGINT does not see the flag that it sets itself.
-    flag::register_conditional_shutdown(SIGINT, EXIT_AT_ONCE, asked.clone())?;
-    flag::register(SIGINT, asked.clone())?;
-    flag::register(SIGTERM, asked)?;
+    flag::register_conditional_shutdown(SIGINT, EXIT_AT_ONCE, is_stopping.clone())?;
+    flag::register(SIGINT, is_stopping.clone())?;
+    flag::register(SIGTERM, is_stopping)?;
     Ok(())
 }
 
@@ -33,8 +33,8 @@ fn end_at_once_when_asked_again() -> std::io::Result<()> {
 ///
 /// # Errors
 /// When the handlers cannot be installed.
-pub(crate) fn stop_request(on_hangup: impl Fn() + Send) -> anyhow::Result<impl Future<Output = StopRequest>> {
-    end_at_once_when_asked_again().context("cannot handle SIGINT")?;
+pub fn stop_request(on_hangup: impl Fn() + Send) -> anyhow::Result<impl Future<Output = StopRequest>> {
+    exit_on_second_interrupt().context("cannot handle SIGINT")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot handle SIGHUP")?;
@@ -50,7 +50,7 @@ pub(crate) fn stop_request(on_hangup: impl Fn() + Send) -> anyhow::Result<impl F
 }
 
 /// Signals that a command catches in order to forward them to its child process.
-pub(crate) struct ForwardedSignals {
+pub struct ForwardedSignals {
     listeners: Vec<(Signal, unix::Signal)>,
     /// Signals requeued by `put_back`, which `next` returns first.
     waiting: VecDeque<Signal>,
@@ -61,7 +61,7 @@ impl ForwardedSignals {
     ///
     /// # Errors
     /// When a handler cannot be installed.
-    pub(crate) fn catch(signals: &[Signal]) -> anyhow::Result<Self> {
+    pub fn catch(signals: &[Signal]) -> anyhow::Result<Self> {
         let mut passed = Self { listeners: Vec::new(), waiting: VecDeque::new() };
         passed.catch_also(signals)?;
         Ok(passed)
@@ -71,7 +71,7 @@ impl ForwardedSignals {
     ///
     /// # Errors
     /// When a handler cannot be installed.
-    pub(crate) fn catch_also(&mut self, signals: &[Signal]) -> anyhow::Result<()> {
+    pub fn catch_also(&mut self, signals: &[Signal]) -> anyhow::Result<()> {
         for wanted in signals {
             if self.listeners.iter().all(|(caught, _)| caught != wanted) {
                 let listener = signal(SignalKind::from_raw(wanted.as_raw()));
@@ -82,7 +82,7 @@ impl ForwardedSignals {
     }
 
     /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) -> Signal {
+    pub async fn next(&mut self) -> Signal {
         if let Some(signal) = self.waiting.pop_front() {
             return signal;
         }
@@ -98,13 +98,13 @@ impl ForwardedSignals {
     }
 
     /// Requeues signals that arrived when they could not be handled.
-    pub(crate) fn put_back(&mut self, signals: Vec<Signal>) {
+    pub fn put_back(&mut self, signals: Vec<Signal>) {
         self.waiting.extend(signals);
     }
 }
 
 /// SIGHUP handler for commands without configuration files. Without a handler, the signal would terminate the
 /// process.
-pub(crate) fn ignore_hangup() {
+pub fn ignore_hangup() {
     tracing::warn!("ignoring SIGHUP: this command has no configuration files to reload");
 }

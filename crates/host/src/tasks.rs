@@ -52,7 +52,7 @@ pub struct Spawner {
 }
 
 impl Spawner {
-    /// The token that tells all tasks to stop.
+    /// The token whose cancellation stops all tasks.
     pub fn stop_token(&self) -> CancellationToken {
         self.stop.clone()
     }
@@ -163,7 +163,7 @@ impl Tasks {
         self.spawner.clone()
     }
 
-    /// The token that tells all tasks to stop.
+    /// The token whose cancellation stops all tasks.
     pub fn stop_token(&self) -> CancellationToken {
         self.spawner.stop_token()
     }

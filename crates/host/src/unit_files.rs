@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use corediscover_model::unit_file::template_of;
 
 /// Units that last until the next boot. The directory exists if systemd is PID 1 (`sd_booted(3)`).
-const RUNTIME_FOLDER: &str = "/run/systemd/system";
+const RUNTIME_DIRECTORY: &str = "/run/systemd/system";
 /// Where fleet puts the units that it runs.
 pub const FLEET_FOLDER: &str = "/run/fleet/units";
 /// Unit directories, in order of precedence (systemd.unit(5)).
 pub const FOLDERS: [&str; 8] = [
     "/etc/systemd/system",
-    RUNTIME_FOLDER,
+    RUNTIME_DIRECTORY,
     FLEET_FOLDER,
     // Units generated from other files, for example by Podman's Quadlet.
     "/run/systemd/generator",
@@ -48,7 +48,7 @@ impl UnitFile {
 
 /// Whether this machine was booted with systemd. False in a container.
 pub fn systemd_runs() -> bool {
-    Path::new(RUNTIME_FOLDER).is_dir()
+    Path::new(RUNTIME_DIRECTORY).is_dir()
 }
 
 /// Finds a unit's file, if it is installed and readable.
@@ -84,13 +84,13 @@ pub fn check_readable(name: &str) -> anyhow::Result<()> {
 fn find_in(dirs: &[&Path], name: &str) -> Option<UnitFile> {
     // An instance uses its template's file unless it has its own, and gets the drop-ins of both.
     let names: Vec<String> = std::iter::once(name.to_owned()).chain(template_of(name)).collect();
-    let in_folders = |file: &str| dirs.iter().map(|dir| dir.join(file)).collect::<Vec<PathBuf>>();
-    let mut files = names.iter().flat_map(|name| in_folders(name));
+    let in_directories = |file: &str| dirs.iter().map(|dir| dir.join(file)).collect::<Vec<PathBuf>>();
+    let mut files = names.iter().flat_map(|name| in_directories(name));
     let (path, text) = files.find_map(|path| Some((path.clone(), std::fs::read_to_string(path).ok()?)))?;
     // Among drop-ins with the same name, the first directory takes precedence. Drop-ins are applied in name
     // order.
     let mut drop_ins: BTreeMap<String, (PathBuf, String)> = BTreeMap::new();
-    for dir in names.iter().flat_map(|name| in_folders(&format!("{name}.d"))) {
+    for dir in names.iter().flat_map(|name| in_directories(&format!("{name}.d"))) {
         for (path, text) in texts(&dir, "conf") {
             let file = path.file_name().map(|file| file.to_string_lossy().into_owned()).unwrap_or_default();
             drop_ins.entry(file).or_insert((path, text));
@@ -135,7 +135,7 @@ fn texts(dir: &Path, ending: &str) -> Vec<(PathBuf, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FOLDERS, RUNTIME_FOLDER, find_in, services_with};
+    use super::{FOLDERS, RUNTIME_DIRECTORY, find_in, services_with};
     use crate::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
@@ -166,7 +166,7 @@ mod tests {
     fn generated_units_have_systemds_priority() {
         let place = |dir: &str| FOLDERS.iter().position(|known| *known == dir).unwrap();
         let generated = place("/run/systemd/generator");
-        assert!(place(RUNTIME_FOLDER) < generated && generated < place("/usr/lib/systemd/system"));
+        assert!(place(RUNTIME_DIRECTORY) < generated && generated < place("/usr/lib/systemd/system"));
     }
 
     #[test]

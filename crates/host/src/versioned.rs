@@ -100,12 +100,12 @@ impl Format {
         let mut value: Value = serde_json::from_slice(bytes)?;
         let mut number = FIRST;
         if let Value::Object(fields) = &mut value {
-            let told = fields.remove(FORMAT_FIELD);
-            number = told.as_ref().and_then(Value::as_u64).unwrap_or(FIRST);
+            let declared = fields.remove(FORMAT_FIELD);
+            number = declared.as_ref().and_then(Value::as_u64).unwrap_or(FIRST);
             if number > self.number {
                 return Err(VersionedError::Newer { found: number, known: self.number });
             }
-            if told.is_some()
+            if declared.is_some()
                 && fields.len() == 1
                 && let Some(data) = fields.remove(DATA_FIELD)
             {

@@ -10,7 +10,7 @@ pub(super) enum NameChange {
     Set(PathBuf, FileId),
     Rename(PathBuf, PathBuf),
     Remove(PathBuf),
-    RemoveFolder(PathBuf),
+    RemoveDirectory(PathBuf),
 }
 
 /// The files and directories of a disk by name.
@@ -46,7 +46,7 @@ impl NameChange {
                 }
             }
             Self::Remove(path) => drop(tree.names.remove(path)),
-            Self::RemoveFolder(dir) => {
+            Self::RemoveDirectory(dir) => {
                 tree.names.retain(|path, _| !path.starts_with(dir));
                 tree.dirs.retain(|path| !path.starts_with(dir));
             }
@@ -56,7 +56,7 @@ impl NameChange {
     /// Adjusts the change after its directory was renamed.
     pub(super) fn follow(&mut self, from: &Path, to: &Path) {
         let paths: &mut [&mut PathBuf] = match self {
-            Self::Set(path, _) | Self::Remove(path) | Self::RemoveFolder(path) => &mut [path],
+            Self::Set(path, _) | Self::Remove(path) | Self::RemoveDirectory(path) => &mut [path],
             Self::Rename(first, second) => &mut [first, second],
         };
         for path in paths {
@@ -68,7 +68,7 @@ impl NameChange {
 
     pub(super) fn is_in(&self, dir: &Path) -> bool {
         match self {
-            Self::Set(path, _) | Self::Remove(path) | Self::RemoveFolder(path) | Self::Rename(_, path) => {
+            Self::Set(path, _) | Self::Remove(path) | Self::RemoveDirectory(path) | Self::Rename(_, path) => {
                 path.parent() == Some(dir)
             }
         }

@@ -36,9 +36,9 @@ pub enum Event {
     /// A file was removed.
     Remove(PathBuf),
     /// A directory was removed with its contents.
-    RemoveFolder(PathBuf),
+    RemoveDirectory(PathBuf),
     /// A directory's entries became durable.
-    SyncFolder(PathBuf),
+    SyncDirectory(PathBuf),
     /// See [`SimulatedDisk::note`].
     Note(u64),
 }
@@ -217,8 +217,8 @@ impl State {
             }
             Event::Rename(from, to) => self.change_name(NameChange::Rename(from.clone(), to.clone())),
             Event::Remove(path) => self.change_name(NameChange::Remove(path.clone())),
-            Event::RemoveFolder(path) => self.change_name(NameChange::RemoveFolder(path.clone())),
-            Event::SyncFolder(dir) => {
+            Event::RemoveDirectory(path) => self.change_name(NameChange::RemoveDirectory(path.clone())),
+            Event::SyncDirectory(dir) => {
                 for change in std::mem::take(&mut self.unsynced_names) {
                     if !change.is_in(dir) {
                         self.unsynced_names.push(change);
@@ -400,7 +400,7 @@ impl Disk for SimulatedDisk {
         if state.faults.full_for_removing && state.now.dirs.contains(dir) {
             return Err(ErrorKind::StorageFull.into());
         }
-        state.apply(&Event::RemoveFolder(dir.to_owned()));
+        state.apply(&Event::RemoveDirectory(dir.to_owned()));
         Ok(())
     }
 
@@ -426,11 +426,11 @@ impl Disk for SimulatedDisk {
         if state.faults.full_for_names {
             return Err(ErrorKind::QuotaExceeded.into());
         }
-        state.apply(&Event::SyncFolder(dir.to_owned()));
+        state.apply(&Event::SyncDirectory(dir.to_owned()));
         Ok(())
     }
 
-    fn free(&self, _folder: &Path) -> io::Result<u64> {
+    fn free(&self, _dir: &Path) -> io::Result<u64> {
         let state = self.0.lock();
         if state.faults.free_unknown { Err(ErrorKind::Unsupported.into()) } else { Ok(state.free()) }
     }

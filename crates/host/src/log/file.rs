@@ -40,8 +40,8 @@ impl RotatingFile {
     /// Opens the file, or creates it and its directory.
     pub(super) fn open(settings: FileSettings) -> anyhow::Result<Self> {
         let given = &settings.path;
-        let is_folder = given.is_dir() || given.as_os_str().as_encoded_bytes().ends_with(b"/");
-        let path = if is_folder { given.join(NAME_DEFAULT) } else { given.clone() };
+        let is_directory = given.is_dir() || given.as_os_str().as_encoded_bytes().ends_with(b"/");
+        let path = if is_directory { given.join(NAME_DEFAULT) } else { given.clone() };
         if let Some(dir) = path.parent() {
             std::fs::create_dir_all(dir)
                 .with_context(|| format!("cannot create the directory {}", dir.display()))?;

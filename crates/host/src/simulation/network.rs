@@ -55,7 +55,7 @@ pub(super) struct Machine {
 
 #[derive(Debug)]
 struct State {
-    chance: Chance,
+    rng: Chance,
     weather: NetworkConditions,
     machines: BTreeMap<IpAddr, Machine>,
     /// Directions that are cut: from the first address to the second.
@@ -77,7 +77,7 @@ impl Net {
     /// Creates a network whose delays and losses are determined by `seed`.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
-            chance: Chance::new(seed),
+            rng: Chance::new(seed),
             weather: NetworkConditions::default(),
             machines: BTreeMap::new(),
             cuts: BTreeSet::new(),
@@ -173,7 +173,7 @@ impl Net {
 impl State {
     fn delay(&mut self) -> Duration {
         let micros = usize::try_from(self.weather.delay_max.as_micros()).unwrap().max(1);
-        Duration::from_micros(200 + self.chance.below(micros) as u64)
+        Duration::from_micros(200 + self.rng.below(micros) as u64)
     }
 
     fn next_order(&mut self) -> u64 {
@@ -236,7 +236,7 @@ impl Host {
                     state.cuts.contains(&(self.ip, to.ip())) || state.cuts.contains(&(to.ip(), self.ip));
                 let up = state.machines.get(&to.ip()).is_some_and(|machine| machine.up);
                 let lost = state.weather.lost;
-                let lucky = state.chance.below(100) >= lost;
+                let lucky = state.rng.below(100) >= lost;
                 (!cut && !state.blocked.contains(&to) && up && lucky, state.delay() + state.delay())
             };
             if !reached || !self.is_alive() {
@@ -376,11 +376,11 @@ impl Datagrams {
         }
         let mut state = self.host.net.0.lock();
         let NetworkConditions { lost, doubled, .. } = state.weather;
-        let copies = 1 + usize::from(state.chance.below(100) < doubled);
+        let copies = 1 + usize::from(state.rng.below(100) < doubled);
         let cut = state.cuts.contains(&(self.at.ip(), to.ip()));
         for _ in 0..copies {
             let (delay, order) = (state.delay(), state.next_order());
-            if cut || state.chance.below(100) < lost {
+            if cut || state.rng.below(100) < lost {
                 continue;
             }
             if let Some(mailbox) = state.datagrams.get(&to) {

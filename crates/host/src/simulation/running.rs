@@ -69,7 +69,7 @@ pub use self::RecordedEvent as Seen;
 const WALL_BEGIN: u64 = 1_700_000_000;
 
 struct Running {
-    chance: Chance,
+    rng: Chance,
     /// A hash of all events.
     hash: DefaultHasher,
     /// Entries applied and successors formed since the last check.
@@ -103,7 +103,7 @@ impl Drop for Guard {
 pub fn begin(seed: u64) -> Guard {
     super::log::start();
     let running = Running {
-        chance: Chance::new(seed),
+        rng: Chance::new(seed),
         hash: DefaultHasher::new(),
         seen: Vec::new(),
         tasks: BTreeMap::new(),
@@ -127,7 +127,7 @@ pub fn is_on() -> bool {
 
 /// Random bits of the simulation.
 pub fn bits() -> Option<u128> {
-    with(|running| running.chance.bits())
+    with(|running| running.rng.bits())
 }
 
 /// Adds an event to the hash.

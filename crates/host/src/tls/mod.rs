@@ -130,8 +130,8 @@ mod tests {
             (Trust::Nobody, "localhost", false),
             (Trust::Anybody, "elsewhere", true),
         ] {
-            let told = format!("{trust:?} {name}");
-            assert_eq!(meet(&served, trust, None, name).await, fits, "{told}");
+            let message = format!("{trust:?} {name}");
+            assert_eq!(meet(&served, trust, None, name).await, fits, "{message}");
         }
         // New connections use the replaced configuration.
         let made = Identity::throw_away(vec!["localhost".to_owned()]).unwrap();
@@ -185,8 +185,8 @@ mod tests {
         ] {
             let read = Identity::read(certificate, key);
             let used = read.and_then(|identity| server(identity, Requirements::default(), "http/1.1"));
-            let told = causes(&used.unwrap_err());
-            assert!(told.contains(words), "{told}");
+            let message = causes(&used.unwrap_err());
+            assert!(message.contains(words), "{message}");
         }
         // Windows editors add a byte-order mark and use CRLF line endings.
         let text = std::fs::read_to_string(&certificate).unwrap().replace('\n', "\r\n");
