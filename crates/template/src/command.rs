@@ -131,8 +131,8 @@ mod tests {
         assert_eq!(command(missing).run(&own).await.unwrap_err().to_string(), "cannot start the process");
         let slow = Command { time_max: Duration::from_millis(50), ..command(Line::script("sleep 600")) };
         let result = tokio::time::timeout(Duration::from_mins(1), slow.run(&own)).await;
-        let told = result.expect("the command is killed").unwrap_err().to_string();
-        assert!(told.contains("longer than 50ms"), "{told}");
+        let message = result.expect("the command is killed").unwrap_err().to_string();
+        assert!(message.contains("longer than 50ms"), "{message}");
     }
 
     #[tokio::test]

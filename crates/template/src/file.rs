@@ -129,7 +129,7 @@ impl DestinationState {
 pub(super) fn locate(path: &Path, settings: &FileSettings) -> anyhow::Result<Location> {
     let location = Location::find(path, settings.create_folders);
     let location = location.with_context(|| format!("cannot write {}", path.display()))?;
-    location.with_context(|| format!("parent directory is missing: {}", folder_of(path).display()))
+    location.with_context(|| format!("parent directory is missing: {}", directory_of(path).display()))
 }
 
 /// Writes to a device or a pipe.
@@ -222,7 +222,7 @@ impl<'a> Draft<'a> {
         let error = error.context(format!("cannot write {}", self.destination.path.display()));
         match kind {
             Some(ErrorKind::PermissionDenied) => {
-                let dir = folder_of(&self.destination.path).display();
+                let dir = directory_of(&self.destination.path).display();
                 advise(error, format!("give this user write access to {dir}"))
             }
             Some(ErrorKind::ResourceBusy) => {
@@ -242,7 +242,7 @@ impl Drop for Draft<'_> {
     }
 }
 
-fn folder_of(path: &Path) -> &Path {
+fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn keeps_existing_permissions_unless_a_mode_is_configured() {
         let root = tempfile::tempdir().unwrap();
-        let path = root.path().join("new/folder/a.conf");
+        let path = root.path().join("new/directory/a.conf");
         replace(&path, b"one", &FileSettings::default()).unwrap();
         assert_eq!((std::fs::read(&path).unwrap(), mode(&path)), (b"one".to_vec(), 0o644));
         let wanted = FileSettings { mode: Some(0o600), backup: true, ..FileSettings::default() };

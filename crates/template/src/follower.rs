@@ -47,7 +47,7 @@ type Stamp = (u64, u64, i64, i64);
 /// Repeats one query and reports changes to its result.
 pub(super) struct Follower {
     client: Client,
-    asking: Arc<QuerySettings>,
+    query_settings: Arc<QuerySettings>,
     question: Question,
     name: QueryName,
     /// Whether the follower may give up before it has received a first result.
@@ -65,14 +65,14 @@ pub(super) struct Follower {
 impl Follower {
     pub(super) fn new(
         client: Client,
-        asking: Arc<QuerySettings>,
+        query_settings: Arc<QuerySettings>,
         question: Question,
         name: QueryName,
         gives_up: bool,
     ) -> Self {
         Self {
             client,
-            asking,
+            query_settings,
             question,
             name,
             gives_up,
@@ -97,8 +97,8 @@ impl Follower {
     /// Sends every change to `listener`, until the receiver is dropped or the query fails permanently.
     pub(super) async fn run(mut self, listener: mpsc::Sender<Update>) {
         loop {
-            let (answer, pause) = match self.ask().await {
-                Ok(Some(heard)) => self.heard(heard),
+            let (answer, pause) = match self.next_response().await {
+                Ok(Some(response)) => self.record(response),
                 Ok(None) => (None, FILE_INTERVAL),
                 Err(error) => match self.failed(error) {
                     Ok(pause) => (None, pause),
@@ -124,7 +124,7 @@ impl Follower {
     }
 
     /// Runs the query once. Returns `None` for a file that has not changed.
-    async fn ask(&mut self) -> anyhow::Result<Option<Response>> {
+    async fn next_response(&mut self) -> anyhow::Result<Option<Response>> {
         if let Some(secret) = &mut self.secret {
             let body = Box::pin(secret.fetch()).await?;
             return Ok(Some(Response { answer: self.question.read(200, &body)?, index: None }));
@@ -145,15 +145,15 @@ impl Follower {
         let request = self.question.request().context("this query has no HTTP request")?;
         let text = |time: Duration| format!("{}ms", time.as_millis());
         let (index, wait, stale) =
-            (self.index.to_string(), text(self.asking.wait), text(self.asking.max_stale));
+            (self.index.to_string(), text(self.query_settings.wait), text(self.query_settings.max_stale));
         let mut options = Vec::new();
         if self.index > 0 {
             options.extend([("index", index.as_str()), ("wait", wait.as_str())]);
         }
-        if !self.asking.max_stale.is_zero() {
+        if !self.query_settings.max_stale.is_zero() {
             options.extend([("stale", ""), ("max_stale", stale.as_str())]);
         }
-        let namespace = self.asking.namespace.as_str();
+        let namespace = self.query_settings.namespace.as_str();
         if !namespace.is_empty() && !request.query.iter().any(|(name, _)| *name == "ns") {
             options.push(("ns", namespace));
         }
@@ -182,9 +182,9 @@ impl Follower {
     }
 
     /// Records a response. Returns the result if it changed, and the delay before the next request.
-    fn heard(&mut self, heard: Response) -> (Option<Arc<Answer>>, Duration) {
+    fn record(&mut self, response: Response) -> (Option<Arc<Answer>>, Duration) {
         self.failures = 0;
-        let pause = match (&self.question, heard.index) {
+        let pause = match (&self.question, response.index) {
             (Question::File { .. }, _) => FILE_INTERVAL,
             (question, Some(index)) if question.can_block() && index > 0 => {
                 // The index goes backwards after a snapshot restore.
@@ -193,10 +193,10 @@ impl Follower {
             }
             _ => POLL_INTERVAL,
         };
-        if self.answer.as_deref() == Some(&heard.answer) {
+        if self.answer.as_deref() == Some(&response.answer) {
             return (None, pause);
         }
-        let answer = Arc::new(heard.answer);
+        let answer = Arc::new(response.answer);
         self.answer = Some(answer.clone());
         (Some(answer), pause)
     }
@@ -209,7 +209,7 @@ impl Follower {
         let is_file = matches!(self.question, Question::File { .. });
         let error = self.name.redact(error).context(self.name.to_string());
         let vault = self.secret.as_ref().map(|secret| &secret.vault.settings);
-        let retry = vault.map_or(self.asking.retry, |vault| vault.retry);
+        let retry = vault.map_or(self.query_settings.retry, |vault| vault.retry);
         let attempts = if is_file || vault.is_some_and(|vault| vault.address.is_empty()) {
             Some(0)
         } else {
@@ -257,20 +257,21 @@ mod tests {
 
     use super::{Follower, NO_LEADER, POLL_INTERVAL, QueryName, Response};
     use crate::model::{Question, Scope};
-    use crate::settings::{QuerySettings, Retry};
+    use crate::retry::Retry;
+    use crate::settings::QuerySettings;
 
     fn follower(question: Question, retry: Retry) -> Follower {
         let client = Client::new(Address::default(), Secret::default()).unwrap();
-        let asking = QuerySettings { retry, ..QuerySettings::default() };
+        let query_settings = QuerySettings { retry, ..QuerySettings::default() };
         let name = QueryName::full(&question);
-        Follower::new(client, Arc::new(asking), question, name, true)
+        Follower::new(client, Arc::new(query_settings), question, name, true)
     }
 
     fn key() -> Question {
         Question::Key { path: "a".to_owned(), scope: Scope::default() }
     }
 
-    fn heard(value: &str, index: u64) -> Response {
+    fn kv_response(value: &str, index: u64) -> Response {
         let body = format!(
             r#"[{{"LockIndex":0,"Key":"a","Flags":0,"Value":"{value}","CreateIndex":5,"ModifyIndex":5}}]"#
         );
@@ -280,13 +281,13 @@ mod tests {
     #[test]
     fn reports_only_changes_and_resets_when_the_index_goes_backwards() {
         let mut follower = follower(key(), Retry::default());
-        assert!(follower.heard(heard("MQ==", 7)).0.is_some());
-        assert_eq!(follower.heard(heard("MQ==", 8)), (None, Duration::ZERO));
+        assert!(follower.record(kv_response("MQ==", 7)).0.is_some());
+        assert_eq!(follower.record(kv_response("MQ==", 8)), (None, Duration::ZERO));
         assert_eq!(follower.index, 8);
-        assert!(follower.heard(heard("Mg==", 3)).0.is_some());
+        assert!(follower.record(kv_response("Mg==", 3)).0.is_some());
         assert_eq!(follower.index, 0);
-        let without_index = Response { index: None, ..heard("Mg==", 0) };
-        assert_eq!(follower.heard(without_index), (None, POLL_INTERVAL));
+        let without_index = Response { index: None, ..kv_response("Mg==", 0) };
+        assert_eq!(follower.record(without_index), (None, POLL_INTERVAL));
     }
 
     #[test]
@@ -297,7 +298,7 @@ mod tests {
         assert_eq!(first.failed(failure()).unwrap(), Duration::from_millis(250));
         assert_eq!(format!("{:#}", first.failed(failure()).unwrap_err()), "key(a): refused");
         let mut later = follower(key(), retry);
-        later.heard(heard("MQ==", 7));
+        later.record(kv_response("MQ==", 7));
         for _ in 0..20 {
             later.failed(failure()).unwrap();
         }
@@ -335,21 +336,21 @@ mod tests {
         let mut follower = follower(services, Retry::default());
         let address = agent(&[(false, "{}"), (true, r#"{"web":[]}"#), (false, "{}"), (true, "{}")]);
         follower.client = Client::new(address, Secret::default()).unwrap();
-        assert!(follower.ask().await.is_err(), "an empty result needs a leader");
-        let heard = follower.ask().await.unwrap().expect("a response");
-        assert!(follower.heard(heard).0.is_some());
-        assert_eq!(follower.ask().await.err().unwrap().to_string(), NO_LEADER);
-        let heard = follower.ask().await.unwrap().expect("a response");
-        assert!(follower.heard(heard).0.unwrap().is_empty());
+        assert!(follower.next_response().await.is_err(), "an empty result needs a leader");
+        let response = follower.next_response().await.unwrap().expect("a response");
+        assert!(follower.record(response).0.is_some());
+        assert_eq!(follower.next_response().await.err().unwrap().to_string(), NO_LEADER);
+        let response = follower.next_response().await.unwrap().expect("a response");
+        assert!(follower.record(response).0.unwrap().is_empty());
     }
 
     #[tokio::test]
     async fn reachability_is_reported_even_if_the_response_names_no_leader() {
         let mut follower = follower(Question::Reachable { datacenter: "dc2".to_owned() }, Retry::default());
         follower.client = Client::new(agent(&[(true, "{}"), (false, "{}")]), Secret::default()).unwrap();
-        let first = follower.ask().await.unwrap().expect("a response");
-        follower.heard(first);
-        assert!(follower.ask().await.is_ok());
+        let first = follower.next_response().await.unwrap().expect("a response");
+        follower.record(first);
+        assert!(follower.next_response().await.is_ok());
     }
 
     #[tokio::test]
@@ -362,18 +363,18 @@ mod tests {
             follower(Question::File { path, sandbox: sandbox.display().to_string() }, Retry::default())
         };
         let mut file = inside(dir.path());
-        let first = file.ask().await.unwrap().expect("the first read returns the content");
-        assert!(file.heard(first).0.is_some());
-        assert!(file.ask().await.unwrap().is_none());
+        let first = file.next_response().await.unwrap().expect("the first read returns the content");
+        assert!(file.record(first).0.is_some());
+        assert!(file.next_response().await.unwrap().is_none());
         std::fs::remove_file(&path).unwrap();
-        let gone = file.ask().await.unwrap_err();
+        let gone = file.next_response().await.unwrap_err();
         assert!(file.failed(gone).is_ok(), "the last content is kept");
 
         let other = tempfile::tempdir().unwrap();
         let (sender, mut listener) = mpsc::channel(1);
         write_atomic(&path, b"two", MODE_PUBLIC).unwrap();
         inside(other.path()).run(sender).await;
-        let told = format!("{:#}", listener.recv().await.unwrap().answer.unwrap_err());
-        assert!(told.contains("is outside of sandbox"), "{told}");
+        let message = format!("{:#}", listener.recv().await.unwrap().answer.unwrap_err());
+        assert!(message.contains("is outside of sandbox"), "{message}");
     }
 }

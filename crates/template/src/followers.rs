@@ -22,23 +22,23 @@ const QUEUED_UPDATES_MAX: usize = 256;
 const USUAL_LIMIT: usize = 500;
 
 /// The set of watched queries.
-pub(super) struct Questions {
+pub(super) struct Followers {
     client: Client,
     pub(super) vault: Arc<Vault>,
-    asking: Arc<QuerySettings>,
+    settings: Arc<QuerySettings>,
     spawner: Spawner,
     followed: HashMap<Question, DropGuard>,
     listener: mpsc::Sender<Update>,
     news: mpsc::Receiver<Update>,
 }
 
-impl Questions {
-    pub(super) fn new(client: Client, vault: Vault, asking: QuerySettings, spawner: Spawner) -> Self {
+impl Followers {
+    pub(super) fn new(client: Client, vault: Vault, settings: QuerySettings, spawner: Spawner) -> Self {
         let (listener, news) = mpsc::channel(QUEUED_UPDATES_MAX);
         Self {
             client,
             vault: Arc::new(vault),
-            asking: Arc::new(asking),
+            settings: Arc::new(settings),
             spawner,
             followed: HashMap::new(),
             listener,
@@ -60,7 +60,7 @@ impl Questions {
         }
         let end = CancellationToken::new();
         let follower =
-            Follower::new(self.client.clone(), self.asking.clone(), question.clone(), name, gives_up);
+            Follower::new(self.client.clone(), self.settings.clone(), question.clone(), name, gives_up);
         let following = follower.with_vault(&self.vault, destinations).run(self.listener.clone());
         self.followed.insert(question.clone(), end.clone().drop_guard());
         if self.followed.len() == USUAL_LIMIT {

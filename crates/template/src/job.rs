@@ -12,7 +12,8 @@ use corediscover_host::hint::{WithHint as _, advise};
 
 use super::query_name::QueryName;
 use super::quiet::{QuiescenceTimer, Wait};
-use super::settings::{Retry, Source, TemplateSettings};
+use super::retry::Retry;
+use super::settings::{Source, TemplateSettings};
 use super::world::World;
 use crate::model::{Facts as _, Language, Phase, Question, Rendered, Template, TemplateError};
 
@@ -26,7 +27,7 @@ pub(super) struct Job {
     source: String,
     /// Whether the template has received a secret, which it may pass to other queries.
     has_secrets: bool,
-    asked: BTreeSet<Question>,
+    dependencies: BTreeSet<Question>,
     missing: BTreeSet<Question>,
     quiet: QuiescenceTimer,
     /// Whether the file has been rendered at least once with all query results.
@@ -75,7 +76,7 @@ impl Job {
             template,
             source,
             has_secrets: false,
-            asked: BTreeSet::new(),
+            dependencies: BTreeSet::new(),
             missing: BTreeSet::new(),
             quiet,
             is_complete: false,
@@ -87,8 +88,8 @@ impl Job {
 
     /// Schedules a render after a query result changed. The quiescence timer does not apply to the first
     /// render.
-    pub(super) fn answered(&mut self, question: &Question, now: Instant) {
-        if self.asked.contains(question) {
+    pub(super) fn result_changed(&mut self, question: &Question, now: Instant) {
+        if self.dependencies.contains(question) {
             self.quiet.changed(now, self.settings.wait.filter(|_| self.is_complete));
         }
     }
@@ -98,7 +99,7 @@ impl Job {
         let is_new = || self.settings.destination.as_ref().is_some_and(|path| !path.exists());
         if !self.is_complete
             && self.settings.file.mode.is_none()
-            && self.asked.iter().any(Question::is_secret)
+            && self.dependencies.iter().any(Question::is_secret)
             && is_new()
         {
             tracing::warn!(
@@ -143,7 +144,7 @@ impl Job {
             }
             Err(error) => {
                 // The error does not list the queries that were used, so retry on any new result.
-                self.asked.extend(world.answers.keys().cloned());
+                self.dependencies.extend(world.answers.keys().cloned());
                 self.reminder = None;
                 return Err(if world.gave_secret.load(Ordering::Relaxed) {
                     error.without_values()
@@ -153,8 +154,8 @@ impl Job {
             }
         };
         if rendered.missing.is_empty() {
-            gone.extend(self.asked.difference(&rendered.asked).cloned());
-            self.asked = std::mem::take(&mut rendered.asked);
+            gone.extend(self.dependencies.difference(&rendered.asked).cloned());
+            self.dependencies = std::mem::take(&mut rendered.asked);
             self.missing.clear();
             self.reminder = None;
             return Ok(Run::Complete(rendered));
@@ -162,7 +163,7 @@ impl Job {
         if self.missing != rendered.missing {
             self.reminder = Some(now + REMINDER);
         }
-        self.asked.extend(rendered.asked);
+        self.dependencies.extend(rendered.asked);
         self.missing = rendered.missing;
         Ok(Run::Waiting)
     }
@@ -187,8 +188,8 @@ impl Job {
     }
 
     /// Whether the template depends on `question`.
-    pub(super) fn asks(&self, question: &Question) -> bool {
-        self.asked.contains(question)
+    pub(super) fn depends_on(&self, question: &Question) -> bool {
+        self.dependencies.contains(question)
     }
 
     /// Whether the template's text mentions both `pkiCert` and this field of its result. A function such as `toJSON`
@@ -263,7 +264,7 @@ mod tests {
         world.answers.insert(question.clone(), answer("eA=="));
         assert!(job.run(&world, now, &mut Vec::new()).is_err());
         world.answers.insert(question.clone(), answer("ODA="));
-        job.answered(&question, now);
+        job.result_changed(&question, now);
         assert!(job.due(&world).is_some());
         let Ok(Run::Complete(rendered)) = job.run(&world, now, &mut Vec::new()) else {
             panic!("render failed")

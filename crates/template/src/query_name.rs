@@ -7,7 +7,7 @@ use std::fmt;
 use corediscover_client::ClientError;
 
 use crate::model::{AnswerError, Question};
-use crate::vault::{MissingSecret, Refusal, Vault};
+use crate::vault_error::{self, MissingSecret, Refusal};
 
 #[derive(Debug, Clone)]
 pub(crate) struct QueryName {
@@ -52,7 +52,7 @@ impl QueryName {
             cause.kind().to_string()
         } else if error.is::<MissingSecret>() {
             "no secret exists at this path".to_owned()
-        } else if Vault::is_unreachable(&error) {
+        } else if vault_error::is_unreachable(&error) {
             "cannot reach Vault".to_owned()
         } else if error.downcast_ref::<ClientError>().is_some_and(ClientError::is_unreachable) {
             "cannot reach the agent".to_owned()

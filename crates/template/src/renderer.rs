@@ -14,8 +14,8 @@ use tokio::sync::{Mutex, watch};
 use super::command::Command;
 use super::delivery::{Failure, preview, write};
 use super::follower::Update;
+use super::followers::Followers;
 use super::job::{Job, Run};
-use super::questions::Questions;
 use super::settings::Settings;
 use super::vault::{Destinations, Vault, renew_token};
 use super::world::World;
@@ -43,7 +43,7 @@ pub struct Renderer {
     /// Whether invalid templates were skipped, in which case rendering can never be complete.
     has_gaps: bool,
     world: World,
-    questions: Questions,
+    followers: Followers,
     print: Print,
     progress: watch::Sender<Progress>,
     at_work: Arc<Mutex<()>>,
@@ -83,7 +83,7 @@ impl Renderer {
             jobs,
             has_gaps,
             world: World { variables: settings.variables.clone(), ..World::default() },
-            questions: Questions::new(
+            followers: Followers::new(
                 client,
                 Vault::new(settings.vault.clone()),
                 settings.asking.clone(),
@@ -110,7 +110,7 @@ impl Renderer {
 
     /// Keeps Vault's token valid. It is separate from [`Self::run`], because a child process may outlive that.
     pub fn token_renewal(&self) -> impl Future<Output = Infallible> + use<> {
-        let vault = self.questions.vault.clone();
+        let vault = self.followers.vault.clone();
         async move { renew_token(&vault).await }
     }
 
@@ -184,7 +184,7 @@ impl Renderer {
         let gives_up = self.settings.once || !job.is_complete;
         for question in job.missing() {
             let destinations = self.certificate_files(question);
-            self.questions.follow(question, job.name_of(question), gives_up, destinations);
+            self.followers.follow(question, job.name_of(question), gives_up, destinations);
         }
     }
 
@@ -194,7 +194,7 @@ impl Renderer {
             return Destinations::default();
         };
         // A new call in a template that is already rendered has other arguments than the certificate in its file.
-        let jobs = self.jobs.iter().filter(|job| job.asks(question) && !job.is_complete);
+        let jobs = self.jobs.iter().filter(|job| job.depends_on(question) && !job.is_complete);
         let additional = (!destination.is_empty()).then(|| PathBuf::from(destination));
         // A template that is still waiting for another query may make the same call later.
         let is_used = |field| self.jobs.iter().any(|job| job.mentions_certificate_field(field));
@@ -212,8 +212,8 @@ impl Renderer {
         match job.run(&self.world, now, &mut gone) {
             Ok(Run::Complete(rendered)) => {
                 for question in gone {
-                    if !self.jobs.iter().any(|job| job.asks(&question)) {
-                        self.questions.forget(&question);
+                    if !self.jobs.iter().any(|job| job.depends_on(&question)) {
+                        self.followers.forget(&question);
                         self.world.answers.remove(&question);
                     }
                 }
@@ -291,12 +291,12 @@ impl Renderer {
         let reminders = self.jobs.iter().filter_map(|job| job.reminder);
         let next = due.chain(reminders).min().unwrap_or_else(|| Instant::now() + IDLE);
         let mut news = tokio::select! {
-            news = self.questions.next() => Some(news),
+            news = self.followers.next() => Some(news),
             () = tokio::time::sleep_until(next.into()) => None,
         };
         while let Some(one) = news {
             self.take(one)?;
-            news = self.questions.waiting();
+            news = self.followers.waiting();
         }
         self.remind();
         Ok(())
@@ -309,7 +309,7 @@ impl Renderer {
         // also runs only once.
         let once = self.settings.once;
         for job in self.jobs.iter_mut().filter(|job| !(once && job.is_complete)) {
-            job.answered(&news.question, now);
+            job.result_changed(&news.question, now);
         }
         Ok(())
     }

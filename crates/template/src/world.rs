@@ -81,8 +81,8 @@ async fn run(program: &str, arguments: &[String]) -> Result<Vec<u8>, String> {
     match handler::failure(output.status) {
         None => Ok(output.stdout),
         Some(failure) => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            Err(format!("{failure}\n{}", said.trim_end()).trim_end().to_owned())
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            Err(format!("{failure}\n{}", stderr.trim_end()).trim_end().to_owned())
         }
     }
 }

@@ -2,11 +2,12 @@
 //! value.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use corediscover_template::config::{CONFIG_FLAG, FlagValue};
 
 #[derive(Debug)]
-pub(super) struct Flag {
-    pub(super) name: &'static str,
-    pub(super) key: &'static str,
+struct Flag {
+    name: &'static str,
+    key: &'static str,
     kind: Kind,
     /// Help text; the flag is hidden if this is empty.
     help: &'static str,
@@ -30,14 +31,12 @@ const fn flag(name: &'static str, kind: Kind, key: &'static str, help: &'static 
 
 /// The flag that prints the version. It maps to no key.
 const VERSION: &str = "version";
-/// The flag that names configuration files and directories.
-pub(super) const CONFIG: &str = "config";
 
 /// All flags. Those without help text are aliases or have no effect.
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
     flag("template", Values("TEMPLATE:FILE:COMMAND"), "template", "Template, destination file, and an optional command to run when the file changes; may be repeated"),
-    flag(CONFIG, Values("PATH"), CONFIG, "Configuration file or directory, in HCL or JSON; may be repeated"),
+    flag(CONFIG_FLAG, Values("PATH"), CONFIG_FLAG, "Configuration file or directory, in HCL or JSON; may be repeated"),
     flag("once", Switch, "once", "Exit after rendering every template once"),
     flag("dry", Switch, "dry", "Print the rendered templates instead of writing them"),
     flag("diff", Switch, "diff", "Print how each file would change instead of writing it"),
@@ -132,7 +131,7 @@ const FLAGS: &[Flag] = &[
 /// The given flags and their values.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Args {
-    pub(super) given: Vec<(&'static Flag, String)>,
+    pub(super) given: Vec<FlagValue>,
     pub(super) wants_version: bool,
 }
 
@@ -159,7 +158,11 @@ impl clap::FromArgMatches for Args {
             if flag.name == VERSION {
                 self.wants_version = values.next_back().is_some_and(|value| value != "false");
             } else {
-                self.given.extend(values.map(|value| (flag, value.clone())));
+                self.given.extend(values.map(|value| FlagValue {
+                    name: flag.name,
+                    key: flag.key,
+                    value: value.clone(),
+                }));
             }
         }
         Ok(())

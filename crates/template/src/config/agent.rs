@@ -1,17 +1,36 @@
 //! Parses the `consul` block of the template configuration, which describes how to connect to the agent.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use crate::cli::tls_options::TlsArgs;
-use crate::cli::token;
-use crate::client::{Address, Client};
-use crate::hint::{WithHint as _, fault};
-use crate::model::acl::MachineToken;
-use crate::model::configuration::item::{Converted, Item};
+use corediscover_client::Address;
+use corediscover_model::configuration::item::{Converted, Item};
+
+/// The settings from which the agent's client is built. `Debug` is not derived because they contain credentials.
+pub struct AgentConnection<'a> {
+    pub address: Address,
+    /// The ACL token; empty if none is set.
+    pub token: &'a str,
+    pub token_file: Option<&'a Path>,
+    /// The user name and password for HTTP basic authentication.
+    pub login: Option<&'a (String, String)>,
+    pub tls: &'a AgentTls,
+    /// Whether to verify the agent's certificate.
+    pub verifies: bool,
+}
+
+/// The certificates and the server name of the `consul.ssl` block.
+#[derive(Debug, Clone, Default)]
+pub struct AgentTls {
+    pub ca_file: Option<PathBuf>,
+    pub ca_path: Option<PathBuf>,
+    pub client_cert: Option<PathBuf>,
+    pub client_key: Option<PathBuf>,
+    pub server_name: Option<String>,
+}
 
 /// Connection settings. Empty strings mean "not set".
 #[derive(Default)]
-pub(super) struct AgentDraft {
+pub(crate) struct AgentDraft {
     address: String,
     token: String,
     token_file: Option<PathBuf>,
@@ -19,7 +38,7 @@ pub(super) struct AgentDraft {
     /// Whether to use HTTPS. If unset, configuring a certificate enables it.
     is_encrypted: Option<bool>,
     verifies: Option<bool>,
-    tls: TlsArgs,
+    tls: AgentTls,
 }
 
 impl AgentDraft {
@@ -38,7 +57,7 @@ impl AgentDraft {
             "ssl.ca_path" => self.tls.ca_path = Some(path()?),
             "ssl.cert" => self.tls.client_cert = Some(path()?),
             "ssl.key" => self.tls.client_key = Some(path()?),
-            "ssl.server_name" => self.tls.tls_server_name = Some(item.text()?),
+            "ssl.server_name" => self.tls.server_name = Some(item.text()?),
             other => return Err(format!("unknown key `{other}`")),
         }
         Ok(())
@@ -49,23 +68,16 @@ impl AgentDraft {
         self.is_encrypted.get_or_insert(true);
     }
 
-    pub(super) fn client(&self) -> anyhow::Result<Client> {
+    pub(crate) fn connection(&self) -> anyhow::Result<AgentConnection<'_>> {
         let address = if self.address.is_empty() { Address::default() } else { self.address.parse()? };
         let address = if self.is_encrypted() { address.with_tls() } else { address };
-        let token = token::read(self.token_file.as_deref(), Some(&self.token))?;
-        let mut tls = self.tls.clone();
-        if tls.client_cert.is_none() && tls.client_key.is_some() {
-            return Err(fault("a client key was given without its certificate", "add -consul-ssl-cert"));
-        }
-        // The certificate file may also contain the key.
-        tls.client_key = tls.client_key.or_else(|| tls.client_cert.clone());
-        let client = tls.client_at(address, token, self.verifies.unwrap_or(true));
-        let client = client.hint("check -consul-addr and the -consul-ssl-* flags")?;
-        let client =
-            token::or_unit(client.with_token_file(self.token_file.as_deref()), MachineToken::Template)?;
-        Ok(match &self.login {
-            Some((name, password)) => client.with_login(name, password),
-            None => client,
+        Ok(AgentConnection {
+            address,
+            token: &self.token,
+            token_file: self.token_file.as_deref(),
+            login: self.login.as_ref(),
+            tls: &self.tls,
+            verifies: self.verifies.unwrap_or(true),
         })
     }
 
@@ -89,9 +101,9 @@ impl AgentDraft {
     }
 
     fn is_encrypted(&self) -> bool {
-        let asks = [&self.tls.ca_file, &self.tls.ca_path, &self.tls.client_cert];
-        let asks = asks.into_iter().flatten().any(|path| !path.as_os_str().is_empty());
-        self.is_encrypted.unwrap_or(asks)
+        let paths = [&self.tls.ca_file, &self.tls.ca_path, &self.tls.client_cert];
+        let has_certificate = paths.into_iter().flatten().any(|path| !path.as_os_str().is_empty());
+        self.is_encrypted.unwrap_or(has_certificate)
     }
 }
 
@@ -116,11 +128,11 @@ fn login(item: Item<'_>) -> Converted<Option<(String, String)>> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_model::configuration::item::Item;
+    use corediscover_model::lines::Lines;
     use serde_json::{Value, json};
 
     use super::AgentDraft;
-    use crate::model::configuration::item::Item;
-    use crate::model::lines::Lines;
 
     fn draft(keys: &[(&str, Value)]) -> AgentDraft {
         let mut draft = AgentDraft::default();
@@ -141,9 +153,9 @@ mod tests {
             ),
             (vec![("address", json!("unix:///run/a.sock"))], "unix:///run/a.sock"),
         ] {
-            assert_eq!(draft(&keys).client().unwrap().address().to_string(), address);
+            assert_eq!(draft(&keys).connection().unwrap().address.to_string(), address);
         }
-        let error = draft(&[("address", json!("a b"))]).client().unwrap_err();
+        let error = draft(&[("address", json!("a b"))]).connection().err().unwrap();
         assert!(error.to_string().contains("is not a valid agent address"), "{error}");
     }
 

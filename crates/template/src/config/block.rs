@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use corediscover_host::handler::Line;
+use corediscover_host::hint::fault;
+use corediscover_model::configuration::item::{Converted, Item};
+
 use super::process::Process;
 use super::values;
-use crate::hint::fault;
-use crate::host::handler::Line;
-use crate::model::configuration::item::{Converted, Item};
-use crate::model::template::{Language, Options};
-use crate::render::{Command, Environment, FileSettings, PATH_PLACE, Source, TemplateSettings, Wait};
+use crate::model::{Language, Options};
+use crate::{Command, Environment, FileSettings, PATH_PLACE, Source, TemplateSettings, Wait};
 
 /// Default timeout of a command, as in consul-template.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(30);
@@ -168,7 +169,7 @@ fn language(item: Item<'_>) -> Converted<Language> {
 #[cfg(test)]
 mod tests {
     use super::{Block, TemplateDefaults};
-    use crate::render::Source;
+    use crate::Source;
 
     const COMMON: TemplateDefaults = TemplateDefaults {
         left_delimiter: String::new(),

@@ -5,27 +5,27 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_host::files::read_text;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_model::configuration::json::{self, Repeated};
+use corediscover_model::configuration::table::{Row, Support, find};
+use corediscover_model::hcl;
+use corediscover_model::lines::Lines;
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
 use super::agent::AgentDraft;
 use super::block::{Block, TemplateDefaults};
-use super::flags::{Args, CONFIG};
+use super::diagnostics::Diagnostics;
 use super::keys::{KEYS, MOVED_KEYS, TEMPLATE_KEYS};
 use super::process::Process;
 use super::values;
 use super::vault::{self, VaultDraft};
-use crate::cli::settings_file;
-use crate::hint::{WithHint as _, fault};
-use crate::host::files::read_text;
-use crate::model::configuration::item::{Converted, Item};
-use crate::model::configuration::json::{self, Repeated};
-use crate::model::configuration::table::{Keys, Row, Support, find};
-use crate::model::hcl;
-use crate::model::lines::Lines;
-use crate::model::provision::in_force::VARIABLE;
-use crate::render::{Preview, QuerySettings, Settings};
+use crate::{Preview, QuerySettings, Settings};
 
+/// The flag that names configuration files and directories.
+pub const CONFIG_FLAG: &str = "config";
 /// Environment variable with the agent's address.
 const ADDRESS: &str = "CONSUL_HTTP_ADDR";
 /// Environment variables and the configuration keys that they set.
@@ -62,19 +62,32 @@ const LOG_LEVELS: [(&str, &str); 7] = [
     ("error", "error"),
 ];
 
+/// One occurrence of a flag on the command line.
+#[derive(Debug, Clone)]
+pub struct FlagValue {
+    /// The flag's name, without dashes.
+    pub name: &'static str,
+    /// The configuration key that the flag sets.
+    pub key: &'static str,
+    pub value: String,
+}
+
+/// Adapts the value of `CONSUL_HTTP_ADDR` if this machine's settings file has moved the agent to another address.
+pub type LocateAgent = fn(String) -> anyhow::Result<String>;
+
 /// The merged settings, before validation.
-pub(super) struct Draft {
-    pub(super) agent: AgentDraft,
-    pub(super) exec: Process,
-    pub(super) kill_signal: Option<Signal>,
-    pub(super) reload_signal: Option<Signal>,
-    pub(super) pid_file: Option<PathBuf>,
-    pub(super) parse_only: bool,
+pub(crate) struct Draft {
+    pub(crate) agent: AgentDraft,
+    pub(crate) exec: Process,
+    pub(crate) kill_signal: Option<Signal>,
+    pub(crate) reload_signal: Option<Signal>,
+    pub(crate) pid_file: Option<PathBuf>,
+    pub(crate) parse_only: bool,
     /// Warnings about keys that are deprecated or have no effect.
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     vault: VaultDraft,
-    asking: QuerySettings,
-    is_asked_again: bool,
+    queries: QuerySettings,
+    retries: bool,
     blocks: Vec<Block>,
     common: TemplateDefaults,
     once: bool,
@@ -100,8 +113,8 @@ impl Default for Draft {
             parse_only: false,
             warnings: Vec::new(),
             vault: VaultDraft::default(),
-            asking: QuerySettings::default(),
-            is_asked_again: true,
+            queries: QuerySettings::default(),
+            retries: true,
             blocks: Vec::new(),
             common,
             once: false,
@@ -117,33 +130,32 @@ impl Draft {
     ///
     /// # Errors
     /// When a value is invalid; the error names the flag.
-    pub(super) fn check_flags(args: &Args) -> anyhow::Result<()> {
-        Self::default().take_flags(args)
+    pub(crate) fn check_flags(flags: &[FlagValue]) -> anyhow::Result<()> {
+        Self::default().take_flags(flags)
     }
 
     /// Reads the environment and the configuration that the flags name.
     ///
     /// # Errors
     /// When the configuration is invalid; the error gives the file and each faulty line.
-    pub(super) fn read(args: &Args) -> anyhow::Result<Self> {
+    pub(crate) fn read(flags: &[FlagValue], locate_agent: LocateAgent) -> anyhow::Result<Self> {
         let mut draft = Self::default();
-        let file = std::env::var_os(VARIABLE).map(PathBuf::from);
         for &(variable, key) in VARIABLES.iter().chain(vault::VARIABLES) {
             if let Some(text) = std::env::var_os(variable).filter(|text| !text.is_empty()) {
                 let mut text = text.to_string_lossy().into_owned();
                 if variable == ADDRESS {
-                    text = settings_file::at_agent(text, file.as_deref())?;
+                    text = locate_agent(text)?;
                 }
                 draft.take_text(key, text).map_err(anyhow::Error::msg).context(variable)?;
             }
         }
-        for (_, path) in args.given.iter().filter(|(flag, _)| flag.name == CONFIG) {
-            draft.take_path(Path::new(path))?;
+        for flag in flags.iter().filter(|flag| flag.name == CONFIG_FLAG) {
+            draft.take_path(Path::new(&flag.value))?;
         }
         if let Ok(text) = std::env::var(LOCAL_CONFIG) {
             draft.take_file(LOCAL_CONFIG, &text)?;
         }
-        draft.take_flags(args)?;
+        draft.take_flags(flags)?;
         draft.log_level()?;
         Ok(draft)
     }
@@ -152,7 +164,7 @@ impl Draft {
     ///
     /// # Errors
     /// If there is no such level.
-    pub(super) fn log_level(&self) -> anyhow::Result<&'static str> {
+    pub(crate) fn log_level(&self) -> anyhow::Result<&'static str> {
         let wanted = self.log_level.trim().to_ascii_lowercase();
         let level = LOG_LEVELS.iter().find(|(name, _)| *name == wanted).map(|(_, level)| *level);
         let unknown = || format!("`{}` is not a log level", self.log_level);
@@ -160,12 +172,12 @@ impl Draft {
     }
 
     /// Returns the kill and reload signals, which are not forwarded to the child.
-    pub(super) fn own_signals(&self) -> Vec<Signal> {
+    pub(crate) fn own_signals(&self) -> Vec<Signal> {
         [self.kill_signal, self.reload_signal].into_iter().flatten().collect()
     }
 
     /// Whether this is a dry run that writes no files.
-    pub(super) fn is_preview(&self) -> bool {
+    pub(crate) fn is_preview(&self) -> bool {
         self.preview().is_some()
     }
 
@@ -173,13 +185,13 @@ impl Draft {
     ///
     /// # Errors
     /// When a template is incomplete; the error names it.
-    pub(super) fn settings(&self) -> anyhow::Result<Settings> {
+    pub(crate) fn settings(&self) -> anyhow::Result<Settings> {
         let preview = self.preview();
         let is_preview = preview.is_some() || self.parse_only;
         let blocks = self.blocks.iter().cloned();
-        let mut asking = self.asking.clone();
-        if !self.is_asked_again {
-            asking.retry.attempts = Some(0);
+        let mut queries = self.queries.clone();
+        if !self.retries {
+            queries.retry.attempts = Some(0);
         }
         Ok(Settings {
             templates: blocks
@@ -188,7 +200,7 @@ impl Draft {
             once: self.once,
             skips_mistakes: false,
             preview,
-            asking,
+            asking: queries,
             vault: self.vault.settings(),
             variables: [self.agent.variables(), self.vault.variables()].concat(),
         })
@@ -202,8 +214,9 @@ impl Draft {
         }
     }
 
-    fn take_flags(&mut self, args: &Args) -> anyhow::Result<()> {
-        for (flag, text) in args.given.iter().filter(|(flag, _)| flag.name != CONFIG) {
+    fn take_flags(&mut self, flags: &[FlagValue]) -> anyhow::Result<()> {
+        for flag in flags.iter().filter(|flag| flag.name != CONFIG_FLAG) {
+            let text = &flag.value;
             let taken = if flag.key == "template" {
                 Block::of_flag(text).map(|block| self.blocks.push(block))
             } else {
@@ -317,10 +330,10 @@ impl Draft {
     }
 
     fn set(&mut self, name: &str, item: Item<'_>) -> Converted<()> {
-        let retry = &mut self.asking.retry;
+        let retry = &mut self.queries.retry;
         match name {
-            "consul.namespace" => self.asking.namespace = item.text()?,
-            "consul.retry.enabled" => self.is_asked_again = item.boolean()?,
+            "consul.namespace" => self.queries.namespace = item.text()?,
+            "consul.retry.enabled" => self.retries = item.boolean()?,
             "consul.retry.attempts" => {
                 // As in consul-template, 0 means unlimited.
                 retry.attempts = u32::try_from(item.number()?).ok().filter(|attempts| *attempts > 0);
@@ -332,8 +345,8 @@ impl Draft {
             "diff" => self.diff = item.boolean()?,
             "parse_only" | "parseonly" => self.parse_only = item.boolean()?,
             "wait" => self.common.wait = values::wait(item)?,
-            "max_stale" => self.asking.max_stale = item.duration()?,
-            "block_query_wait" => self.asking.wait = item.duration()?.min(QUERY_WAIT_MAX),
+            "max_stale" => self.queries.max_stale = item.duration()?,
+            "block_query_wait" => self.queries.wait = item.duration()?.min(QUERY_WAIT_MAX),
             "default_delimiters.left" => self.common.left_delimiter = item.text()?,
             "default_delimiters.right" => self.common.right_delimiter = item.text()?,
             "template_error_fatal" => self.common.error_is_fatal = item.boolean()?,
@@ -357,8 +370,8 @@ impl Draft {
 }
 
 /// Fuzz target that parses arbitrary input as a configuration file.
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) fn fuzz_template_config(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz_template_config(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let mut draft = Draft::default();
     if draft.take_file("fuzz.hcl", text).is_ok() {
@@ -379,65 +392,16 @@ fn parse(text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
     }
 }
 
-/// The errors and ineffective keys found in a file.
-#[derive(Default)]
-struct Diagnostics {
-    /// Errors with their line numbers.
-    errors: Vec<(usize, String)>,
-    without_effect: Vec<&'static str>,
-}
-
-impl Diagnostics {
-    /// Walks the keys of a group and passes the supported ones to `take`.
-    fn read<'a>(
-        &mut self,
-        keys: Keys,
-        group: &str,
-        item: Item<'a>,
-        take: &mut dyn FnMut(&'static str, Item<'a>) -> Converted<()>,
-    ) {
-        let members = match item.members() {
-            Ok(members) => members,
-            Err(wrong) => return self.errors.push((item.line(), format!("{group}: {wrong}"))),
-        };
-        for (written, item) in members {
-            let key = if group.is_empty() { written.to_owned() } else { format!("{group}.{written}") };
-            let taken = match find(keys, &key) {
-                Row::Unknown => Err(format!("invalid config key {key}")),
-                // The syntax of consul-template before 0.19.
-                Row::Group if key == "consul" && item.value.is_string() => take("consul.address", item),
-                Row::Group => {
-                    self.read(keys, &key, item, take);
-                    Ok(())
-                }
-                Row::Key(name, Support::Works) => {
-                    take(name, item).map_err(|wrong| format!("{name}: {wrong}"))
-                }
-                Row::Key(_, _) if !item.asks_for_something() => Ok(()),
-                Row::Key(name, Support::NoEffect) => {
-                    self.without_effect.push(name);
-                    Ok(())
-                }
-                Row::Key(name, Support::NotSupported(reason) | Support::Protects(reason)) => {
-                    Err(format!("{name} is not supported: {reason}"))
-                }
-            };
-            if let Err(error) = taken {
-                self.errors.push((item.line(), error));
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
     use std::time::Duration;
 
+    use corediscover_model::configuration::table::Support;
+
     use super::Draft;
-    use crate::cli::template::keys::{KEYS, TEMPLATE_KEYS};
-    use crate::model::configuration::table::Support;
-    use crate::render::{Source, Wait};
+    use crate::config::keys::{KEYS, TEMPLATE_KEYS};
+    use crate::{Source, Wait};
 
     fn read(text: &str) -> anyhow::Result<Draft> {
         let mut draft = Draft::default();
@@ -510,8 +474,8 @@ mod tests {
 
     #[test]
     fn every_supported_key_is_accepted_and_documented() {
-        let templates = include_str!("../../../docs/templates.md");
-        let vault = include_str!("../../../docs/vault.md");
+        let templates = include_str!("../../../../docs/templates.md");
+        let vault = include_str!("../../../../docs/vault.md");
         for (keys, begin, end) in [(KEYS, "", ""), (TEMPLATE_KEYS, "template {\n", "}\n")] {
             for (key, _) in keys.iter().filter(|(_, support)| *support == Support::Works) {
                 let last = key.rsplit('.').next().unwrap();

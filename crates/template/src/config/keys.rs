@@ -1,7 +1,7 @@
 //! All configuration keys, and whether each is supported. `docs/templates.md` lists the supported ones.
 
-use crate::model::configuration::table::Keys;
-use crate::model::configuration::table::Support::{NoEffect, Works};
+use corediscover_model::configuration::table::Keys;
+use corediscover_model::configuration::table::Support::{NoEffect, Works};
 
 /// Top-level keys.
 pub(super) const KEYS: Keys = &[

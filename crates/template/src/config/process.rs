@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use corediscover_host::handler::Line;
+use corediscover_model::configuration::item::{Converted, Item};
 use rustix::process::Signal;
 
 use super::values;
-use crate::host::handler::Line;
-use crate::model::configuration::item::{Converted, Item};
-use crate::render::Environment;
+use crate::Environment;
 
 /// Default time that the process gets to stop, as in consul-template.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How the process is notified that a file has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reload {
+pub(crate) enum Reload {
     Restart,
     Signal(Signal),
     /// The process watches its files itself, or a template's command notifies it.
@@ -23,20 +23,20 @@ pub(super) enum Reload {
 
 /// The settings of an `exec` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Process {
+pub(crate) struct Process {
     /// The command to run.
-    pub(super) line: Option<Line>,
+    pub(crate) line: Option<Line>,
     is_enabled: bool,
-    pub(super) environment: Environment,
-    pub(super) reload: Reload,
+    pub(crate) environment: Environment,
+    pub(crate) reload: Reload,
     /// Signal that stops the process; without one, the process is only killed after the timeout.
-    pub(super) kill_signal: Option<Signal>,
+    pub(crate) kill_signal: Option<Signal>,
     /// Time that the process gets to stop before it is killed.
-    pub(super) kill_timeout: Duration,
+    pub(crate) kill_timeout: Duration,
     /// Maximum random delay before the process is notified of a change.
-    pub(super) splay: Duration,
+    pub(crate) splay: Duration,
     /// Timeout; applies only to a template's one-shot command.
-    pub(super) time_max: Option<Duration>,
+    pub(crate) time_max: Option<Duration>,
 }
 
 impl Default for Process {
@@ -77,7 +77,7 @@ impl Process {
     }
 
     /// Returns the command, unless it is disabled.
-    pub(super) fn enabled_line(&self) -> Option<&Line> {
+    pub(crate) fn enabled_line(&self) -> Option<&Line> {
         self.line.as_ref().filter(|_| self.is_enabled)
     }
 }

@@ -3,13 +3,13 @@
 use std::str::FromStr as _;
 use std::time::Duration;
 
+use corediscover_host::handler::Line;
+use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_model::duration::parse_positive;
+use corediscover_model::glob::is_pattern;
 use rustix::process::Signal;
 
-use crate::host::handler::Line;
-use crate::model::configuration::item::{Converted, Item};
-use crate::model::duration::parse_positive;
-use crate::model::fleet::requirements::is_pattern;
-use crate::render::Wait;
+use crate::Wait;
 
 /// The default maximum wait is this multiple of the minimum.
 const MAX_FACTOR: u32 = 4;
@@ -126,13 +126,13 @@ pub(super) fn check_mode_is_octal(item: Item<'_>, line: &str) -> Converted<()> {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_host::handler::Line;
+    use corediscover_model::configuration::item::{Converted, Item};
+    use corediscover_model::lines::Lines;
     use rustix::process::Signal;
     use serde_json::{Value, json};
 
     use super::{line, mode, patterns, signal, wait};
-    use crate::host::handler::Line;
-    use crate::model::configuration::item::{Converted, Item};
-    use crate::model::lines::Lines;
 
     fn read<T>(convert: fn(Item<'_>) -> Converted<T>, value: Value) -> Converted<T> {
         convert(Item { value: &value, lines: &Lines::at(1) })

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::model::configuration::item::{Converted, Item};
-use crate::render::VaultSettings;
+use corediscover_model::configuration::item::{Converted, Item};
+
+use crate::VaultSettings;
 
 /// Environment variables and the keys of the block that they set.
 pub(super) const VARIABLES: &[(&str, &str)] = &[

@@ -6,12 +6,12 @@ use std::pin::pin;
 use std::process::ExitStatus;
 
 use anyhow::Context as _;
+use corediscover_host::handler::{Handler, Signals};
+use corediscover_host::signals::ForwardedSignals;
 use rustix::process::Signal;
 
-use super::process::{Process, Reload};
 use super::reaper;
-use crate::cli::signals::ForwardedSignals;
-use crate::host::handler::{Handler, Signals};
+use crate::config::{Process, Reload};
 
 /// Shells report a process killed by a signal as this plus the signal number.
 const SIGNAL_BASE: i32 = 128;
@@ -160,10 +160,10 @@ impl Child {
         impatient: Option<Signal>,
     ) {
         let Some(mut handler) = self.handler.take() else { return };
-        let asked_again = async { while Some(signals.next().await) != impatient {} };
+        let interrupted = async { while Some(signals.next().await) != impatient {} };
         tokio::select! {
             () = terminate(&mut handler, process) => {}
-            () = asked_again => {}
+            () = interrupted => {}
         }
     }
 }

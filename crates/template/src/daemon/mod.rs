@@ -1,53 +1,51 @@
-//! `corediscover template`: renders templates, with consul-template's flags, configuration, signals and exit
-//! codes.
+//! Runs the renderer as a process with consul-template's signals, exec mode and exit codes.
 
-mod agent;
-mod block;
 mod child;
-mod draft;
-mod flags;
-mod keys;
-mod process;
 mod reaper;
 mod supervise;
-mod values;
-mod vault;
 
-use self::draft::Draft;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) use self::draft::fuzz_template_config;
-pub(crate) use self::flags::Args;
-use super::{EXIT_SUCCESS, Output, block_on, logging};
-use crate::hint::report;
-use crate::model::version::{CONSUL_TEMPLATE_VERSION, REVISION};
+use corediscover_client::Client;
+use corediscover_host::log::{self, Outputs};
+use corediscover_host::runtime::block_on;
+
+use crate::config::{AgentConnection, Draft, FlagValue, LocateAgent};
+use crate::renderer::Print;
 
 /// The kill signal was received. This and the following exit codes match consul-template's.
 const EXIT_INTERRUPTED: u8 = 12;
 /// A flag is invalid.
-pub(super) const EXIT_FLAGS: u8 = 13;
+pub const EXIT_FLAGS: u8 = 13;
 /// A template, its destination or its command failed, or the agent does not respond.
 const EXIT_RUN: u8 = 14;
 /// The configuration is invalid.
 const EXIT_CONFIGURATION: u8 = 15;
 
-/// An error with its exit code.
-struct Failure(u8, anyhow::Error);
-
-pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    if args.wants_version {
-        output.data(&format!("consul-template v{CONSUL_TEMPLATE_VERSION} ({REVISION})\n"))?;
-        return Ok(EXIT_SUCCESS);
-    }
-    Ok(render(&args).unwrap_or_else(|Failure(code, error)| {
-        output.note(&report(&error));
-        code
-    }))
+/// The inputs from the command line. They are used again at each reload.
+#[derive(Debug)]
+pub struct DaemonOptions {
+    pub flags: Vec<FlagValue>,
+    pub locate_agent: LocateAgent,
+    /// Builds the agent's client, with the same rules for tokens and certificates as the other commands.
+    pub connect: fn(AgentConnection<'_>) -> anyhow::Result<Client>,
+    pub print: Print,
 }
 
-fn render(args: &Args) -> Result<u8, Failure> {
-    let with = |code: u8| move |error: anyhow::Error| Failure(code, error);
-    Draft::check_flags(args).map_err(with(EXIT_FLAGS))?;
-    let draft = Draft::read(args).map_err(with(EXIT_CONFIGURATION))?;
-    let level = draft.log_level().and_then(logging::start).map_err(with(EXIT_CONFIGURATION))?;
-    reaper::run(|| block_on(supervise::run(args, draft, &level))).map_err(with(EXIT_RUN))
+/// An error with its exit code.
+#[derive(Debug)]
+pub struct Failure {
+    pub code: u8,
+    pub error: anyhow::Error,
+}
+
+/// Starts logging, and renders the templates until the process should exit. Returns the exit code. Must be called on
+/// the main thread.
+pub fn run(options: &DaemonOptions) -> Result<u8, Failure> {
+    let with = |code: u8| move |error: anyhow::Error| Failure { code, error };
+    Draft::check_flags(&options.flags).map_err(with(EXIT_FLAGS))?;
+    let draft = Draft::read(&options.flags, options.locate_agent).map_err(with(EXIT_CONFIGURATION))?;
+    let level = draft
+        .log_level()
+        .and_then(|level| log::start(level, &Outputs::default()))
+        .map_err(with(EXIT_CONFIGURATION))?;
+    reaper::run(|| block_on(supervise::run(options, draft, &level))).map_err(with(EXIT_RUN))
 }

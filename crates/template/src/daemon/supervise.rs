@@ -3,22 +3,20 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use corediscover_host::console::EXIT_SUCCESS;
+use corediscover_host::hint::causes;
+use corediscover_host::log::Level;
+use corediscover_host::pid_file::PidFile;
+use corediscover_host::signals::ForwardedSignals;
+use corediscover_host::tasks::{Spawner, Tasks};
 use rustix::process::Signal;
 use sd_notify::NotifyState;
 use tokio::time::Instant;
 
-use super::EXIT_INTERRUPTED;
 use super::child::{Child, forwarded_signals};
-use super::draft::Draft;
-use super::flags::Args;
-use super::process::Reload;
-use crate::cli::logging::Level;
-use crate::cli::signals::ForwardedSignals;
-use crate::cli::{EXIT_SUCCESS, Output};
-use crate::hint::causes;
-use crate::host::pid_file::PidFile;
-use crate::render::{Progress, Renderer, UnwrappedToken};
-use crate::tasks::{Spawner, Tasks};
+use super::{DaemonOptions, EXIT_INTERRUPTED};
+use crate::config::{Draft, Reload};
+use crate::{Progress, Renderer, UnwrappedToken};
 
 /// A renderer that is ready to run, with its settings.
 struct PreparedRenderer {
@@ -31,6 +29,7 @@ impl PreparedRenderer {
     /// At startup, invalid templates are skipped so that the others can run. On a reload they are an error,
     /// and the running configuration is kept.
     fn new(
+        options: &DaemonOptions,
         draft: Draft,
         spawner: &Spawner,
         unwrapped: &UnwrappedToken,
@@ -50,13 +49,10 @@ impl PreparedRenderer {
             tracing::warn!("no templates are configured: add one with -template or -config");
         }
         let variables = settings.variables.clone();
-        let renderer = Renderer::new(settings, draft.agent.client()?, spawner.clone(), print)?;
+        let client = (options.connect)(draft.agent.connection()?)?;
+        let renderer = Renderer::new(settings, client, spawner.clone(), options.print)?;
         Ok(Self { draft, renderer, variables })
     }
-}
-
-fn print(bytes: &[u8]) -> anyhow::Result<()> {
-    Output::standard().bytes(bytes)
 }
 
 /// Why the renderer stopped.
@@ -68,19 +64,24 @@ enum StopReason {
 }
 
 /// Runs until a one-shot run is complete, a stop signal arrives, or the child exits. Returns the exit code.
-pub(super) async fn run(args: &Args, draft: Draft, level: &Level) -> anyhow::Result<u8> {
+pub(super) async fn run(options: &DaemonOptions, draft: Draft, level: &Level) -> anyhow::Result<u8> {
     let tasks = Tasks::default();
     let spawner = tasks.spawner();
     let mut ended = Ok(EXIT_SUCCESS);
-    let running = async { ended = follow(args, draft, level, &spawner).await };
+    let running = async { ended = follow(options, draft, level, &spawner).await };
     Box::pin(tasks.run_until(running)).await?;
     ended
 }
 
-async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> anyhow::Result<u8> {
+async fn follow(
+    options: &DaemonOptions,
+    draft: Draft,
+    level: &Level,
+    spawner: &Spawner,
+) -> anyhow::Result<u8> {
     let is_only_parsed = draft.parse_only;
     let unwrapped = UnwrappedToken::default();
-    let mut prepared = PreparedRenderer::new(draft, spawner, &unwrapped, true)?;
+    let mut prepared = PreparedRenderer::new(options, draft, spawner, &unwrapped, true)?;
     if is_only_parsed {
         return Ok(EXIT_SUCCESS);
     }
@@ -89,9 +90,9 @@ async fn follow(args: &Args, draft: Draft, level: &Level, spawner: &Spawner) -> 
     signals.catch_also(&prepared.draft.own_signals())?;
     let mut child = Child::default();
     let read_again = |signals: &mut ForwardedSignals| {
-        let draft = Draft::read(args)?;
+        let draft = Draft::read(&options.flags, options.locate_agent)?;
         let wanted = draft.log_level()?;
-        let prepared = PreparedRenderer::new(draft, spawner, &unwrapped, false)?;
+        let prepared = PreparedRenderer::new(options, draft, spawner, &unwrapped, false)?;
         signals.catch_also(&prepared.draft.own_signals())?;
         level.set(wanted);
         anyhow::Ok(prepared)
@@ -120,7 +121,7 @@ async fn supervise(
     let mut rendering = pin!(renderer.run());
     let mut is_rendering = true;
     // When to notify the child of changed files.
-    let mut tell_at = None;
+    let mut notify_at = None;
     loop {
         // The renderer finishes only with `once`. Handle pending progress before exiting, because rendering
         // the last files may still have to start the child.
@@ -166,8 +167,8 @@ async fn supervise(
                 return Ok(StopReason::Exit(code));
             }
             never = &mut token_renewal => match never {},
-            () = until(tell_at) => {
-                tell_at = None;
+            () = until(notify_at) => {
+                notify_at = None;
                 child.is_outdated = false;
                 match draft.exec.reload {
                     Reload::Restart => child.restart(&draft.exec, &variables, signals, draft.kill_signal).await?,
@@ -191,7 +192,7 @@ async fn supervise(
                 }
                 if now.is_complete && child.is_outdated && child.is_running() {
                     // Further changes do not postpone a pending notification.
-                    tell_at.get_or_insert_with(|| Instant::now() + random_below(draft.exec.splay));
+                    notify_at.get_or_insert_with(|| Instant::now() + random_below(draft.exec.splay));
                 }
                 seen = now;
             }

@@ -88,7 +88,7 @@ fn with_at_sign_in_name(
     // Until the list arrives, the output is incomplete, and only the local query is certain not to fail.
     let datacenter = Value::from(datacenter.to_lowercase());
     let exists =
-        session.ask(Question::Datacenters).is_some_and(|all| items(all.value()).contains(&datacenter));
+        session.lookup(Question::Datacenters).is_some_and(|all| items(all.value()).contains(&datacenter));
     (!exists).then_some(query)
 }
 

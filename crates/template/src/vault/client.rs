@@ -17,38 +17,13 @@ use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use super::VaultSettings;
+use crate::vault_error::{NOT_VAULT, Refusal};
 
 /// The timeout of Vault's own client.
 const TIMEOUT: Duration = Duration::from_mins(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Vault's default limit on the size of a request.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
-const NOT_VAULT: &str = "the server does not seem to be Vault; check vault.address or VAULT_ADDR";
-
-/// A response with an error status.
-#[derive(Debug, thiserror::Error)]
-#[error("Vault responded with status {status} ({message})")]
-pub(crate) struct Refusal {
-    pub(crate) status: u16,
-    message: String,
-}
-
-impl Refusal {
-    /// Whether repeating the request cannot help. 412 and 429 are temporary.
-    pub(super) fn is_final(error: &anyhow::Error) -> bool {
-        error.downcast_ref::<Self>().is_some_and(|refusal| matches!(refusal.status, 400..=405))
-    }
-
-    /// Whether Vault has denied the request. It also denies a path that does not exist, unless a policy covers it.
-    pub(super) fn is_denied(error: &anyhow::Error) -> bool {
-        error.downcast_ref::<Self>().is_some_and(|refusal| refusal.status == 403)
-    }
-
-    /// Whether Vault has nothing at the requested path.
-    pub(super) fn is_not_found(error: &anyhow::Error) -> bool {
-        matches!(error.downcast_ref::<Self>(), Some(Self { status: 404, message }) if message != NOT_VAULT)
-    }
-}
 
 /// A successful response.
 pub(super) struct Response {
@@ -124,11 +99,6 @@ impl Vault {
             if configured.is_empty() && path == "sys/wrapping/wrap" { "5m" } else { configured.as_str() };
         let method = if body.is_some() { Method::PUT } else { Method::GET };
         self.exchange(method, path, body.unwrap_or(&Value::Null), &self.token().await?, wrap_ttl).await
-    }
-
-    /// Whether a request failed without a response from Vault.
-    pub(crate) fn is_unreachable(error: &anyhow::Error) -> bool {
-        error.is::<reqwest::Error>()
     }
 
     async fn send(&self, method: Method, path: &str, body: &Value, token: &Secret) -> anyhow::Result<Value> {

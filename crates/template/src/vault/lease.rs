@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::VaultSettings;
-use super::client::{Refusal, Vault};
+use super::client::Vault;
 use crate::query_name::QueryName;
+use crate::vault_error::Refusal;
 
 const DELAY_MIN: Duration = Duration::from_millis(250);
 /// Retry interval for a token that Vault does not renew. The token file may get a new one.

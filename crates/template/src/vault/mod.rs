@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use corediscover_model::acl::Secret;
 
-pub(crate) use self::client::{Refusal, Vault};
+pub(crate) use self::client::Vault;
 pub(crate) use self::lease::renew_token;
 pub(crate) use self::pki::Destinations;
-pub(crate) use self::watch::{MissingSecret, SecretWatch};
-use crate::settings::Retry;
+pub(crate) use self::watch::SecretWatch;
+use crate::retry::Retry;
 
 /// consul-template's `vault` block. Empty strings and paths mean "not set".
 #[derive(Debug, Clone)]

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use x509_parser::certificate::X509Certificate;
 
 use super::VaultSettings;
-use super::client::{Refusal, Response, Vault};
+use super::client::{Response, Vault};
 use crate::model::VaultQuery;
+use crate::vault_error::Refusal;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The number of a mount's issuers that are checked. A certificate from any further issuer is replaced.

@@ -6,21 +6,17 @@ use std::time::Duration;
 use corediscover_host::hint::{causes, fault};
 use serde_json::{Value, json};
 
-use super::client::{Refusal, Response, Vault, redact};
+use super::client::{Response, Vault, redact};
 use super::lease::Lease;
 use super::pki::{Destinations, RenderedPair};
 use crate::model::{Operation, VaultQuery};
 use crate::query_name::QueryName;
+use crate::vault_error::{MissingSecret, Refusal};
 
 /// How long a restart waits for Vault to confirm the issuer of a rendered certificate.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Retry interval for that confirmation.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_mins(1);
-
-/// A read found nothing at this path.
-#[derive(Debug, thiserror::Error)]
-#[error("no secret exists at {0}")]
-pub(crate) struct MissingSecret(String);
 
 pub(crate) struct SecretWatch {
     pub(crate) vault: Arc<Vault>,

@@ -30,7 +30,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open("connect", &[], STRING, |session, values| service(session, values, true)),
     fixed("key", &[STRING], |session, values| {
         let Some(question) = key_question(session, values)? else { return Ok("".into()) };
-        let value = session.ask(question.clone()).map(|answer| answer.value().clone());
+        let value = session.lookup(question.clone()).map(|answer| answer.value().clone());
         if let Some(Value::Nothing) = value {
             // The template waits until the key exists.
             session.lack(question);
@@ -39,12 +39,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     fixed("keyExists", &[STRING], |session, values| {
         let Some(question) = key_question(session, values)? else { return Ok(Value::Bool(false)) };
-        let exists = session.ask(question).is_some_and(|answer| !answer.value().is_nil());
+        let exists = session.lookup(question).is_some_and(|answer| !answer.value().is_nil());
         Ok(Value::Bool(exists))
     }),
     fixed("keyOrDefault", &[STRING, STRING], |session, values| {
         let Some(question) = key_question(session, values)? else { return Ok(values[1].clone()) };
-        let value = session.ask(question).map(|answer| answer.value().clone());
+        let value = session.lookup(question).map(|answer| answer.value().clone());
         Ok(value.filter(Value::is_true).unwrap_or_else(|| values[1].clone()))
     }),
     fixed("ls", &[STRING], |session, values| keys(session, values, is_direct, true)),
@@ -69,7 +69,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open("caLeaf", &[], STRING, |session, values| {
         let service = values.first().map(text).filter(|service| !service.is_empty());
         let Some(service) = service else { return Ok(Value::Nil) };
-        Ok(session.ask(Question::CaLeaf { service }).map_or(Value::Nil, |answer| answer.value().clone()))
+        Ok(session.lookup(Question::CaLeaf { service }).map_or(Value::Nil, |answer| answer.value().clone()))
     }),
 ];
 
@@ -86,17 +86,17 @@ fn joined(values: &[Value], between: &str) -> String {
 
 /// Parses the query that a function's arguments form together.
 fn parse(session: &mut Session<'_>, values: &[Value], form: Form, function: &str) -> Result<Query, String> {
-    let asked = joined(values, if form == Form::Service { "|" } else { "" });
+    let argument = joined(values, if form == Form::Service { "|" } else { "" });
     let query = match values.first() {
-        Some(Value::Text(first)) => names::parse(session, first, &asked, form),
-        _ => Query::parse(&asked, form),
+        Some(Value::Text(first)) => names::parse(session, first, &argument, form),
+        _ => Query::parse(&argument, form),
     };
-    query.ok_or_else(|| format!("{function}: invalid format: {}", quote(asked.as_bytes())))
+    query.ok_or_else(|| format!("{function}: invalid format: {}", quote(argument.as_bytes())))
 }
 
 /// Returns the query's result, or an empty list of type `of` until the result arrives.
 fn list(session: &mut Session<'_>, question: Question, of: Type) -> Value {
-    let answer = session.ask(question);
+    let answer = session.lookup(question);
     answer.map_or_else(|| Value::List(List::new(of, [])), |answer| answer.value().clone())
 }
 
@@ -110,7 +110,7 @@ fn datacenters(session: &mut Session<'_>, values: &[Value]) -> Outcome {
     let mut reachable = Vec::new();
     for datacenter in all.items() {
         let question = Question::Reachable { datacenter: text(datacenter) };
-        if session.ask(question).is_some_and(|answer| answer.value().is_true()) {
+        if session.lookup(question).is_some_and(|answer| answer.value().is_true()) {
             reachable.push(datacenter.clone());
         }
     }
@@ -120,13 +120,13 @@ fn datacenters(session: &mut Session<'_>, values: &[Value]) -> Outcome {
 fn node(session: &mut Session<'_>, values: &[Value]) -> Outcome {
     let question = if joined(values, "").is_empty() {
         // Without a name, use the agent's own node.
-        let Some(own) = session.ask(Question::AgentName) else { return Ok(Value::Nil) };
+        let Some(own) = session.lookup(Question::AgentName) else { return Ok(Value::Nil) };
         Question::Node { name: text(own.value()), scope: Scope::default() }
     } else {
         let query = parse(session, values, Form::Node, "catalog.node")?;
         Question::Node { name: query.name, scope: query.scope }
     };
-    let answer = session.ask(question);
+    let answer = session.lookup(question);
     Ok(answer.map_or(Value::Nil, |answer| answer.value().clone()))
 }
 
@@ -137,8 +137,8 @@ fn service(session: &mut Session<'_>, values: &[Value], connect: bool) -> Outcom
     let query = parse(session, values, Form::Service, "health.service")?;
     let mut states: Vec<&str> = query.states().collect();
     if let Some(wrong) = query.unknown_state() {
-        let (wrong, asked) = (quote(wrong.as_bytes()), quote(joined(values, "|").as_bytes()));
-        return Err(format!("health.service: invalid filter: {wrong} in {asked}"));
+        let (wrong, argument) = (quote(wrong.as_bytes()), quote(joined(values, "|").as_bytes()));
+        return Err(format!("health.service: invalid filter: {wrong} in {argument}"));
     }
     if query.filter.is_empty() {
         states.push("passing");

@@ -132,14 +132,15 @@ fn split_once(key: &Text) -> Option<(&[u8], &[u8])> {
 /// `_`.
 fn by_meta(_: &mut super::Session<'_>, values: &[Value]) -> Outcome {
     const OF: Type = Type::Map(&Type::String, &INSTANCES);
-    let Value::Text(asked) = &values[0] else { return Ok(Value::Nothing) };
-    let asked = asked.lossy();
+    let Value::Text(selector) = &values[0] else { return Ok(Value::Nothing) };
+    let selector = selector.lossy();
     let mut groups = std::collections::BTreeMap::<Key, Vec<Value>>::new();
     for row in items(&values[1]) {
         let Value::Pointer(record) = row else { continue };
         let Some(Value::Map(meta)) = record.get("ServiceMeta") else { continue };
-        let part = |asked: &str| {
-            let (name, is_number) = asked.strip_suffix("|int").map_or((asked, false), |name| (name, true));
+        let part = |selector: &str| {
+            let (name, is_number) =
+                selector.strip_suffix("|int").map_or((selector, false), |name| (name, true));
             let value = meta.get_text(name).filter(Value::is_true).map(|value| print::text(&value));
             if !is_number {
                 return Ok(value.unwrap_or_else(|| format!("_no_{name}_")));
@@ -153,7 +154,7 @@ fn by_meta(_: &mut super::Session<'_>, values: &[Value]) -> Outcome {
             })?;
             Ok::<_, String>(format!("{number:05}"))
         };
-        let parts = asked.split(',').map(part).collect::<Result<Vec<_>, _>>()?;
+        let parts = selector.split(',').map(part).collect::<Result<Vec<_>, _>>()?;
         let plain = |character: char| {
             if character.is_ascii_alphanumeric() || "_-".contains(character) { character } else { '_' }
         };

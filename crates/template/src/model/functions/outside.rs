@@ -28,7 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         if path.is_empty() {
             return Ok("".into());
         }
-        let answer = session.ask(Question::File { path, sandbox: session.options.sandbox_path.clone() });
+        let answer = session.lookup(Question::File { path, sandbox: session.options.sandbox_path.clone() });
         Ok(answer.map_or_else(|| "".into(), |answer| answer.value().clone()))
     }),
     open("plugin", &[STRING], STRING, |session, values| {

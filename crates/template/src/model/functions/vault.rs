@@ -9,19 +9,19 @@ use super::{Function, Outcome, fixed, open};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     open("secret", &[], Type::String, |session, values| {
-        ask(session, values, if values.len() > 1 { Operation::Write } else { Operation::Read })
+        lookup(session, values, if values.len() > 1 { Operation::Write } else { Operation::Read })
     }),
     fixed("secrets", &[Type::String], |session, values| {
-        let keys = if values[0].is_true() { ask(session, values, Operation::List)? } else { Value::Nil };
+        let keys = if values[0].is_true() { lookup(session, values, Operation::List)? } else { Value::Nil };
         Ok(if keys.is_nil() { Value::List(List::nil(TEXTS)) } else { keys })
     }),
     open("pkiCert", &[], Type::String, |session, values| {
-        ask(session, values, Operation::Issue { destination: session.options.destination.clone() })
+        lookup(session, values, Operation::Issue { destination: session.options.destination.clone() })
     }),
 ];
 
 /// The arguments are a path and `key=value` pairs. An empty argument makes a write without parameters.
-fn ask(session: &mut Session<'_>, values: &[Value], operation: Operation) -> Outcome {
+fn lookup(session: &mut Session<'_>, values: &[Value], operation: Operation) -> Outcome {
     let Some((path, pairs)) = values.split_first() else { return Ok(Value::Nil) };
     // Other results that are still missing may be part of the arguments, and a write cannot be undone.
     let is_early = !session.result.missing.is_empty();
@@ -39,5 +39,5 @@ fn ask(session: &mut Session<'_>, values: &[Value], operation: Operation) -> Out
     if is_early && session.facts.get(&question).is_none() {
         return Ok(Value::Nil);
     }
-    Ok(session.ask(question).map_or(Value::Nil, |answer| answer.value().clone()))
+    Ok(session.lookup(question).map_or(Value::Nil, |answer| answer.value().clone()))
 }

@@ -67,7 +67,7 @@ impl<'t> Session<'t> {
     }
 
     /// Records a query and returns its result. If there is none yet, the output is marked as incomplete.
-    pub(crate) fn ask(&mut self, question: Question) -> Option<Arc<Answer>> {
+    pub(crate) fn lookup(&mut self, question: Question) -> Option<Arc<Answer>> {
         let answer = self.facts.get(&question);
         if answer.is_none() {
             self.lack(question.clone());

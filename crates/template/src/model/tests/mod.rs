@@ -28,7 +28,7 @@ impl World {
     }
 
     /// Returns the response that the agent would give. Other datacenters are unreachable and yield `None`.
-    fn ask(&self, question: &Question) -> Option<Answer> {
+    fn respond_to(&self, question: &Question) -> Option<Answer> {
         let file = |path: &str| match path {
             "data.txt" => Some("text of a file\nwith two lines\n"),
             "data.json" => Some("{\"hosts\": [\"a\", \"b\"]}\n"),
@@ -66,7 +66,7 @@ impl World {
             let before = known.len();
             for question in &rendered.asked {
                 if !known.contains_key(question)
-                    && let Some(answer) = self.ask(question)
+                    && let Some(answer) = self.respond_to(question)
                 {
                     known.insert(question.clone(), Arc::new(answer));
                 }
@@ -157,22 +157,24 @@ fn difference(path: &Path) -> Option<String> {
     let outcome =
         Template::parse("in.ctmpl", &text, &options(path)).and_then(|template| world.fill(&template));
     let wanted = fs::read(path.with_extension("out")).ok();
-    let told = fs::read_to_string(path.with_extension("err")).unwrap_or_default();
+    let expected_error = fs::read_to_string(path.with_extension("err")).unwrap_or_default();
     let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match (outcome, wanted) {
         (Ok(rendered), Some(wanted)) if rendered.missing.is_empty() => (rendered.text != wanted)
             .then(|| format!("{}\n--- wanted\n{}", lossy(&rendered.text), lossy(&wanted))),
         // Reporting a missing file is the caller's responsibility.
-        (Ok(rendered), None) if told.starts_with("waits") || told.contains("watcher reported error") => {
+        (Ok(rendered), None)
+            if expected_error.starts_with("waits") || expected_error.contains("watcher reported error") =>
+        {
             rendered.missing.is_empty().then(|| "is complete".to_owned())
         }
         (Err(error), None) => {
             // Later versions of Go append details to the message.
             let logged = logged(&error);
-            let wanted = told.lines().nth(1).unwrap_or_default().trim_start_matches("[ERR] (cli) ");
+            let wanted = expected_error.lines().nth(1).unwrap_or_default().trim_start_matches("[ERR] (cli) ");
             (!logged.starts_with(wanted)).then(|| format!("{logged}\n--- wanted\n{wanted}"))
         }
-        (outcome, _) => Some(format!("{outcome:?}\n--- wanted\n{told}")),
+        (outcome, _) => Some(format!("{outcome:?}\n--- wanted\n{expected_error}")),
     }
 }
 

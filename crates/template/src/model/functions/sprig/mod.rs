@@ -1,6 +1,5 @@
 //! The functions of the Sprig library, which consul-template exposes with the prefix `sprig_`.
 
-mod chance;
 mod checks;
 mod dates;
 mod decimal;
@@ -9,6 +8,7 @@ mod lists;
 mod numbers;
 mod paths;
 mod patterns;
+mod random;
 mod texts;
 mod versions;
 mod words;
@@ -23,7 +23,7 @@ const INT: Type = Type::Int;
 const STRING: Type = Type::String;
 
 pub(super) const FAMILIES: &[&[Function]] = &[
-    chance::FUNCTIONS,
+    random::FUNCTIONS,
     checks::FUNCTIONS,
     dates::FUNCTIONS,
     dicts::FUNCTIONS,
