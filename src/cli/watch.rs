@@ -138,18 +138,18 @@ async fn follow(
     signals: &mut ForwardedSignals,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
-    let mut has_answered = false;
+    let mut has_responded = false;
     loop {
         let question = follower.question();
         let reply = tokio::select! {
             _ = signals.next() => return Ok(EXIT_SUCCESS),
             reply = client.watch(&question, query) => reply,
         };
-        let pause = match take(&mut follower, reply) {
+        let delay = match take(&mut follower, reply) {
             Ok(change) => {
-                has_answered = true;
+                has_responded = true;
                 if let Some(change) = change
-                    && let Some(code) = tell(target, &change, signals, output).await?
+                    && let Some(code) = deliver(target, &change, signals, output).await?
                 {
                     return Ok(code);
                 }
@@ -159,17 +159,17 @@ async fn follow(
                 // An error on the first query is fatal, since the arguments may be wrong. The exception is a
                 // watch with a handler, which keeps retrying while the cluster has no leader.
                 let waits = !matches!(target, Target::Output) && causes(&error).contains(NO_LEADER);
-                if !has_answered && !waits {
+                if !has_responded && !waits {
                     return Err(error);
                 }
-                let pause = follower.failed();
-                output.note(&format!("{}; retrying in {pause:?}", causes(&error)));
-                pause
+                let delay = follower.failed();
+                output.note(&format!("{}; retrying in {delay:?}", causes(&error)));
+                delay
             }
         };
         tokio::select! {
             _ = signals.next() => return Ok(EXIT_SUCCESS),
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(delay) => {}
         }
     }
 }
@@ -178,12 +178,12 @@ fn take(follower: &mut Follower, reply: Result<Reply, ClientError>) -> anyhow::R
     let reply = explain(reply, FAILED)?;
     // The follower decides whether a 404 is an error.
     let reply = if reply.status == 404 { reply } else { explain(reply.accepted(), FAILED)? };
-    let answer = Answer { status: reply.status, index: reply.index(), body: &reply.body };
-    follower.answered(answer).map_err(|error| anyhow::Error::new(error).context(FAILED))
+    let response = Answer { status: reply.status, index: reply.index(), body: &reply.body };
+    follower.answered(response).map_err(|error| anyhow::Error::new(error).context(FAILED))
 }
 
 /// Delivers a change. Returns the exit code if the watch should stop.
-async fn tell(
+async fn deliver(
     target: &Target,
     change: &Change,
     signals: &mut ForwardedSignals,

@@ -10,11 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use corediscover_client::ClientError;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::keys::{Keys, ReadResult};
-use crate::client::ClientError;
+use crate::keys::{Keys, ReadResult};
 
 /// KV flags with which Consul's clients mark the keys of locks and semaphores.
 const FLAGS_ONE: u64 = 0x2ddc_cbc0_58a5_0c18;
@@ -44,7 +44,7 @@ struct State {
 }
 
 /// This session's claim on a lock or semaphore.
-pub(super) struct Contender<'a> {
+pub(crate) struct Contender<'a> {
     keys: &'a Keys<'a>,
     dir: String,
     lock: String,
@@ -54,7 +54,7 @@ pub(super) struct Contender<'a> {
 }
 
 impl<'a> Contender<'a> {
-    pub(super) fn new(keys: &'a Keys<'a>, prefix: &str, limit: u32, session: &'a str) -> Self {
+    pub(crate) fn new(keys: &'a Keys<'a>, prefix: &str, limit: u32, session: &'a str) -> Self {
         let dir = format!("{prefix}/");
         let (lock, own) = (format!("{dir}.lock"), format!("{dir}{session}"));
         Self { keys, dir, lock, own, limit, session }
@@ -62,10 +62,10 @@ impl<'a> Contender<'a> {
 
     /// Waits for the lock and returns the fencing token. Returns `None` if ACLs forbid reading the number of
     /// recoveries, because a fencing token without that number could be lower than an earlier holder's.
-    pub(super) async fn acquire(&self) -> anyhow::Result<Option<u64>> {
+    pub(crate) async fn acquire(&self) -> anyhow::Result<Option<u64>> {
         let index = if self.limit == 1 { self.acquire_alone().await? } else { self.acquire_among().await? };
-        let asking = self.keys.with_retries(|| self.keys.client.recoveries());
-        match asking.await {
+        let request = self.keys.with_retries(|| self.keys.client.recoveries());
+        match request.await {
             Ok(epoch) => Ok(Some((epoch << INDEX_BITS) + index)),
             Err(error) if error.is_forbidden() => Ok(None),
             Err(error) => Err(error).context("cannot compute the fencing token"),
@@ -138,7 +138,7 @@ impl<'a> Contender<'a> {
     }
 
     /// Completes when this session has lost the lock, or the lock's state cannot be read.
-    pub(super) async fn lost(&self) -> anyhow::Error {
+    pub(crate) async fn lost(&self) -> anyhow::Error {
         let mut index = 0;
         loop {
             let (key, recurse) = if self.limit == 1 { (&self.lock, false) } else { (&self.dir, true) };
@@ -162,7 +162,7 @@ impl<'a> Contender<'a> {
     }
 
     /// Releases the lock; does nothing if it is not held.
-    pub(super) async fn release(&self) -> anyhow::Result<()> {
+    pub(crate) async fn release(&self) -> anyhow::Result<()> {
         if self.limit == 1 {
             self.keys.write(&self.lock, "", FLAGS_ONE, ("release", self.session)).await?;
             return Ok(());
@@ -177,7 +177,7 @@ impl<'a> Contender<'a> {
     }
 
     /// Deletes the lock's key if it has no holders. Returns `false` if it is in use.
-    pub(super) async fn clean_up(&self) -> anyhow::Result<bool> {
+    pub(crate) async fn clean_up(&self) -> anyhow::Result<bool> {
         let index = if self.limit == 1 {
             let found = self.keys.read(&self.lock, false, 0).await?;
             let Some(entry) = found.entries.first() else { return Ok(true) };

@@ -2,52 +2,51 @@
 
 use std::time::Duration;
 
+use corediscover_client::{Client, ClientError};
+use corediscover_model::watch::Question;
 use serde::Deserialize;
 use tokio::time::sleep;
-
-use crate::client::{Client, ClientError};
-use crate::model::watch::Question;
 
 /// Delay between attempts, as in Consul.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A KV client that retries transient failures.
-pub(in crate::cli) struct Keys<'a> {
-    pub(in crate::cli) client: Client,
+pub struct Keys<'a> {
+    pub client: Client,
     /// Query parameters of all requests.
-    pub(in crate::cli) query: Vec<(&'a str, &'a str)>,
+    pub query: Vec<(&'a str, &'a str)>,
     /// Maximum number of retries per request.
-    pub(in crate::cli) retries: u32,
+    pub retries: u32,
 }
 
 /// A KV entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Entry {
-    pub(super) key: String,
-    pub(super) flags: u64,
+pub(crate) struct Entry {
+    pub(crate) key: String,
+    pub(crate) flags: u64,
     /// The base64-encoded value.
-    pub(super) value: Option<String>,
+    pub(crate) value: Option<String>,
     /// The session that holds the lock; empty if there is none.
-    pub(super) session: String,
-    pub(super) modify_index: u64,
+    pub(crate) session: String,
+    pub(crate) modify_index: u64,
 }
 
 /// The entries read, and the index for the next blocking query.
-pub(super) struct ReadResult {
-    pub(super) entries: Vec<Entry>,
-    pub(super) index: u64,
+pub(crate) struct ReadResult {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) index: u64,
 }
 
 impl Keys<'_> {
     /// Runs a request, retrying connection failures and server errors up to `retries` times.
-    pub(super) async fn with_retries<T, F>(&self, mut ask: impl FnMut() -> F) -> Result<T, ClientError>
+    pub(crate) async fn with_retries<T, F>(&self, mut request: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
         let mut left = self.retries;
         loop {
-            match ask().await {
+            match request().await {
                 Err(error) if left > 0 && is_transient(&error) => {
                     left -= 1;
                     sleep(RETRY).await;
@@ -59,14 +58,14 @@ impl Keys<'_> {
 
     /// Reads the key, or all keys with this prefix if `recurse` is set. A non-zero `index` makes it a
     /// blocking query.
-    pub(super) async fn read(&self, key: &str, recurse: bool, index: u64) -> anyhow::Result<ReadResult> {
+    pub(crate) async fn read(&self, key: &str, recurse: bool, index: u64) -> anyhow::Result<ReadResult> {
         let mut query = self.query.clone();
         query.push(("consistent", ""));
         if recurse {
             query.push(("recurse", ""));
         }
         let change = Question { route: "/v1/kv/*", name: key, query: vec![("index", index.to_string())] };
-        let ask = || async {
+        let request = || async {
             let reply = if index == 0 {
                 self.client.kv_get(key, &query).await?
             } else {
@@ -75,13 +74,13 @@ impl Keys<'_> {
             };
             if reply.status == 404 { Ok(reply) } else { reply.accepted() }
         };
-        let reply = self.with_retries(ask).await?;
+        let reply = self.with_retries(request).await?;
         let entries = if reply.status == 404 { Vec::new() } else { serde_json::from_slice(&reply.body)? };
         Ok(ReadResult { entries, index: reply.index().unwrap_or(0) })
     }
 
     /// Writes a key under a condition such as `("acquire", session)`. Returns whether it was written.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &self,
         key: &str,
         value: &str,
@@ -95,7 +94,7 @@ impl Keys<'_> {
     }
 
     /// Deletes a key if its modify index still matches. Returns whether it was deleted.
-    pub(super) async fn delete(&self, key: &str, modify_index: u64) -> Result<bool, ClientError> {
+    pub(crate) async fn delete(&self, key: &str, modify_index: u64) -> Result<bool, ClientError> {
         let index = modify_index.to_string();
         let mut query = self.query.clone();
         query.push(("cas", &index));
@@ -112,12 +111,12 @@ fn is_transient(error: &ClientError) -> bool {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_client::{Address, Client};
+    use corediscover_model::acl::Secret;
     use tokio::net::TcpListener;
     use tokio::time::Instant;
 
     use super::Keys;
-    use crate::client::{Address, Client};
-    use crate::model::acl::Secret;
 
     #[tokio::test(start_paused = true)]
     async fn non_blocking_read_from_a_hung_agent_times_out_quickly() {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use corediscover_client::ClientError;
+use corediscover_host::handler::GRACE;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::keys::Keys;
-use crate::client::ClientError;
-use crate::host::handler::GRACE;
+use crate::keys::Keys;
 
 /// Minimum time for which the servers keep a session without renewal, as in Consul.
 const TTL: Duration = Duration::from_secs(15);
@@ -17,8 +17,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(3);
 /// Delay after a failed renewal.
 const RETRY: Duration = Duration::from_millis(500);
 
-pub(in crate::cli) struct Session<'a> {
-    pub(in crate::cli) id: String,
+pub struct Session<'a> {
+    pub id: String,
     keys: &'a Keys<'a>,
     created: Instant,
     /// How long the command may keep running after the last successful renewal.
@@ -31,11 +31,7 @@ impl<'a> Session<'a> {
     /// After a lock's session ends, the lock delay gives the command time to exit or be killed. A semaphore
     /// slot is freed immediately, so the command must have exited by then. A semaphore's session therefore
     /// ends only by TTL, and not when the node is marked as failed, since the node may merely be partitioned.
-    pub(in crate::cli) async fn create(
-        keys: &'a Keys<'a>,
-        name: &str,
-        among_several: bool,
-    ) -> Result<Self, ClientError> {
+    pub async fn create(keys: &'a Keys<'a>, name: &str, among_several: bool) -> Result<Self, ClientError> {
         let created = Instant::now();
         let seconds = |time: Duration| format!("{}s", time.as_secs());
         let mut wanted = json!({ "Name": name, "TTL": seconds(TTL) });
@@ -58,18 +54,18 @@ impl<'a> Session<'a> {
 
     /// Renews the session until it has ended, or is about to expire because no server responds. Returns the
     /// reason.
-    pub(in crate::cli) async fn keep(&self) -> anyhow::Error {
+    pub async fn keep(&self) -> anyhow::Error {
         let mut renewed = self.created;
         loop {
             sleep(RENEW_EVERY).await;
             let last_moment = renewed + self.safe;
             loop {
                 // Measure from the request, because the servers restart the TTL before the response arrives.
-                let asked = Instant::now();
+                let sent_at = Instant::now();
                 let renewing = self.keys.client.session_renew(&self.id, &self.keys.query);
                 match timeout_at(last_moment, renewing).await {
                     Ok(Ok(true)) => {
-                        renewed = asked;
+                        renewed = sent_at;
                         break;
                     }
                     Ok(Ok(false)) => return anyhow!("the session {} has ended", self.id),
@@ -84,7 +80,7 @@ impl<'a> Session<'a> {
     }
 
     /// Destroys the session. If the request fails, the session expires through its TTL.
-    pub(in crate::cli) async fn destroy(&self) {
+    pub async fn destroy(&self) {
         let destroying = self.keys.client.session_destroy(&self.id, &self.keys.query);
         if let Ok(Err(error)) = timeout(GRACE, destroying).await {
             tracing::debug!("cannot destroy session {}, leaving it to expire: {error}", self.id);
@@ -95,8 +91,7 @@ impl<'a> Session<'a> {
 /// A server of the requested datacenter, unless that is the local one. A session needs a node there.
 async fn remote_node(keys: &Keys<'_>) -> Result<Option<serde_json::Value>, ClientError> {
     let Some((_, datacenter)) = keys.query.iter().find(|(name, _)| *name == "dc") else { return Ok(None) };
-    if !crate::cli::connection::other_datacenters(&keys.client).await.iter().any(|other| other == datacenter)
-    {
+    if !keys.client.other_datacenters().await.iter().any(|other| other == datacenter) {
         return Ok(None);
     }
     let query = [("dc", *datacenter), ("passing", "")];

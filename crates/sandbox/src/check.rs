@@ -5,22 +5,21 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use serde_json::{Value, json};
+use corediscover_doctor::status::Status;
+use corediscover_model::count::counted;
+use serde_json::json;
 use tokio::time::Instant;
 
-use super::super::status::Status;
-use super::datacenters::Datacenter;
-use super::{dns_probe, machine};
-
-use crate::model::count::counted;
+use crate::datacenters::Datacenter;
+use crate::{dns_probe, machine};
 
 /// The service that is registered at the first machine and must become visible on all.
 const PROBE_SERVICE: &str = "corediscover-check";
 /// Interval between requests to one machine.
-const ASK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Results of the check.
-pub(super) struct Report {
+pub(crate) struct Report {
     status: Status,
     ready: Duration,
     propagated: Duration,
@@ -28,39 +27,9 @@ pub(super) struct Report {
     datacenters: Vec<String>,
 }
 
-/// Checks that every machine responds, reports the same leader, and sees all nodes passing. Fails with the
-/// first unmet condition.
-pub(super) async fn missing(addresses: &[Ipv4Addr]) -> anyhow::Result<()> {
-    let mut leaders = std::collections::BTreeSet::new();
-    for address in addresses {
-        let client = machine::client(*address)?;
-        let leader =
-            client.status_leader().await.with_context(|| format!("machine {address} does not respond"))?;
-        leaders.insert(
-            leader.filter(|leader| !leader.is_empty()).with_context(|| format!("{address} has no leader"))?,
-        );
-        let passing: Vec<Value> = client
-            .get_json("/v1/health/state/passing", &[("stale", "")])
-            .await
-            .with_context(|| format!("machine {address} does not list its checks"))?;
-        let nodes = passing.iter().filter(|check| check["CheckID"] == "serfHealth").count();
-        if nodes < addresses.len() {
-            bail!("machine {address} sees {nodes} of {} nodes passing", addresses.len());
-        }
-        dns_probe::has_address(*address, "consul.service.consul").await?;
-    }
-    if leaders.len() > 1 {
-        bail!(
-            "the machines report different leaders: {}",
-            leaders.into_iter().collect::<Vec<_>>().join(", ")
-        );
-    }
-    Ok(())
-}
-
 /// Registers a service at the first machine and waits until all machines return it over DNS and HTTP,
 /// including the machines of other datacenters.
-pub(super) async fn run(
+pub(crate) async fn run(
     datacenters: &[Datacenter],
     status: Status,
     started: Instant,
@@ -86,7 +55,7 @@ pub(super) async fn run(
                 Err(error) if Instant::now() >= deadline => {
                     return Err(error.context(format!("the service did not become visible on {address}")));
                 }
-                Err(_) => tokio::time::sleep(ASK_INTERVAL).await,
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -113,7 +82,7 @@ async fn find(address: Ipv4Addr, datacenter: Option<&str>) -> anyhow::Result<()>
 }
 
 impl Report {
-    pub(super) fn json(&self) -> anyhow::Result<String> {
+    pub(crate) fn json(&self) -> anyhow::Result<String> {
         let mut value = json!({
             "ok": true,
             "machines": self.machines,
@@ -128,7 +97,7 @@ impl Report {
         Ok(serde_json::to_string_pretty(&value)? + "\n")
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         let leader = &self.status.leader;
         // Writing to a string cannot fail.

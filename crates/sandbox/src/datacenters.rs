@@ -4,43 +4,45 @@ use std::ffi::OsString;
 use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
+use corediscover_bootstrap::keys::DEFAULT_PREFIX;
+use corediscover_host::hint::fault;
+use corediscover_host::key_file;
+use corediscover_model::count::counted;
 
-use super::machine::{self, DataDirectory};
-use super::{MACHINES_MAX, addresses, check};
-use crate::bootstrap::keys::DEFAULT_PREFIX;
-use crate::cli::spec_key;
-use crate::hint::fault;
+use crate::data_directory::DataDirectory;
 
+/// Maximum number of machines; more would need gigabytes of memory.
+const MACHINES_MAX: u8 = 50;
 /// Maximum number of datacenters. Each has its own servers, which all share this machine's disk.
 const DATACENTERS_MAX: u8 = 5;
 
 /// One of the local clusters.
-pub(super) struct Datacenter {
+pub(crate) struct Datacenter {
     /// Its number, starting at 1.
-    number: u8,
+    pub(crate) number: u8,
     /// The addresses of its machines; never empty.
-    pub(super) addresses: Vec<Ipv4Addr>,
+    pub(crate) addresses: Vec<Ipv4Addr>,
 }
 
 impl Datacenter {
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("dc{}", self.number)
     }
 
     /// Makes the name of a machine or file unique. The first datacenter uses plain names, so that it finds its data
     /// in `--data-dir` with any number of datacenters.
-    pub(super) fn qualify(&self, name: &str) -> String {
+    pub(crate) fn qualify(&self, name: &str) -> String {
         if self.number == 1 { name.to_owned() } else { format!("{}-{name}", self.name()) }
     }
 
     /// Only one cluster can form under each prefix.
-    pub(super) fn etcd_prefix(&self) -> String {
+    pub(crate) fn etcd_prefix(&self) -> String {
         format!("/{}", self.qualify(DEFAULT_PREFIX.trim_start_matches('/')))
     }
 }
 
 /// Assigns consecutive /24 networks to `count` datacenters. The result is never empty.
-pub(super) fn plan(base: Ipv4Addr, machines: u8, count: u8) -> anyhow::Result<Vec<Datacenter>> {
+pub(crate) fn plan(base: Ipv4Addr, machines: u8, count: u8) -> anyhow::Result<Vec<Datacenter>> {
     if !(1..=DATACENTERS_MAX).contains(&count) {
         return Err(fault(
             format!("--datacenters {count}: the number must be 1 to {DATACENTERS_MAX}"),
@@ -66,14 +68,40 @@ pub(super) fn plan(base: Ipv4Addr, machines: u8, count: u8) -> anyhow::Result<Ve
     (1..=count).map(datacenter).collect()
 }
 
+fn addresses(base: Ipv4Addr, machines: u8) -> anyhow::Result<Vec<Ipv4Addr>> {
+    if machines == 0 || machines > MACHINES_MAX {
+        return Err(fault(
+            format!("--machines {machines}: the number must be 1 to {MACHINES_MAX}"),
+            "the default is 3",
+        ));
+    }
+    if !base.is_loopback() {
+        return Err(fault(
+            format!("--base {base} is not a loopback address"),
+            "use 127.x.y.z; to run on real machines, see `corediscover cloud-config` and `units`",
+        ));
+    }
+    let [a, b, c, d] = base.octets();
+    let Some(last) = d.checked_add(machines - 1).filter(|last| *last < u8::MAX) else {
+        return Err(fault(
+            format!(
+                "--base {base} leaves too few addresses for {} in 127.{b}.{c}.0/24",
+                counted(machines, "machine")
+            ),
+            format!("use a lower address, such as --base 127.{b}.{c}.1"),
+        ));
+    };
+    Ok((d..=last).map(|d| Ipv4Addr::new(a, b, c, d)).collect())
+}
+
 /// Creates the shared key unless the directory has one, and returns the flags that federate the agents. A single
 /// datacenter needs neither.
-pub(super) fn agent_flags(datacenters: &[Datacenter], data: &DataDirectory) -> anyhow::Result<Vec<OsString>> {
+pub(crate) fn agent_flags(datacenters: &[Datacenter], data: &DataDirectory) -> anyhow::Result<Vec<OsString>> {
     if datacenters.len() == 1 {
         return Ok(Vec::new());
     }
     let key = data.path().join("cluster-key");
-    spec_key::read_or_create(&key)
+    key_file::read_or_create(&key)
         .with_context(|| format!("cannot use {} for the cluster key", key.display()))?;
     // The first attempts fail while the other datacenters are still forming, so the interval is short.
     let mut flags = vec!["--encrypt-file".into(), key.into(), "--retry-interval-wan=1s".into()];
@@ -83,27 +111,8 @@ pub(super) fn agent_flags(datacenters: &[Datacenter], data: &DataDirectory) -> a
     Ok(flags)
 }
 
-/// Checks that the datacenters after the first are ready, and that every machine can read from every other
-/// datacenter. Fails with the first unmet condition.
-pub(super) async fn missing(datacenters: &[Datacenter]) -> anyhow::Result<()> {
-    for datacenter in datacenters.iter().skip(1) {
-        check::missing(&datacenter.addresses).await?;
-    }
-    for target in datacenters {
-        let name = target.name();
-        let others = datacenters.iter().filter(|other| other.number != target.number);
-        for address in others.flat_map(|other| &other.addresses) {
-            machine::client(*address)?
-                .health_service("consul", &[("dc", name.as_str())])
-                .await
-                .with_context(|| format!("machine {address} cannot read from {name}"))?;
-        }
-    }
-    Ok(())
-}
-
 /// Returns a paragraph of commands that use dc2 from dc1; it is empty for a single datacenter.
-pub(super) fn commands(datacenters: &[Datacenter], program: &str) -> String {
+pub(crate) fn commands(datacenters: &[Datacenter], program: &str) -> String {
     let [first, second, ..] = datacenters else { return String::new() };
     let (here, there) = (first.addresses[0], second.addresses[0]);
     let place = |datacenter: &Datacenter| format!("{} at {}", datacenter.name(), datacenter.addresses[0]);
@@ -120,7 +129,23 @@ pub(super) fn commands(datacenters: &[Datacenter], program: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{DEFAULT_PREFIX, plan};
+    use super::{DEFAULT_PREFIX, addresses, plan};
+
+    #[test]
+    fn machines_get_consecutive_addresses() {
+        let list = addresses([127, 0, 1, 1].into(), 3).unwrap();
+        assert_eq!(
+            list.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["127.0.1.1", "127.0.1.2", "127.0.1.3"]
+        );
+    }
+
+    #[test]
+    fn rejects_invalid_base_addresses_and_machine_counts() {
+        assert!(addresses([10, 0, 0, 1].into(), 3).is_err());
+        assert!(addresses([127, 0, 1, 254].into(), 3).is_err());
+        assert!(addresses([127, 0, 1, 1].into(), 0).is_err());
+    }
 
     #[test]
     fn each_datacenter_has_its_own_network_and_etcd_prefix() {

@@ -4,9 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_model::count::counted;
 use tokio::net::UdpSocket;
-
-use crate::model::count::counted;
 
 /// Timeout of one query.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
@@ -16,9 +15,9 @@ const PORT_DNS: u16 = 8600;
 const ANSWER_BYTES_MAX: usize = 512;
 
 /// Queries the server for an A record of `name`; fails if there is none.
-pub(super) async fn has_address(server: Ipv4Addr, name: &str) -> anyhow::Result<()> {
+pub(crate) async fn has_address(server: Ipv4Addr, name: &str) -> anyhow::Result<()> {
     let question = question(name);
-    let asking = async {
+    let exchange = async {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
         socket.connect(SocketAddr::from((server, PORT_DNS))).await?;
         socket.send(&question).await?;
@@ -26,7 +25,7 @@ pub(super) async fn has_address(server: Ipv4Addr, name: &str) -> anyhow::Result<
         let length = socket.recv(&mut answer).await?;
         std::io::Result::Ok(answer[..length].to_vec())
     };
-    let answer = tokio::time::timeout(ANSWER_WAIT, asking)
+    let answer = tokio::time::timeout(ANSWER_WAIT, exchange)
         .await
         .with_context(|| format!("DNS at {server} does not answer"))?
         .with_context(|| format!("cannot send a query to DNS at {server}"))?;

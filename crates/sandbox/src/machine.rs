@@ -3,22 +3,23 @@
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_client::{Address, Client, ClientError};
+use corediscover_host::console::Console;
+use corediscover_host::files::create_private_folder;
+use corediscover_host::hint::WithHint as _;
+use corediscover_model::acl::Secret;
+use corediscover_model::installation::DATA_DIR_VARIABLE;
+use corediscover_registrator::SOCKET_DEFAULT;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use super::super::Output;
-use super::datacenters::{self, Datacenter};
-use crate::client::{Address, Client, ClientError};
-use crate::hint::WithHint as _;
-use crate::host::files::create_private_folder;
-use crate::model::acl::Secret;
-use crate::model::installation::DATA_DIR_VARIABLE;
-use crate::registrator::SOCKET_DEFAULT;
+use crate::data_directory::DataDirectory;
+use crate::datacenters::{self, Datacenter};
 
 /// Time for a machine to stop before it is killed.
 const STOP_WAIT: Duration = Duration::from_secs(10);
@@ -27,53 +28,16 @@ const LOG_BYTES_SHOWN: usize = 4000;
 /// HTTP port of every machine.
 const PORT_HTTP: u16 = 8500;
 /// Port of every machine's reverse proxy. Only root may listen on 80.
-pub(super) const PORT_PROXY: u16 = 8080;
+pub(crate) const PORT_PROXY: u16 = 8080;
 /// Port of the proxy's statistics.
 const PORT_STATISTICS: u16 = 1936;
 
 /// The store through which the machines discover each other during bootstrap.
-pub(super) enum Coordinator {
+pub(crate) enum Coordinator {
     /// A file that the machines of a datacenter share.
     Embedded,
     /// A real etcd.
     Etcd(String),
-}
-
-/// The directory with the data of all machines.
-pub(super) struct DataDirectory {
-    path: PathBuf,
-    remove: bool,
-}
-
-impl DataDirectory {
-    /// Uses `path`, which is kept afterwards.
-    pub(super) fn keep(path: &Path) -> anyhow::Result<Self> {
-        create_private_folder(path).hint("choose another directory with --data-dir")?;
-        let path = path.canonicalize().with_context(|| format!("cannot use {}", path.display()))?;
-        Ok(Self { path, remove: false })
-    }
-
-    /// Creates a temporary directory that is deleted when this value is dropped.
-    pub(super) fn temporary() -> anyhow::Result<Self> {
-        // The name is random and must not exist yet, so that no other user can have prepared the directory.
-        let path = std::env::temp_dir().join(format!("corediscover-up-{}", uuid::Uuid::new_v4()));
-        create_private_folder(&path).hint("choose another directory with --data-dir")?;
-        Ok(Self { path, remove: true })
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-}
-
-impl Drop for DataDirectory {
-    fn drop(&mut self) {
-        if self.remove
-            && let Err(error) = std::fs::remove_dir_all(&self.path)
-        {
-            tracing::warn!("cannot remove {}: {error}", self.path.display());
-        }
-    }
 }
 
 struct Process {
@@ -83,13 +47,13 @@ struct Process {
 }
 
 /// The running child processes of the local cluster.
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     processes: Vec<Process>,
 }
 
 impl Cluster {
     /// Starts one machine per address, and the registrator if requested.
-    pub(super) fn start(
+    pub(crate) fn start(
         datacenters: &[Datacenter],
         servers: u8,
         coordinator: &Coordinator,
@@ -155,7 +119,7 @@ impl Cluster {
     }
 
     /// Starts a reverse proxy on each machine.
-    pub(super) fn start_proxies(
+    pub(crate) fn start_proxies(
         &mut self,
         addresses: &[Ipv4Addr],
         data: &DataDirectory,
@@ -174,7 +138,7 @@ impl Cluster {
     }
 
     /// Fails if a child process has exited. The error includes the last lines of its log.
-    pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn check_running(&mut self) -> anyhow::Result<()> {
         for process in &mut self.processes {
             let ended = process.child.try_wait().with_context(|| format!("cannot watch {}", process.name))?;
             if let Some(status) = ended {
@@ -189,16 +153,16 @@ impl Cluster {
     }
 
     /// Prints the last lines of every log.
-    pub(super) fn show_logs(&self, output: &mut Output) {
+    pub(crate) fn show_logs(&self, console: &mut dyn Console) {
         for process in &self.processes {
-            output.note(&format!("--- {} ---\n{}", process.name, process.log_end().trim_end()));
+            console.note(&format!("--- {} ---\n{}", process.name, process.log_end().trim_end()));
         }
     }
 
     /// Stops all child processes: SIGTERM first, SIGKILL after the timeout.
-    pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn stop(&mut self) -> anyhow::Result<()> {
         for process in &self.processes {
-            process.ask_to_stop()?;
+            process.terminate()?;
         }
         let mut stubborn = Vec::new();
         for process in &mut self.processes {
@@ -231,7 +195,7 @@ impl Process {
         Ok(Self { name, child, log })
     }
 
-    fn ask_to_stop(&self) -> anyhow::Result<()> {
+    fn terminate(&self) -> anyhow::Result<()> {
         let Some(pid) = self.child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw) else {
             return Ok(());
         };
@@ -257,11 +221,11 @@ fn own_binary() -> anyhow::Result<Command> {
 }
 
 /// Whether a Docker engine accepts connections on this host.
-pub(super) fn docker_answers() -> bool {
+pub(crate) fn docker_is_running() -> bool {
     UnixStream::connect(SOCKET_DEFAULT).is_ok()
 }
 
 /// Builds an API client for the machine at `address`.
-pub(super) fn client(address: Ipv4Addr) -> Result<Client, ClientError> {
+pub(crate) fn client(address: Ipv4Addr) -> Result<Client, ClientError> {
     Client::new(Address::Http { host: address.to_string(), port: PORT_HTTP }, Secret::default())
 }

@@ -2,37 +2,38 @@
 
 use std::time::Duration;
 
-use super::super::Output;
-use super::super::status::Status;
-use super::datacenters::{self, Datacenter};
-use super::machine::PORT_PROXY;
+use corediscover_doctor::status::Status;
+use corediscover_host::console::Console;
+
+use crate::datacenters::{self, Datacenter};
+use crate::machine::PORT_PROXY;
 
 /// Prints the cluster's state, and remembers the last output so that only changes are printed.
-pub(super) struct Screen {
+pub(crate) struct Screen {
     json: bool,
     last: String,
 }
 
 impl Screen {
-    pub(super) fn new(json: bool) -> Self {
+    pub(crate) fn new(json: bool) -> Self {
         Self { json, last: String::new() }
     }
 
     /// Prints the state if it differs from the last one shown.
-    pub(super) fn show(&mut self, output: &mut Output, status: &Status) -> anyhow::Result<()> {
+    pub(crate) fn show(&mut self, console: &mut dyn Console, status: &Status) -> anyhow::Result<()> {
         let text = if self.json { serde_json::to_string(status)? + "\n" } else { status.text()? };
         if text != self.last {
             let gap = if self.last.is_empty() || self.json { "" } else { "\n" };
-            output.data(&format!("{gap}{text}"))?;
+            console.data(&format!("{gap}{text}"))?;
             self.last = text;
         }
         Ok(())
     }
 
     /// Prints commands to try; each works when pasted into another terminal.
-    pub(super) fn next_commands(
+    pub(crate) fn next_commands(
         &self,
-        output: &mut Output,
+        console: &mut dyn Console,
         datacenters: &[Datacenter],
         docker: bool,
         proxy: bool,
@@ -56,7 +57,7 @@ impl Screen {
         } else {
             String::new()
         };
-        output.data(&format!(
+        console.data(&format!(
             "\nReady after {:.1} s. Web UI: http://{first}:8500/ui/\n\n\
              Try, in another terminal:\n\n  \
              curl -X PUT -d '{{\"Name\": \"web\", \"Port\": 80}}' http://{first}:8500/v1/agent/service/register\n  \
