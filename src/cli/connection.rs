@@ -73,7 +73,7 @@ impl ConnectionArgs {
     /// Like [`Self::client`], for a command that cannot be forwarded to another datacenter.
     pub(super) fn local_client(&self) -> anyhow::Result<Client> {
         if let Some(name) = &self.datacenter
-            && block_on(async { Ok(other_datacenters(&self.client()?).await) })?.contains(name)
+            && block_on(async { Ok(self.client()?.other_datacenters().await) })?.contains(name)
         {
             return Err(crate::hint::fault(
                 "this command works only in the agent's own datacenter",
@@ -140,17 +140,6 @@ pub(super) fn accepted(
     }
 }
 
-/// The datacenters other than the agent's own; empty if the request fails.
-pub(super) async fn other_datacenters(client: &Client) -> Vec<String> {
-    client
-        .get_json::<Vec<String>>("/v1/catalog/datacenters", &[])
-        .await
-        .unwrap_or_default()
-        .into_iter()
-        .skip(1)
-        .collect()
-}
-
 /// Prints a hint if ACLs may have filtered what `client` has read. `needed` names the permissions for a full result.
 pub(super) fn note_filtering(client: &Client, needed: &str, output: &mut Output) {
     if client.may_be_filtered() {
@@ -195,33 +184,35 @@ fn refusal<'a>(what: &str, code: u16, body: &'a str) -> (String, Option<&'a str>
 
 /// Prefixes an error with `what`, and adds a hint for permission, TLS and connection failures.
 pub(super) fn explain<T>(result: Result<T, ClientError>, what: &str) -> anyhow::Result<T> {
-    result.map_err(|error| {
-        let (unreachable, about_tls) = (error.is_unreachable(), error.is_about_tls());
-        if let ClientError::Status { code, body } = &error {
-            let (text, advice) = refusal(what, *code, body);
-            let error = anyhow::Error::msg(text);
-            return match advice {
-                Some(advice) => advise(error, advice),
-                None => error,
-            };
-        }
-        let error = anyhow::Error::new(error).context(what.to_owned());
-        if about_tls {
-            return advise(
-                error,
-                "pass the CA that signed the agent's certificate with -ca-file or CONSUL_CACERT. If the agent \
+    result.map_err(|error| explain_error(error, what))
+}
+
+/// Like [`explain`], for a request that is known to have failed.
+pub(super) fn explain_error(error: ClientError, what: &str) -> anyhow::Error {
+    let (unreachable, about_tls) = (error.is_unreachable(), error.is_about_tls());
+    if let ClientError::Status { code, body } = &error {
+        let (text, advice) = refusal(what, *code, body);
+        let error = anyhow::Error::msg(text);
+        return match advice {
+            Some(advice) => advise(error, advice),
+            None => error,
+        };
+    }
+    let error = anyhow::Error::new(error).context(what.to_owned());
+    if about_tls {
+        return advise(
+            error,
+            "pass the CA that signed the agent's certificate with -ca-file or CONSUL_CACERT. If the agent \
                  requires client certificates, add -client-cert and -client-key. To skip verification, set \
                  CONSUL_HTTP_SSL_VERIFY=false",
-            );
-        }
-        if unreachable {
-            let advice =
-                "start this machine's agent (`systemctl start corediscover-agent`, or `corediscover agent -dev` \
+        );
+    }
+    if unreachable {
+        let advice = "start this machine's agent (`systemctl start corediscover-agent`, or `corediscover agent -dev` \
                 for a trial), or set the address of another agent with -http-addr or CONSUL_HTTP_ADDR";
-            return advise(error, advice);
-        }
-        error
-    })
+        return advise(error, advice);
+    }
+    error
 }
 
 #[cfg(test)]

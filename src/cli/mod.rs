@@ -61,7 +61,6 @@ mod scheduler;
 mod serve_provision;
 mod services;
 mod settings_file;
-mod signals;
 mod snapshot;
 mod source;
 mod spec_args;
@@ -84,18 +83,16 @@ mod wan_flags;
 mod watch;
 
 use std::ffi::OsString;
-use std::future::Future;
 use std::process::ExitCode;
 
-use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS, EXIT_USAGE, Usage};
+use corediscover_host::runtime::block_on;
+use corediscover_host::signals;
 use corediscover_model::table;
 
 use crate::host::own_user;
 pub(crate) use output::Output;
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) use template::fuzz_template_config;
 
 /// Name of the binary.
 const NAME: &str = "corediscover";
@@ -366,19 +363,4 @@ fn as_in_go(error: &std::io::Error) -> String {
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut letters = text.chars();
     letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
-}
-
-/// Runs an async command to completion.
-pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let mut result = None;
-    run_to_its_end(Box::pin(async { result = Some(future.await) }))?;
-    result.context("the command did not run")?
-}
-
-/// The non-generic part of [`block_on`], so that the runtime's code is compiled once rather than for each
-/// command.
-fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> anyhow::Result<()> {
-    let runtime = crate::host::runtime::build();
-    runtime.context("cannot start the runtime's threads")?.block_on(future);
-    Ok(())
 }

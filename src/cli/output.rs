@@ -10,9 +10,9 @@ use std::sync::LazyLock;
 
 use anyhow::Context as _;
 use corediscover_host::console::Console;
+use corediscover_template::daemon::EXIT_FLAGS;
 
 use super::table::visible;
-use super::template::EXIT_FLAGS;
 use super::{EXIT_FAILED, EXIT_USAGE};
 use crate::hint;
 

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::arguments::path_or_nothing;
 use super::connection::ConnectionArgs;
-use super::{EXIT_SUCCESS, block_on, lock, logging, settings_file, signals};
+use super::{EXIT_SUCCESS, block_on, logging, settings_file, signals};
 use crate::hint::WithHint as _;
 use crate::model;
 use crate::model::acl::MachineToken;
@@ -98,7 +98,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         Some(dir) => (dir, false),
         None => (temporary_folder()?, true),
     };
-    let launcher = lock::ending_with_us();
+    let launcher = corediscover_lock::ending_with_us();
     let settings = Settings { site, image: args.image, folder: dir.clone(), launcher, options };
     let ended = block_on(async {
         let tasks = Tasks::default();

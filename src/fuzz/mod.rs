@@ -51,7 +51,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("snapshot", crate::agent::consensus::fuzz::snapshot),
     ("snapshot_file", crate::model::snapshot_file::fuzz),
     ("template", crate::model::template::fuzz::fuzz),
-    ("template_config", crate::cli::fuzz_template_config),
+    ("template_config", corediscover_template::config::fuzz_template_config),
     ("user_data", texts::user_data),
     ("watch", texts::watch),
 ];

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use corediscover_lock::Keys;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cli::connection::explain;
-use crate::cli::lock::Keys;
 use crate::cli::{EXIT_SUCCESS, Output};
 use crate::client::Reply;
 use crate::hint::HINT_PREFIX;

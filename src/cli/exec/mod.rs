@@ -8,13 +8,13 @@ mod answers;
 use std::time::Duration;
 
 use anyhow::bail;
+use corediscover_lock::{Keys, Session};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use self::answers::Responses;
 use super::connection::{ConnectionArgs, explain};
 use super::event::Filters;
-use super::lock::{Keys, Session};
 use super::signals::ForwardedSignals;
 use super::{EXIT_FAILED, Output, block_on, source, usage_of};
 use crate::client::{ClientError, Reply};

@@ -57,11 +57,10 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let name = args.name.as_deref().unwrap_or_default();
     // This machine's containers and units explain nothing about another datacenter.
-    let is_remote =
-        block_on(async { Ok(connection::other_datacenters(&client).await) })?.iter().any(|other| {
-            args.connection.datacenter.as_ref() == Some(other)
-                || name.split('.').skip(2).any(|label| label.eq_ignore_ascii_case(other))
-        });
+    let is_remote = block_on(async { Ok(client.other_datacenters().await) })?.iter().any(|other| {
+        args.connection.datacenter.as_ref() == Some(other)
+            || name.split('.').skip(2).any(|label| label.eq_ignore_ascii_case(other))
+    });
     let (explanation, unseen) = block_on(async {
         let mut explanation = ask(&client, name, &args.connection).await?;
         // Older agents do not allow for ACLs, and no agent considers rules that hide single nodes.
