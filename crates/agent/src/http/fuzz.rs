@@ -2,8 +2,8 @@
 
 use corediscover_model::testing::filter_text;
 
-use super::request::{Query, Request, decode};
 use crate::handle::Identity;
+use crate::http::message::request::{Query, Request, decode};
 
 /// Parses a query string and all options in it.
 pub fn query(bytes: &[u8]) {
@@ -33,6 +33,6 @@ pub fn query(bytes: &[u8]) {
         assert!(options.wait.as_secs() <= 640, "the wait is at most ten minutes plus 1/16 jitter");
     }
     drop(request.write_options(&identity));
-    drop(request.truth("cas"));
+    drop(request.flag("cas"));
     drop(request.cached());
 }

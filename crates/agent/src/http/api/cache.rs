@@ -15,7 +15,7 @@ const OVERHEAD_BYTES: usize = 256;
 
 /// A response that many clients request.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) enum Listing {
+pub(crate) enum Listing {
     Services,
     Nodes,
     /// The checks with one status, or all checks.
@@ -34,7 +34,7 @@ type Version = (u64, u64);
 
 impl Listing {
     /// The service that the listing is restricted to.
-    pub(super) fn service(&self) -> Option<&str> {
+    pub(crate) fn service(&self) -> Option<&str> {
         match self {
             Self::Services | Self::Nodes | Self::Checks(_) | Self::ProxyRoutes => None,
             Self::Instances(service) | Self::Health { service, .. } | Self::ServiceChecks(service) => {
@@ -46,9 +46,9 @@ impl Listing {
 
 /// A listing with the parameters that select its rows.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct CacheKey {
-    pub(super) listing: Listing,
-    pub(super) selectors: Vec<(&'static str, String)>,
+pub(crate) struct CacheKey {
+    pub(crate) listing: Listing,
+    pub(crate) selectors: Vec<(&'static str, String)>,
 }
 
 impl CacheKey {
@@ -77,7 +77,7 @@ impl CacheKey {
 
 /// The cached bodies.
 #[derive(Debug, Default)]
-pub(super) struct Listings(Mutex<Bodies>);
+pub(crate) struct Listings(Mutex<Bodies>);
 
 #[derive(Debug, Default)]
 struct Bodies {
@@ -101,14 +101,14 @@ impl Bodies {
 
 impl Listings {
     /// The cached body of a listing, if it is valid for this catalog.
-    pub(super) fn get(&self, key: &CacheKey, catalog: &Catalog) -> Option<Bytes> {
+    pub(crate) fn get(&self, key: &CacheKey, catalog: &Catalog) -> Option<Bytes> {
         let wanted = key.version(catalog);
         let bodies = self.0.lock();
         bodies.by_listing.get(key).filter(|(version, _)| *version == wanted).map(|(_, body)| body.clone())
     }
 
     /// Caches and returns a body that was encoded from this catalog.
-    pub(super) fn insert(&self, key: CacheKey, catalog: &Catalog, mut body: Vec<u8>) -> Bytes {
+    pub(crate) fn insert(&self, key: CacheKey, catalog: &Catalog, mut body: Vec<u8>) -> Bytes {
         // Requests for arbitrary names must not fill the cache.
         if key.listing.service().is_some_and(|name| catalog.service(name).is_none()) {
             return body.into();

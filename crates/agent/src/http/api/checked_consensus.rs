@@ -26,24 +26,24 @@ tokio::task_local! {
 
 /// The exchanges with the servers during one run of a handler.
 #[derive(Clone)]
-pub(super) struct HandlerRun {
+pub(crate) struct HandlerRun {
     caller: Caller,
     retries: usize,
     /// Whether a write may have been applied, so that the handler must not run again.
-    pub(super) has_written: bool,
-    /// Whether the handler has asked for the leader's state, which includes every change to the token.
-    pub(super) has_asked_leader: bool,
+    pub(crate) has_written: bool,
+    /// Whether the handler has requested the leader's state, which includes every change to the token.
+    pub(crate) has_contacted_leader: bool,
     /// Set if a server refused the request: `Ok` if it must be authorized again, `Err` if its token no longer works.
-    pub(super) refusal: Option<Result<(), Denied>>,
+    pub(crate) refusal: Option<Result<(), Denied>>,
 }
 
 /// Runs a handler on behalf of `caller`.
-pub(super) async fn run_as<T>(caller: &Caller, handler: impl Future<Output = T>) -> (T, HandlerRun) {
+pub(crate) async fn run_as<T>(caller: &Caller, handler: impl Future<Output = T>) -> (T, HandlerRun) {
     let run = HandlerRun {
         caller: caller.clone(),
         retries: 0,
         has_written: false,
-        has_asked_leader: false,
+        has_contacted_leader: false,
         refusal: None,
     };
     let run = Arc::new(Mutex::new(run));
@@ -57,7 +57,7 @@ fn with_run<T>(access: impl FnOnce(&mut HandlerRun) -> T) -> Option<T> {
 }
 
 /// Returns the agent as handlers must use it.
-pub(super) fn for_handlers(mut agent: AgentHandle) -> AgentHandle {
+pub(crate) fn for_handlers(mut agent: AgentHandle) -> AgentHandle {
     agent.consensus = Arc::new(CheckedConsensus { inner: agent.consensus, acl: agent.acl.clone() });
     agent
 }
@@ -115,17 +115,17 @@ impl Consensus for CheckedConsensus {
     }
 
     async fn barrier(&self, mode: ReadMode) -> Result<Freshness, NoLeader> {
-        with_run(|run| run.has_asked_leader |= mode != ReadMode::Stale);
+        with_run(|run| run.has_contacted_leader |= mode != ReadMode::Stale);
         self.inner.barrier(mode).await
     }
 
     async fn read(&self, mut read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
-        with_run(|run| run.has_asked_leader |= read.mode != ReadMode::Stale);
+        with_run(|run| run.has_contacted_leader |= read.mode != ReadMode::Stale);
         while let Some(token) = self.authorization() {
             let begin = Instant::now();
             let query = ServerQuery::Authorized(vec![token], Box::new(read.query.clone()));
-            let (answer, freshness) = self.inner.read(ServerRead { query, ..read }).await?;
-            let ServerRows::TokenChanged(refusal) = answer.rows else { return Ok((answer, freshness)) };
+            let (response, freshness) = self.inner.read(ServerRead { query, ..read }).await?;
+            let ServerRows::TokenChanged(refusal) = response.rows else { return Ok((response, freshness)) };
             self.renew(refusal).await.map_err(|error| ReadError::Failed(error.to_string()))?;
             if let Some(Blocking { wait, .. }) = &mut read.blocking {
                 *wait = wait.saturating_sub(begin.elapsed());

@@ -1,31 +1,18 @@
-//! `/v1/agent/audit`, and the auditing of other requests.
-
-mod listings;
+//! In security mode `audit`, records the requests that mode `on` would deny.
 
 use corediscover_model::acl::{Access, Resource, Secret};
 use hyper::HeaderMap;
 use hyper::header::{HeaderValue, USER_AGENT};
 
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
-use super::{Api, Route};
+use super::audited_rows;
 use crate::acl::{Auditor, Caller, Peer, RequestSource};
-
-pub(super) fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    request.caller.check(Resource::Agent(&api.agent.identity.node_name), Access::Read)?;
-    ApiResponse::value(&api.agent.acl.audit_report())
-}
-
-pub(super) fn clear(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    request.caller.check(Resource::Agent(&api.agent.identity.node_name), Access::Write)?;
-    api.agent.acl.clear_audit();
-    Ok(ApiResponse::empty())
-}
+use crate::http::api::Api;
+use crate::http::message::request::Request;
+use crate::http::route::Route;
 
 impl Api {
     /// In security mode `audit`, gives the caller an auditor.
-    pub(super) fn audited(&self, caller: Caller, route: &Route, peer: &Peer, headers: &HeaderMap) -> Caller {
+    pub(crate) fn audited(&self, caller: Caller, route: &Route, peer: &Peer, headers: &HeaderMap) -> Caller {
         self.agent.acl.audited(caller, || RequestSource {
             method: route.method,
             route: route.path,
@@ -36,18 +23,16 @@ impl Api {
 
     /// Audits the route's own permission and the rows of a listing. This precedes the handler, because a blocking
     /// query may wait for longer than the audit lasts. The handler's checks are audited as they happen.
-    pub(super) async fn audit(&self, auditor: &Auditor, route: &Route, request: &Request) {
+    pub(crate) async fn audit(&self, auditor: &Auditor, route: &Route, request: &Request) {
         // The request was admitted with this permission, so the check only informs the auditor.
         drop(route.permission.check(&request.caller, &self.agent.identity.node_name, &request.rest));
-        if route.method == "GET" {
-            listings::audit(self, auditor, route, request).await;
-        }
+        audited_rows::audit(self, auditor, route.audit, request).await;
         auditor.note_unknown_token();
     }
 
     /// A snapshot contains every token, so even an audit refuses it without `acl:write`. It is listed nevertheless,
     /// because the backup job needs a token.
-    pub(super) async fn audit_refused_snapshot(
+    pub(crate) async fn audit_refused_snapshot(
         &self,
         token: Secret,
         route: &Route,

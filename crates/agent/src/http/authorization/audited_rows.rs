@@ -1,7 +1,9 @@
 //! Audits the reads from which ACLs remove rows without an error. A listing that would always be empty is
 //! recorded even if it is empty now, because its program would miss the first row.
 //!
-//! `tests/audit.rs` fails if a route that filters its response is missing here.
+//! The handlers' filters cannot do this. They run only after a blocking query has waited, see only the rows that
+//! match now, and do not report which permission hid a row. `tests/audit.rs` checks for every route that the audit
+//! and the handler agree.
 
 use corediscover_model::acl::{Access, DefaultPolicy, Kind, Resource, Secret};
 use corediscover_model::catalog::tables::config_entries::{ConfigEntries, needed_to_read};
@@ -12,38 +14,134 @@ use serde_json::Value;
 
 use crate::acl::Auditor;
 use crate::handle::{ReadMode, ServerRead};
-use crate::http::config::place;
-use crate::http::request::Request;
-use crate::http::{Api, Route};
+use crate::http::api::Api;
+use crate::http::message::request::Request;
+use crate::http::route::{Audit, Discovery};
 
-pub(super) async fn audit(api: &Api, auditor: &Auditor, route: &Route, request: &Request) {
+pub(super) async fn audit(api: &Api, auditor: &Auditor, rows: Audit, request: &Request) {
     let catalog = api.agent.replica.snapshot();
-    let rows = Rows { api, auditor, catalog: &catalog };
-    let name = request.rest.as_str();
-    match route.path {
-        "/v1/kv/*" if request.query.has("keys") || request.query.has("recurse") => {
-            let query = KvQuery::Keys { prefix: name.to_owned(), separator: String::new() };
-            rows.keys(name, ServerQuery::Keys(query)).await;
-        }
-        "/v1/kv/*" => rows.read(Resource::Key(name)),
-        "/v1/session/locks" => rows.keys("", ServerQuery::Locks).await,
-        "/v1/query/*/execute" => rows.query_results(name).await,
-        path => {
-            rows.of_tables(path, request);
-            if !Selection::Discovery.is_readable_in_full(&auditor.strict) {
-                rows.of_discovery(path, name);
-            }
-        }
-    }
+    RowAudit { api, auditor, catalog: &catalog }.rows(rows, request).await;
 }
 
-struct Rows<'a> {
+struct RowAudit<'a> {
     api: &'a Api,
     auditor: &'a Auditor,
     catalog: &'a Catalog,
 }
 
-impl Rows<'_> {
+impl RowAudit<'_> {
+    async fn rows(&self, rows: Audit, request: &Request) {
+        let (sessions, queries) = (self.catalog.table::<Sessions>(), self.catalog.table::<PreparedQueries>());
+        let name = request.rest.as_str();
+        match rows {
+            Audit::NoRows => {}
+            Audit::Discovery(rows) => self.discovery(rows, name),
+            Audit::Keys if request.lists_keys() => {
+                let query = KvQuery::Keys { prefix: name.to_owned(), separator: String::new() };
+                self.keys(name, ServerQuery::Keys(query)).await;
+            }
+            Audit::Keys => self.read(Resource::Key(name)),
+            Audit::Locks => self.keys("", ServerQuery::Locks).await,
+            Audit::QueryResults => self.query_results(name).await,
+            Audit::Sessions => {
+                self.all(
+                    Kind::Session,
+                    Resource::Session,
+                    sessions.iter().map(|session| session.node.as_str()),
+                );
+            }
+            Audit::NodeSessions => self.read(Resource::Session(name)),
+            Audit::Session => {
+                if let Some(session) = sessions.get(&name.to_ascii_lowercase()) {
+                    self.read(Resource::Session(&session.node));
+                }
+            }
+            Audit::Queries | Audit::Query if request.caller.allows(Resource::Acl, Access::Write) => {}
+            Audit::Queries => {
+                self.all(Kind::Query, Resource::Query, queries.all().filter_map(PreparedQuery::ruled_name));
+            }
+            Audit::Query => {
+                if let Some(name) = queries.get(name).and_then(PreparedQuery::ruled_name) {
+                    self.read(Resource::Query(name));
+                }
+            }
+            Audit::Events if request.query.text("name").is_empty() => {
+                let events = self.api.agent.members.user_events().recent().borrow().clone();
+                self.all(Kind::Event, Resource::Event, events.iter().map(|event| event.name.as_str()));
+            }
+            Audit::Events => self.read(Resource::Event(request.query.text("name"))),
+            Audit::ConfigEntries => match request.kind_and_name() {
+                (kind, Some(name)) => self.config(kind, name),
+                (kind, None) => self
+                    .catalog
+                    .table::<ConfigEntries>()
+                    .list(Some(kind).filter(|kind| !kind.is_empty()))
+                    .for_each(|entry| self.config_entry(&entry.content)),
+            },
+        }
+    }
+
+    fn discovery(&self, rows: Discovery, name: &str) {
+        if Selection::Discovery.is_readable_in_full(&self.auditor.strict) {
+            return;
+        }
+        let (agent, catalog) = (&self.api.agent, self.catalog);
+        match rows {
+            Discovery::Instances => {
+                self.needed_for(name).for_each(|resource| self.read(resource));
+            }
+            Discovery::Services => {
+                let services = catalog.nodes().flat_map(|row| row.services.values());
+                self.all(Kind::Service, Resource::Service, services.map(|service| service.name.as_str()));
+            }
+            Discovery::Nodes => {
+                self.all(Kind::Node, Resource::Node, catalog.nodes().map(|row| row.node.node.as_str()));
+            }
+            Discovery::Node => self.read(Resource::Node(name)),
+            Discovery::Servers => {
+                catalog
+                    .instances("consul")
+                    .for_each(|server| self.read(Resource::Node(&server.row.node.node)));
+            }
+            Discovery::NodeServices => match catalog.node(name).or_else(|| catalog.node_with_id(name)) {
+                Some(row) => self.node(row),
+                None => self.read(Resource::Node(name)),
+            },
+            Discovery::NodeChecks => {
+                self.read(Resource::Node(name));
+                catalog
+                    .node(name)
+                    .into_iter()
+                    .flat_map(|row| row.checks.iter())
+                    .for_each(|check| self.check(check));
+            }
+            // Any check may enter the requested state later.
+            Discovery::Checks => {
+                for check in catalog.nodes().flat_map(|row| row.checks.iter()) {
+                    self.read(Resource::Node(&check.node));
+                    self.check(check);
+                }
+            }
+            Discovery::Catalog => catalog.nodes().for_each(|row| self.node(row)),
+            // An explanation is definite only for a caller who may read every node.
+            Discovery::Explanation => {
+                self.read(Resource::Node(""));
+                catalog.nodes().for_each(|row| self.node(row));
+            }
+            Discovery::LocalServices => {
+                agent
+                    .local
+                    .services()
+                    .values()
+                    .for_each(|service| self.read(Resource::Service(&service.name)));
+            }
+            Discovery::LocalChecks => agent.local.checks().values().for_each(|check| self.check(check)),
+            Discovery::Members => {
+                agent.members.members().iter().for_each(|member| self.read(Resource::Node(&member.name)));
+            }
+        }
+    }
+
     fn read(&self, resource: Resource<'_>) {
         self.auditor.note(resource, Access::Read);
     }
@@ -70,7 +168,7 @@ impl Rows<'_> {
         }
         // The result depends on the keys that exist, and only servers have them.
         let found = self.api.agent.consensus.read(ServerRead::new(query, ReadMode::Stale)).await;
-        match found.map(|(answer, _)| answer.rows.into_keys()) {
+        match found.map(|(response, _)| response.rows.into_keys()) {
             Ok(KvRows::Keys(keys)) => keys.iter().for_each(|key| self.read(Resource::Key(key))),
             Ok(KvRows::Entries(entries)) => {
                 for entry in entries {
@@ -105,117 +203,6 @@ impl Rows<'_> {
         let stored = instances
             .flat_map(|one| [Resource::Service(&one.service.name), Resource::Node(&one.row.node.node)]);
         stored.chain(self.catalog.service(service).is_none().then_some(Resource::Service(service)))
-    }
-
-    fn of_tables(&self, path: &str, request: &Request) {
-        let (sessions, queries) = (self.catalog.table::<Sessions>(), self.catalog.table::<PreparedQueries>());
-        let name = request.rest.as_str();
-        match path {
-            "/v1/session/list" => {
-                self.all(
-                    Kind::Session,
-                    Resource::Session,
-                    sessions.iter().map(|session| session.node.as_str()),
-                );
-            }
-            "/v1/session/node/*" => self.read(Resource::Session(name)),
-            "/v1/session/info/*" => {
-                if let Some(session) = sessions.get(&name.to_ascii_lowercase()) {
-                    self.read(Resource::Session(&session.node));
-                }
-            }
-            "/v1/query" | "/v1/query/*" if request.caller.allows(Resource::Acl, Access::Write) => {}
-            "/v1/query" => {
-                self.all(Kind::Query, Resource::Query, queries.all().filter_map(PreparedQuery::ruled_name));
-            }
-            "/v1/query/*" => {
-                if let Some(name) = queries.get(name).and_then(PreparedQuery::ruled_name) {
-                    self.read(Resource::Query(name));
-                }
-            }
-            "/v1/event/list" if request.query.text("name").is_empty() => {
-                let events = self.api.agent.members.user_events().recent().borrow().clone();
-                self.all(Kind::Event, Resource::Event, events.iter().map(|event| event.name.as_str()));
-            }
-            "/v1/event/list" => self.read(Resource::Event(request.query.text("name"))),
-            "/v1/config/*" => match place(request) {
-                (kind, Some(name)) => self.config(kind, name),
-                (kind, None) => self
-                    .catalog
-                    .table::<ConfigEntries>()
-                    .list(Some(kind).filter(|kind| !kind.is_empty()))
-                    .for_each(|entry| self.config_entry(&entry.content)),
-            },
-            _ => {}
-        }
-    }
-
-    fn of_discovery(&self, path: &str, name: &str) {
-        let (agent, catalog) = (&self.api.agent, self.catalog);
-        match path {
-            "/v1/health/service/*"
-            | "/v1/health/checks/*"
-            | "/v1/catalog/service/*"
-            | "/v1/health/connect/*"
-            | "/v1/catalog/connect/*" => {
-                self.needed_for(name).for_each(|resource| self.read(resource));
-            }
-            "/v1/catalog/services" => {
-                let services = catalog.nodes().flat_map(|row| row.services.values());
-                self.all(Kind::Service, Resource::Service, services.map(|service| service.name.as_str()));
-            }
-            "/v1/catalog/nodes" | "/v1/coordinate/nodes" => {
-                self.all(Kind::Node, Resource::Node, catalog.nodes().map(|row| row.node.node.as_str()));
-            }
-            "/v1/coordinate/node/*" => self.read(Resource::Node(name)),
-            "/v1/coordinate/datacenters" => {
-                catalog
-                    .instances("consul")
-                    .for_each(|server| self.read(Resource::Node(&server.row.node.node)));
-            }
-            "/v1/catalog/node/*" | "/v1/catalog/node-services/*" | "/v1/internal/ui/node/*" => {
-                match catalog.node(name).or_else(|| catalog.node_with_id(name)) {
-                    Some(row) => self.node(row),
-                    None => self.read(Resource::Node(name)),
-                }
-            }
-            "/v1/health/node/*" => {
-                self.read(Resource::Node(name));
-                catalog
-                    .node(name)
-                    .into_iter()
-                    .flat_map(|row| row.checks.iter())
-                    .for_each(|check| self.check(check));
-            }
-            // Any check may enter the requested state later.
-            "/v1/health/state/*" => {
-                for check in catalog.nodes().flat_map(|row| row.checks.iter()) {
-                    self.read(Resource::Node(&check.node));
-                    self.check(check);
-                }
-            }
-            "/v1/catalog/proxy-routes"
-            | "/v1/internal/ui/nodes"
-            | "/v1/internal/ui/services"
-            | "/v1/agent/history" => catalog.nodes().for_each(|row| self.node(row)),
-            // An explanation is definite only for a caller who may read every node.
-            "/v1/agent/explain/*" => {
-                self.read(Resource::Node(""));
-                catalog.nodes().for_each(|row| self.node(row));
-            }
-            "/v1/agent/services" => {
-                agent
-                    .local
-                    .services()
-                    .values()
-                    .for_each(|service| self.read(Resource::Service(&service.name)));
-            }
-            "/v1/agent/checks" => agent.local.checks().values().for_each(|check| self.check(check)),
-            "/v1/agent/members" => {
-                agent.members.members().iter().for_each(|member| self.read(Resource::Node(&member.name)));
-            }
-            _ => {}
-        }
     }
 
     fn config_entry(&self, content: &str) {

@@ -10,7 +10,8 @@ use std::net::Ipv4Addr;
 use hyper::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use hyper::{HeaderMap, Method};
 
-use super::Settings;
+use crate::http::message::error::BrowserRefusal;
+use crate::http::settings::Settings;
 
 /// Browsers send the `Sec-Fetch-*` headers only to HTTPS and loopback URLs. A page can neither set nor remove
 /// them.
@@ -26,39 +27,21 @@ const OWN_PAGE: &str = "corediscover";
 /// The port implied by a `Host` header without one.
 const DEFAULT_PORT: u16 = 80;
 
-/// The reason a browser's request is rejected.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
-    /// A write request from a page of the given foreign origin.
-    #[error(
-        "Cross-origin request refused: a web page from another origin ({0:?}) may not change anything through this API. \
-         To allow that page, set Access-Control-Allow-Origin to its origin in http_config.response_headers of the agent's \
-         configuration."
-    )]
-    ForeignPage(String),
-    /// A request whose `Host` header has the given untrusted name.
-    #[error(
-        "Host name refused: a browser reached this loopback address as {0:?}, which may be DNS rebinding. Use localhost or \
-         the IP address, or add the name to http_config.allowed_hosts in the agent's configuration."
-    )]
-    UnknownHost(String),
-}
-
 /// Rejects a request that a foreign page may have caused. `loopback_port` is the listener's port if it serves
 /// plain HTTP on a loopback address.
-pub(super) fn check(
+pub(crate) fn check(
     method: &Method,
     headers: &HeaderMap,
     loopback_port: Option<u16>,
     settings: &Settings,
-) -> Result<(), Refusal> {
+) -> Result<(), BrowserRefusal> {
     if let Some(own_port) = loopback_port
         && is_from_browser(headers)
     {
         let (name, port) = name_and_port(header(headers, HOST.as_str()));
         // A rebinding page has to use the listener's port. Any other port is that of a reverse proxy or a tunnel.
         if port == own_port && !is_known(name, &settings.allowed_hosts) {
-            return Err(Refusal::UnknownHost(name.to_owned()));
+            return Err(BrowserRefusal::UnknownHost(name.to_owned()));
         }
     }
     // No route changes anything with these methods.
@@ -67,7 +50,11 @@ pub(super) fn check(
         return Ok(());
     }
     let origin = header(headers, ORIGIN.as_str());
-    if settings.headers.allow_origin(origin) { Ok(()) } else { Err(Refusal::ForeignPage(origin.to_owned())) }
+    if settings.headers.allow_origin(origin) {
+        Ok(())
+    } else {
+        Err(BrowserRefusal::ForeignPage(origin.to_owned()))
+    }
 }
 
 /// The value of a header; empty if it is absent or not ASCII.
@@ -123,11 +110,11 @@ fn is_known(name: &str, allowed: &[String]) -> bool {
 mod tests {
     use hyper::header::{HeaderMap, HeaderName};
 
-    use super::{Refusal, Settings, check};
+    use super::{BrowserRefusal, Settings, check};
     use crate::http::ResponseHeaders;
 
     /// `request` is a method and headers, separated by `|`.
-    fn checked(request: &str, loopback_port: Option<u16>, settings: &Settings) -> Result<(), Refusal> {
+    fn checked(request: &str, loopback_port: Option<u16>, settings: &Settings) -> Result<(), BrowserRefusal> {
         let mut parts = request.split('|');
         let method = parts.next().unwrap().parse().unwrap();
         let header = |line: &str| {

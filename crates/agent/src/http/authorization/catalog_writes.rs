@@ -13,21 +13,21 @@ use corediscover_model::catalog::{
 };
 use corediscover_model::reserved::{owner_of_check, owners_of_service};
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
 use crate::acl::{Caller, Denied};
 use crate::handle::{NoLeader, ReadMode};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
 
 /// Checks a caller's catalog writes against a catalog snapshot.
-pub(super) struct CatalogAuthorizer<'a> {
-    pub(super) caller: &'a Caller,
-    pub(super) catalog: &'a Catalog,
+pub(crate) struct CatalogAuthorizer<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) catalog: &'a Catalog,
 }
 
 /// Returns a node's name as spelled in the request and as stored in the catalog. They may differ in case and
 /// so match different rules.
-pub(super) fn names_of<'a>(catalog: &'a Catalog, node: &'a str) -> impl Iterator<Item = &'a str> {
+pub(crate) fn names_of<'a>(catalog: &'a Catalog, node: &'a str) -> impl Iterator<Item = &'a str> {
     let present = catalog.node(node).map(|row| row.node.node.as_str());
     iter::once(node).chain(present.filter(move |present| *present != node))
 }
@@ -35,7 +35,7 @@ pub(super) fn names_of<'a>(catalog: &'a Catalog, node: &'a str) -> impl Iterator
 impl Api {
     /// Returns a catalog snapshot in which to look up the owners of the rows that a request names. If `knows`
     /// reports missing rows, the replica may be lagging, so it first catches up with the leader.
-    pub(super) async fn knowing(
+    pub(crate) async fn knowing(
         &self,
         request: &Request,
         knows: impl Fn(&Catalog) -> bool,
@@ -50,7 +50,7 @@ impl Api {
 }
 
 /// Whether the catalog has a node, and on it a service and checks with these ids.
-pub(super) fn has<'a>(
+pub(crate) fn has<'a>(
     catalog: &Catalog,
     node: &str,
     service_id: Option<&str>,
@@ -89,12 +89,12 @@ impl CatalogAuthorizer<'_> {
     }
 
     /// Rejects a service whose id or name belongs to a service that the caller may not write.
-    pub(super) fn reserved_service(&self, service: &Service) -> Result<(), Denied> {
+    pub(crate) fn reserved_service(&self, service: &Service) -> Result<(), Denied> {
         owners_of_service(self.catalog, &service.id, &service.name).try_for_each(|name| self.service(name))
     }
 
     /// Rejects a check whose id is reserved for a node or service that the caller may not write.
-    pub(super) fn reserved_check(&self, node: &str, check_id: &str, service_id: &str) -> Result<(), Denied> {
+    pub(crate) fn reserved_check(&self, node: &str, check_id: &str, service_id: &str) -> Result<(), Denied> {
         match owner_of_check(node, check_id, service_id) {
             Some(Resource::Node(node)) => self.node(node),
             Some(owner) => self.caller.check(owner, Access::Write),
@@ -119,7 +119,7 @@ impl CatalogAuthorizer<'_> {
 
     /// Authorizes a registration. It always includes the node; as in Consul, that needs no permission if the
     /// node is unchanged.
-    pub(super) fn registration(&self, wanted: &Registration) -> Result<(), HttpError> {
+    pub(crate) fn registration(&self, wanted: &Registration) -> Result<(), HttpError> {
         if !self.caller.is_restricted() {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl CatalogAuthorizer<'_> {
     }
 
     /// Like [`CatalogAuthorizer::node`], but not audited.
-    pub(super) fn may_write_node(&self, node: &str) -> bool {
+    pub(crate) fn may_write_node(&self, node: &str) -> bool {
         names_of(self.catalog, node).all(|name| self.caller.allows(Resource::Node(name), Access::Write))
     }
 
@@ -166,7 +166,7 @@ impl CatalogAuthorizer<'_> {
     }
 
     /// Authorizes a deregistration. Write access to a node allows removing everything on it.
-    pub(super) fn deregistration(&self, wanted: &Deregistration) -> Result<(), HttpError> {
+    pub(crate) fn deregistration(&self, wanted: &Deregistration) -> Result<(), HttpError> {
         // The service's permission is sufficient, so an audit must not ask for the node's.
         if let Some(auditor) = self.caller.auditor()
             && let Some(service) = self.owning_service(wanted)
@@ -195,7 +195,7 @@ impl CatalogAuthorizer<'_> {
 
     /// Authorizes one operation of a transaction. Reads of several keys, and of a node by its id, are
     /// filtered afterwards instead.
-    pub(super) fn operation(&self, op: &TxnOp) -> Result<(), Denied> {
+    pub(crate) fn operation(&self, op: &TxnOp) -> Result<(), Denied> {
         let key = |key: &str, access| self.caller.check(Resource::Key(key), access);
         match op {
             TxnOp::Invalid(_) | TxnOp::KvRead(KvRead::GetTree(_)) => Ok(()),

@@ -1,50 +1,31 @@
 //! Makes sure that no request completes under permissions that were changed before it began.
 //!
 //! A request is admitted with a cached token. Servers check that token with everything that the handler sends
-//! them (`checked_consensus.rs`). For the rest, the replica has every change to the token after a read barrier.
+//! them (`api::checked_consensus`). For the rest, the replica has every change to the token after a read barrier.
 //! If the permissions turn out to be different, the response is discarded and the handler runs again. It also
 //! runs again if the target of its write has another owner than when it was authorized (`Caller::guard`).
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
-use super::checked_consensus::run_as;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
-use super::router::dispatch;
-use super::{Api, Permission, Route};
 use crate::acl::Caller;
+use crate::http::api::Api;
+use crate::http::api::checked_consensus::run_as;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
+use crate::http::route::{Permission, Recheck, Route};
+use crate::http::router::dispatch;
 
 /// How often a handler runs again before the request fails.
 const REPEATS_MAX: usize = 32;
 
-/// Path prefixes whose writes have no effect except through the Raft log. Any other write waits for a read
-/// barrier before its handler runs.
-const THROUGH_THE_LOG: [&str; 12] = [
-    "/v1/kv/",
-    "/v1/txn",
-    "/v1/catalog/",
-    "/v1/session/create",
-    "/v1/session/destroy/",
-    "/v1/query",
-    "/v1/config",
-    "/v1/coordinate/",
-    "/v1/acl/",
-    "/v1/snapshot",
-    "/v1/operator/import",
-    "/v1/scheduler/",
-];
-
-fn has_unchecked_effects(route: &Route) -> bool {
-    route.method != "GET" && !THROUGH_THE_LOG.iter().any(|path| route.path.starts_with(path))
-}
-
 /// Whether the permissions select the rows of the response, so that its index must rise when they change.
 fn is_filtered(route: &Route, request: &Request) -> bool {
-    match route.path {
-        "/v1/kv/*" => request.query.has("recurse") || request.query.has("keys"),
-        path => route.permission == Permission::Visible || path == "/v1/session/locks",
+    match route.recheck {
+        Recheck::FilteredRead => true,
+        Recheck::KvRead => request.lists_keys(),
+        Recheck::Read | Recheck::InLog | Recheck::BarrierFirst => false,
     }
 }
 
@@ -61,7 +42,7 @@ impl Api {
         request: &Request,
     ) -> Result<ApiResponse, HttpError> {
         match self.attempt(route, request, request.caller.changed_at()).await {
-            Some(answer) => answer,
+            Some(response) => response,
             None => Box::pin(self.repeat(route, request)).await,
         }
     }
@@ -75,10 +56,10 @@ impl Api {
                 changed_at = self.agent.replica.load().index();
             }
             let again = request.at_once(caller);
-            if let Some(answer) = self.attempt(route, &again, changed_at).await {
+            if let Some(response) = self.attempt(route, &again, changed_at).await {
                 request.hides.store(again.has_hidden(), Ordering::Relaxed);
                 *request.filter_work.lock() = again.filter_work.into_inner();
-                return answer;
+                return response;
             }
         }
         Err(HttpError::Internal(format!(
@@ -96,7 +77,7 @@ impl Api {
         changed_at: u64,
     ) -> Option<Result<ApiResponse, HttpError>> {
         let (acl, caller) = (&self.agent.acl, &request.caller);
-        let is_final = has_unchecked_effects(route);
+        let is_final = route.recheck == Recheck::BarrierFirst;
         if is_final {
             acl.catch_up(caller).await;
         }
@@ -109,7 +90,7 @@ impl Api {
         let lowest_index = changed_at.min(self.agent.replica.load().index());
         let waits = request.may_wait() && route.method == "GET" && route.permission != Permission::Anyone;
         let handler = pin!(dispatch(route, self, request));
-        let (answer, run) = if waits {
+        let (response, run) = if waits {
             tokio::select! {
                 biased;
                 done = run_as(caller, handler) => done,
@@ -120,11 +101,11 @@ impl Api {
         };
         match run.refusal {
             Some(Err(denied)) => return Some(Err(denied.into())),
-            _ if run.has_written || is_final => return Some(answer),
+            _ if run.has_written || is_final => return Some(response),
             Some(Ok(())) => return None,
             None => {}
         }
-        if !run.has_asked_leader
+        if !run.has_contacted_leader
             && !["stale", "max_stale", "cached"].iter().any(|name| request.query.has(name))
         {
             acl.catch_up(caller).await;
@@ -132,7 +113,7 @@ impl Api {
         if (waits || acl.is_outdated(caller)) && self.has_changed(caller).await {
             return None;
         }
-        Some(answer.map(|answer| answer.index_at_least(lowest_index)))
+        Some(response.map(|response| response.index_at_least(lowest_index)))
     }
 
     /// Completes when a blocking query must return because of its caller's permissions.

@@ -7,22 +7,22 @@ use corediscover_model::api::{catalog as rows, filter, json};
 use corediscover_model::catalog::{Catalog, Command, NodeRow, Selection, key_of};
 use corediscover_model::limits::{self, Repeats};
 
-use super::Api;
-use super::cache::Listing;
-use super::cache_control::Source;
-use super::error::HttpError;
 use super::read::{Read, fits, list};
-use super::request::{Request, same_datacenter};
-use super::response::ApiResponse;
-use super::vet::{CatalogAuthorizer, has};
 use crate::acl::Subject;
 use crate::handle::Topic;
+use crate::http::api::Api;
+use crate::http::api::cache::Listing;
+use crate::http::authorization::catalog_writes::{CatalogAuthorizer, has};
+use crate::http::message::cache_control::Source;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, same_datacenter};
+use crate::http::message::response::ApiResponse;
 use crate::telemetry::CATALOG_SERVICE;
 
 /// Minimum length of a node ID prefix for lookups. A shorter string is more likely a name, such as `cafe`.
 const NODE_ID_PREFIX_MIN: usize = 8;
 
-pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::NODE)?;
     let read = api.read(request, Topic::Nodes, Catalog::nodes_index).await?;
     let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
@@ -34,7 +34,7 @@ pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, H
     api.listing(request, Listing::Nodes, &read, encode).await
 }
 
-pub(super) async fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::SERVICE_NODE)?;
     let read = api.read_cached(request, Topic::Services, Catalog::services_index).await?;
     if filter.is_some() {
@@ -52,7 +52,7 @@ pub(super) async fn services(api: &Api, request: &Request) -> Result<ApiResponse
     api.listing(request, Listing::Services, &read, encode).await
 }
 
-pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     CATALOG_SERVICE.count();
     let filter = request.filter(filter::SERVICE_NODE)?;
@@ -70,7 +70,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
     api.listing(request, Listing::Instances(service), &read, encode).await
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::SERVICE)?;
     let read = read_node(api, request, name).await?;
@@ -81,7 +81,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     }))
 }
 
-pub(super) async fn node_services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn node_services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::SERVICE)?;
     let read = read_node(api, request, name).await?;
@@ -133,14 +133,14 @@ fn node_index(catalog: &Catalog, name: &str) -> u64 {
 }
 
 /// Lists the services behind a gateway. Gateways are not supported, so the response never changes.
-pub(super) async fn gateway(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn gateway(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.name("Missing service name")?;
     let subject = Subject::new(Topic::Services, Selection::Nothing);
     let read = api.read_cached(request, subject, |_| 1).await?;
-    Ok(read.answer("[]"))
+    Ok(read.response("[]"))
 }
 
-pub(super) async fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let source = request.cached()?.map(|_| Source::Copy(Duration::ZERO));
     let mut out = Vec::new();
     let others = api.agent.federation.nearest().await;
@@ -148,7 +148,7 @@ pub(super) async fn datacenters(api: &Api, request: &Request) -> Result<ApiRespo
     Ok(ApiResponse::json(out).source(source))
 }
 
-pub(super) async fn register(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn register(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
     request.write_options(identity)?;
     let (mut registration, datacenter) = rows::decode_register(&request.json()?)?;
@@ -182,7 +182,7 @@ pub(super) async fn register(api: &Api, request: &Request) -> Result<ApiResponse
     Ok(ApiResponse::boolean(true))
 }
 
-pub(super) async fn deregister(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn deregister(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let (deregistration, datacenter) = rows::decode_deregister(&request.json()?)?;
     same_datacenter(&datacenter, &api.agent.identity)?;

@@ -11,13 +11,14 @@ use corediscover_model::catalog::tables::config_entries::{
 use corediscover_model::catalog::{Catalog, Command, Listed as _, Reply, TableCommand};
 use hyper::StatusCode;
 
-use super::Api;
-use super::error::HttpError;
+use super::operator::security;
 use super::read::{Read, list};
-use super::request::{Request, parse_number};
-use super::response::{ApiResponse, ReadMeta};
 use crate::acl::{Subject, TableRows};
 use crate::handle::Topic;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, parse_number};
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 impl From<ConfigEntryError> for HttpError {
     fn from(error: ConfigEntryError) -> Self {
@@ -28,7 +29,7 @@ impl From<ConfigEntryError> for HttpError {
     }
 }
 
-pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let body = syntax::parse_first(&request.body).map_err(ConfigEntryError::from)?;
     let entry = decode_config_entry(&body)?;
@@ -43,9 +44,9 @@ pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, Htt
 }
 
 /// Returns one entry for `KIND/NAME`, and a list for `KIND` or an empty path.
-pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    super::security::require_token(api, &request.caller, Resource::Mesh, Access::Read)?;
-    let (kind, name) = place(request);
+pub(crate) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    security::require_token(api, &request.caller, Resource::Mesh, Access::Read)?;
+    let (kind, name) = request.kind_and_name();
     if !kind.is_empty() {
         check_kind(kind).map_err(HttpError::Internal)?;
     }
@@ -78,12 +79,12 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     };
     let mut body = Vec::new();
     config_entry(&mut body, entry);
-    Ok(read.answer(body))
+    Ok(read.response(body))
 }
 
-pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
-    let (kind, name) = place(request);
+    let (kind, name) = request.kind_and_name();
     let Some(name) = name.filter(|_| !kind.is_empty()) else {
         return Err(HttpError::NotFound("Must provide both a kind and name to delete".to_owned()));
     };
@@ -93,15 +94,6 @@ pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, 
     let command = ConfigEntryCommand::Delete { kind: kind.to_owned(), name: name.to_owned(), if_index };
     let deleted = propose(api, command).await?;
     Ok(if if_index.is_some() { ApiResponse::boolean(deleted) } else { ApiResponse::json("{}") })
-}
-
-/// The kind and the name in the path.
-pub(super) fn place(request: &Request) -> (&str, Option<&str>) {
-    match request.rest.split_once('/') {
-        Some((kind, name)) if !name.is_empty() => (kind, Some(name)),
-        Some((kind, _)) => (kind, None),
-        None => (&request.rest, None),
-    }
 }
 
 fn if_index(request: &Request) -> Result<Option<u64>, HttpError> {

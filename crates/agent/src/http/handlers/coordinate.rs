@@ -10,15 +10,14 @@ use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Api;
-use super::error::HttpError;
 use super::read::Read;
-use super::request::{Request, same_datacenter};
-use super::response::{ApiResponse, ReadMeta};
-use super::vet::names_of;
-use crate::acl::Readable;
-use crate::acl::{Subject, TableRows};
+use crate::acl::{Readable, Subject, TableRows};
 use crate::handle::{Identity, Topic};
+use crate::http::api::Api;
+use crate::http::authorization::catalog_writes::names_of;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, same_datacenter};
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 const UPDATE: Table = Table {
     type_name: "structs.CoordinateUpdateRequest",
@@ -52,14 +51,14 @@ struct ServersOf<'a> {
     coordinates: Vec<Row<'a>>,
 }
 
-pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = read(api, request, Topic::Table(Coordinates::NAME).into()).await?;
     let all: Vec<Row<'_>> =
         read.catalog.nodes().filter_map(|row| of(&read.catalog, &row.node.node)).collect();
     Ok(ApiResponse::value(&all)?.meta(read.meta))
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let read = read(api, request, TableRows::Coordinate { node: name.to_owned() }.into()).await?;
     match of(&read.catalog, name) {
@@ -69,7 +68,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
 }
 
 /// Lists the servers of all datacenters with their WAN coordinates.
-pub(super) async fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn datacenters(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.refuse_enterprise()?;
     if api.agent.federation.table().others.is_empty() {
         return only_datacenter(api, request);
@@ -104,7 +103,7 @@ fn only_datacenter(api: &Api, request: &Request) -> Result<ApiResponse, HttpErro
     ApiResponse::value(&[ServersOf { datacenter, area: "wan", coordinates: servers.collect() }])
 }
 
-pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let body = request.json()?;
     let fields = UPDATE.take(&body).map_err(ApiError::from)?;

@@ -8,10 +8,10 @@ use corediscover_model::regexp::{self, Budget};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 use crate::telemetry::BLOCKING_QUERIES;
 
 /// The version of Consul's user event format, which has never changed.
@@ -48,7 +48,7 @@ impl<'a> From<&'a UserEvent> for Row<'a> {
     }
 }
 
-pub(super) async fn fire(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn fire(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let text = |name| request.query.text(name).to_owned();
     let event = UserEvent {
@@ -62,9 +62,9 @@ pub(super) async fn fire(api: &Api, request: &Request) -> Result<ApiResponse, Ht
         tag_filter: text("tag"),
     };
     check(&event).await?;
-    let answer = ApiResponse::value(&Row::from(&event))?;
+    let response = ApiResponse::value(&Row::from(&event))?;
     api.agent.members.fire(event).await;
-    Ok(answer)
+    Ok(response)
 }
 
 /// Validates an event as Consul does. Also rejects expensive filters, because every agent compiles them.
@@ -93,7 +93,7 @@ async fn check(event: &UserEvent) -> Result<(), HttpError> {
 
 /// Lists events. The index is derived from the latest event and is not monotonic, so a blocking query waits
 /// until it differs.
-pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     // As in Consul, the list is always this agent's, whatever the datacenter.
     let local = Request {
         query: request.query.without(&["dc", "datacenter"]),

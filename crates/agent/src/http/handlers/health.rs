@@ -6,21 +6,21 @@ use corediscover_model::api::{filter, health};
 use corediscover_model::catalog::{Catalog, Check, NodeRow, Selection, Status, key_of};
 use corediscover_model::limits::Repeats;
 
-use super::Api;
-use super::cache::Listing;
-use super::error::HttpError;
-use super::filter::RowFilter;
 use super::read::list;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::acl::Subject;
 use crate::handle::Topic;
+use crate::http::api::Api;
+use crate::http::api::cache::Listing;
+use crate::http::message::error::HttpError;
+use crate::http::message::filter::RowFilter;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 use crate::telemetry::HEALTH_SERVICE;
 
-pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     HEALTH_SERVICE.count();
-    let only_passing = request.truth("passing")?;
+    let only_passing = request.flag("passing")?;
     let filter = request.filter(filter::HEALTH)?;
     let service = key_of(name);
     let topic = Topic::Service(service.clone());
@@ -38,7 +38,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
     api.listing(request, Listing::Health { service, only_passing }, &read, encode).await
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let filter = request.filter(filter::CHECK)?;
     let subject = Subject::new(Topic::Checks, Selection::NodeWithChecks(key_of(name)));
@@ -51,7 +51,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     }))
 }
 
-pub(super) async fn checks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn checks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;
     let filter = request.filter(filter::CHECK)?;
     let read = api.read(request, Topic::Service(key_of(name)), |catalog| catalog.service_index(name)).await?;
@@ -63,7 +63,7 @@ pub(super) async fn checks(api: &Api, request: &Request) -> Result<ApiResponse, 
     api.listing(request, Listing::ServiceChecks(key_of(name)), &read, encode).await
 }
 
-pub(super) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let state = request.name("Missing check state")?;
     let filter = request.filter(filter::CHECK)?;
     let status = [Status::Passing, Status::Warning, Status::Critical]
@@ -72,7 +72,7 @@ pub(super) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, H
     let selection = if status > Some(Status::Passing) { Selection::FailingChecks } else { Selection::Checks };
     let read = api.read(request, Subject::new(Topic::Checks, selection), Catalog::checks_index).await?;
     if status.is_none() && state != "any" {
-        return Ok(read.answer("[]"));
+        return Ok(read.response("[]"));
     }
     read.note_hidden(request, |catalog| {
         let count =

@@ -7,15 +7,15 @@ use corediscover_model::catalog::{Catalog, NodeRow, Selection, key_of};
 use corediscover_model::limits::Repeats;
 use hyper::StatusCode;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::acl::Subject;
 use crate::handle::Topic;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 /// With `?summary`, counts take the place of the services and checks, which are megabytes in a large cluster.
-pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
     if request.query.has("summary") {
         let all = || ApiResponse::value(&read.catalog.nodes().map(NodeSummary::of).collect::<Vec<_>>());
@@ -25,7 +25,7 @@ pub(super) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, H
     Ok(read.json_of_all(|out, catalog| json::list(out, catalog.nodes(), node_with_all)).await)
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     let subject = Subject::new(Topic::Discovery, Selection::NodeWithChecks(key_of(name)));
     let read = api.read(request, subject, Catalog::discovery_index).await?;
@@ -37,7 +37,7 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     })
 }
 
-pub(super) async fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
     let summary = |row| ServiceSummary::of(&read.catalog, row, &api.agent.identity.datacenter);
     let all = || ApiResponse::value(&read.catalog.services().map(summary).collect::<Vec<_>>());

@@ -10,18 +10,18 @@ use corediscover_model::catalog::{
 };
 use hyper::StatusCode;
 
-use super::Api;
-use super::error::HttpError;
 use super::read::{BYTES_MANY, ROWS_MANY};
-use super::request::{Request, parse_number};
-use super::response::{ApiResponse, ReadMeta};
 use crate::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, parse_number};
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 /// The hint for a list that exceeds the size of one message from a server to this agent.
 const TOO_LONG_ADVICE: &str =
     "read fewer keys with a longer prefix, or only their names with ?keys, or query a server directly";
 
-pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let caller = &request.caller;
     let is_list = request.query.has("keys") || request.query.has("recurse");
@@ -52,13 +52,13 @@ pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     {
         found = consensus.read(read).await;
     }
-    let (answer, freshness) = found.map_err(|error| match error {
+    let (response, freshness) = found.map_err(|error| match error {
         ReadError::Failed(_) => HttpError::Internal(hint::answer(&fault(error, TOO_LONG_ADVICE))),
         ReadError::NoLeader(error) => error.into(),
     })?;
-    request.hide(|| answer.rows.hides_keys());
-    let meta = ReadMeta { index: answer.index, freshness, consistency: None };
-    let found = answer.rows.into_keys();
+    request.hide(|| response.rows.hides_keys());
+    let meta = ReadMeta { index: response.index, freshness, consistency: None };
+    let found = response.rows.into_keys();
     if found.is_empty() && !root_keys {
         return Ok(ApiResponse::empty_with(StatusCode::NOT_FOUND).meta(meta));
     }
@@ -87,14 +87,14 @@ fn is_long(found: &KvRows) -> bool {
 
 /// Restricts a query to the KV entries that the caller may read. Changes to other entries do not wake a
 /// blocking query.
-pub(super) fn readable(request: &Request, query: ServerQuery) -> ServerQuery {
+pub(crate) fn readable(request: &Request, query: ServerQuery) -> ServerQuery {
     match request.caller.permissions() {
         Some(may) => ServerQuery::Readable { query: Box::new(query), may: may.clone() },
         None => query,
     }
 }
 
-pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let key = request.name("Missing key name")?.to_owned();
     refuse_conflict(request, &["cas", "acquire", "release"])?;
@@ -113,7 +113,7 @@ pub(super) async fn put(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     propose(api, Command::KvWrite(write)).await
 }
 
-pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     refuse_conflict(request, &["recurse", "cas"])?;
     let recurse = request.query.has("recurse");

@@ -3,8 +3,8 @@
 use corediscover_model::catalog::tables::coordinates::Coordinates;
 use corediscover_model::catalog::tables::prepared_queries::NEAR_AGENT;
 
-use super::Api;
-use super::request::Request;
+use crate::http::api::Api;
+use crate::http::message::request::Request;
 
 impl Api {
     /// Sorts rows by `?near=`, where `_agent` is this agent's node. Rows keep their order without `?near=`,

@@ -5,14 +5,14 @@ use corediscover_model::api::go;
 use corediscover_model::catalog::Catalog;
 use corediscover_proxy::model::{AssumedFlags, Report, services_of};
 
-use super::Api;
-use super::cache::{CacheKey, Listing};
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::handle::Topic;
+use crate::http::api::Api;
+use crate::http::api::cache::{CacheKey, Listing};
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
-pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let only_tag = request.query.text("only-tag");
     let flags = AssumedFlags::parse(request.query.all("domain"), only_tag).map_err(HttpError::invalid)?;
     let read = api.read(request, Topic::Discovery, Catalog::discovery_index).await?;
@@ -21,16 +21,16 @@ pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     let key = CacheKey { listing: Listing::ProxyRoutes, selectors };
     let cached = || api.cache.get(&key, &read.whole).filter(|_| read.is_complete);
     if let Some(body) = cached() {
-        return Ok(read.answer(body));
+        return Ok(read.response(body));
     }
     compute(read.is_large(), || flags.check_cost(&read.catalog)).await?;
     let _turn = api.routing_table.lock().await;
     // A change wakes all blocking queries together, and only the first of them has to compute the list.
     if let Some(body) = cached() {
-        return Ok(read.answer(body));
+        return Ok(read.response(body));
     }
     // The work depends on the number of tags, so it can take long even for a catalog with few rows.
     let body = compute(true, || go::compact(&Report::new(&services_of(&read.catalog), &flags))).await;
     let body = body.map_err(|error| HttpError::Internal(error.to_string()))?;
-    Ok(read.answer(if read.is_complete { api.cache.insert(key, &read.whole, body) } else { body.into() }))
+    Ok(read.response(if read.is_complete { api.cache.insert(key, &read.whole, body) } else { body.into() }))
 }

@@ -20,13 +20,15 @@ use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::error::HttpError;
+use super::operator::security;
 use super::read::Read;
-use super::request::{Request, parse_truth};
-use super::response::ApiResponse;
-use super::{Api, cache_control};
 use crate::acl::{Readable, Subject, TableRows};
 use crate::handle::{ProposeError, ReadMode, Topic};
+use crate::http::api::Api;
+use crate::http::message::cache_control;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, parse_bool};
+use crate::http::message::response::ApiResponse;
 
 const NOT_FOUND: &str = "Query not found";
 /// Consul's error message for a string that is not a valid UUID.
@@ -87,7 +89,7 @@ impl Meta {
     }
 }
 
-pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = table(api, request, Topic::Table(PreparedQueries::NAME).into()).await?;
     // Only management tokens can list unnamed queries, so those do not count as filtered.
     read.note_hidden(request, |catalog| {
@@ -98,7 +100,7 @@ pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     Ok(ApiResponse::value(&all)?.meta(read.meta))
 }
 
-pub(super) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn get(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = id_of(request, "failed prepared query lookup")?;
     let read = table(api, request, TableRows::PreparedQuery { id: id.to_owned() }.into()).await?;
     match read.whole.table::<PreparedQueries>().get(id) {
@@ -139,7 +141,7 @@ fn may_use_unnamed(
     if query.ruled_name().is_some() {
         return Ok(());
     }
-    super::security::require_token(api, &request.caller, Resource::Query(""), access)
+    security::require_token(api, &request.caller, Resource::Query(""), access)
 }
 
 /// Like [`may`], for a query from the catalog, whose name may be hidden from the caller.
@@ -175,7 +177,7 @@ async fn table(api: &Api, request: &Request, subject: Subject) -> Result<Read, H
     api.read(request, subject, Catalog::table_index::<PreparedQueries>).await
 }
 
-pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut query = definition::decode(&request.json()?)?;
     if !query.id.is_empty() {
@@ -193,7 +195,7 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, 
     ApiResponse::value(&Created { id: &id })
 }
 
-pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
     let query = PreparedQuery { id: id.to_owned(), ..definition::decode(&request.json()?)? };
@@ -207,7 +209,7 @@ pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, 
     change(api, request, &catalog, PreparedQueryCommand::Update(Box::new(query))).await
 }
 
-pub(super) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = id_of(request, "Prepared Query lookup failed: failed prepared query lookup")?;
     let catalog = catalog_with(api, request, id).await?;
@@ -261,7 +263,7 @@ fn not_found() -> ApiResponse {
     ApiResponse::text(StatusCode::NOT_FOUND, NOT_FOUND)
 }
 
-pub(super) async fn execute(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn execute(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     // Always report a cache miss, regardless of the age that the client accepts.
     let fetched = request.cached()?.map(|_| cache_control::Source::Fetched);
     let read = api.read_now(request).await?;
@@ -333,7 +335,7 @@ pub(super) async fn execute(api: &Api, request: &Request) -> Result<ApiResponse,
     Ok(ApiResponse::value(&executed)?.meta(read.meta).source(fetched))
 }
 
-pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read_now(request).await?;
     // A template is interpolated only for a caller who may see the result.
     if let Some(stored) = read.whole.table::<PreparedQueries>().find(&request.rest) {
@@ -357,7 +359,7 @@ fn resolve(catalog: &Catalog, request: &Request) -> Result<Option<PreparedQuery>
 fn connect(text: &str) -> Result<bool, String> {
     let wrong =
         || format!("Error parsing 'connect' value: strconv.ParseBool: parsing {text:?}: invalid syntax");
-    if text.is_empty() { Ok(false) } else { parse_truth(text).ok_or_else(wrong) }
+    if text.is_empty() { Ok(false) } else { parse_bool(text).ok_or_else(wrong) }
 }
 
 /// Parses `?limit=` as Go does; `None` for no limit.

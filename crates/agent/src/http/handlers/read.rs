@@ -8,69 +8,70 @@ use corediscover_host::runtime::compute;
 use corediscover_model::api::json;
 use corediscover_model::catalog::{Catalog, Selection};
 
-use super::cache::{CacheKey, Listing};
-use super::cache_control::Source;
-use super::error::HttpError;
-use super::filter::RowFilter;
-use super::request::{ReadOptions, Request};
-use super::response::{ApiResponse, ReadMeta};
-use super::{Api, Permission, Route};
 use crate::acl::{Readable, Reading, Subject};
 use crate::handle::{Freshness, ReadMode, blocking};
+use crate::http::api::Api;
+use crate::http::api::cache::{CacheKey, Listing};
+use crate::http::message::cache_control::Source;
+use crate::http::message::error::HttpError;
+use crate::http::message::filter::RowFilter;
+use crate::http::message::request::{ReadOptions, Request};
+use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::http::route::{Permission, Route};
 
 /// The row count above which a response is slow to build: encoding takes milliseconds, and filtering ten
 /// times as long.
-pub(super) const ROWS_MANY: usize = 1000;
+pub(crate) const ROWS_MANY: usize = 1000;
 /// The body size in bytes above which a response is slow to build.
-pub(super) const BYTES_MANY: usize = 1 << 20;
+pub(crate) const BYTES_MANY: usize = 1 << 20;
 /// The parameters that select the rows of a listing.
 const SELECTING: [&str; 3] = ["filter", "tag", "node-meta"];
 
 /// A catalog snapshot that meets the request's consistency mode, with the metadata for the response headers.
-pub(super) struct Read {
+pub(crate) struct Read {
     /// The requested rows that the caller may read.
-    pub(super) catalog: Readable,
+    pub(crate) catalog: Readable,
     /// The unfiltered catalog, for handlers that check permissions per item.
-    pub(super) whole: Arc<Catalog>,
+    pub(crate) whole: Arc<Catalog>,
     /// Whether `catalog` is known to have all requested rows.
-    pub(super) is_complete: bool,
-    pub(super) meta: ReadMeta,
+    pub(crate) is_complete: bool,
+    pub(crate) meta: ReadMeta,
     /// For `?cached`: the source of the data.
-    pub(super) source: Option<Source>,
+    pub(crate) source: Option<Source>,
 }
 
 impl Read {
     /// Builds a response whose body is encoded from this catalog.
-    pub(super) fn json(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> ApiResponse {
+    pub(crate) fn json(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> ApiResponse {
         let mut out = Vec::with_capacity(1024);
         encode(&mut out, &self.catalog);
-        self.answer(out)
+        self.response(out)
     }
 
     /// Whether iterating over the instances of a service takes long enough to delay other tasks.
-    pub(super) fn is_large_service(&self, name: &str) -> bool {
+    pub(crate) fn is_large_service(&self, name: &str) -> bool {
         self.whole.service(name).is_some_and(|row| row.instances.len() >= ROWS_MANY)
     }
 
     /// Like [`Read::json`], for a body built from all nodes, services or checks.
-    pub(super) async fn json_of_all(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> ApiResponse {
+    pub(crate) async fn json_of_all(&self, encode: impl FnOnce(&mut Vec<u8>, &Catalog)) -> ApiResponse {
         compute(self.is_large(), || self.json(encode)).await
     }
 
     /// Whether iterating over the whole catalog takes long enough to delay other tasks.
-    pub(super) fn is_large(&self) -> bool {
+    pub(crate) fn is_large(&self) -> bool {
         is_large(&self.whole)
     }
 
     /// Marks the response as filtered if ACLs hide any of the rows that `count` counts.
-    pub(super) fn note_hidden(&self, request: &Request, count: impl Fn(&Catalog) -> usize) {
+    pub(crate) fn note_hidden(&self, request: &Request, count: impl Fn(&Catalog) -> usize) {
         request.hide(|| {
             !self.is_complete && !request.is_for_peer() && count(&self.whole) > count(&self.catalog)
         });
     }
 
     /// Builds a response with an already encoded body.
-    pub(super) fn answer(&self, body: impl Into<Bytes>) -> ApiResponse {
+    pub(crate) fn response(&self, body: impl Into<Bytes>) -> ApiResponse {
         ApiResponse::json(body).meta(self.meta).source(self.source)
     }
 }
@@ -85,13 +86,13 @@ fn is_large(catalog: &Catalog) -> bool {
 
 impl Api {
     /// Whether applying the caller's ACLs to the requested rows may take long enough to delay other tasks.
-    pub(super) fn has_costly_acls(&self, route: &Route, request: &Request) -> bool {
+    pub(crate) fn has_costly_acls(&self, route: &Route, request: &Request) -> bool {
         let is_partial = |may| !Selection::Discovery.is_readable_in_full(may);
         if route.permission != Permission::Visible || !request.caller.permissions().is_some_and(is_partial) {
             return false;
         }
         let catalog = self.agent.replica.load();
-        if request.rest.is_empty() || route.path == "/v1/health/state/*" {
+        if request.rest.is_empty() || route.lists_all_checks() {
             return is_large(&catalog);
         }
         let instances = catalog.service(&request.rest).map(|row| row.instances.len());
@@ -100,7 +101,7 @@ impl Api {
 
     /// Reads the catalog with the request's options. A blocking query is woken by changes to `subject` and
     /// waits until `index` increases.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         request: &Request,
         subject: impl Into<Subject>,
@@ -124,7 +125,7 @@ impl Api {
 
     /// Like [`Api::read`], but with `?cached` reads the local replica without contacting the leader. The
     /// replica follows the leader continuously, so its age is the time since the last contact.
-    pub(super) async fn read_cached(
+    pub(crate) async fn read_cached(
         &self,
         request: &Request,
         subject: impl Into<Subject>,
@@ -164,8 +165,8 @@ impl Api {
         index: &impl Fn(&Catalog) -> u64,
     ) {
         let replica = &self.agent.replica;
-        let look = |_: &Catalog| (request.caller.read(replica, subject, options.index, index).index, ());
-        blocking(replica, subject.topic.clone(), options.index, options.wait, look).await;
+        let current = |_: &Catalog| (request.caller.read(replica, subject, options.index, index).index, ());
+        blocking(replica, subject.topic.clone(), options.index, options.wait, current).await;
     }
 
     /// Takes one catalog snapshot for both the index and the body.
@@ -194,7 +195,7 @@ impl Api {
 
     /// Builds the response for a listing. `encode` runs only if the body is not cached. Bodies that depend on the
     /// caller's permissions or on network coordinates are never cached.
-    pub(super) async fn listing(
+    pub(crate) async fn listing(
         &self,
         request: &Request,
         listing: Listing,
@@ -206,7 +207,7 @@ impl Api {
             SELECTING.iter().flat_map(|name| request.query.all(name).map(|value| (*name, value.to_owned())));
         let key = CacheKey { listing, selectors: selectors.collect() };
         if is_shared && let Some(body) = self.cache.get(&key, &read.whole) {
-            return Ok(read.answer(body));
+            return Ok(read.response(body));
         }
         let is_long =
             key.listing.service().map_or_else(|| read.is_large(), |name| read.is_large_service(name));
@@ -214,12 +215,12 @@ impl Api {
         compute(is_long, || encode(&mut out, &read.catalog)).await?;
         // A filter that exceeded its limit has left out rows.
         request.check_filter_work()?;
-        Ok(read.answer(if is_shared { self.cache.insert(key, &read.whole, out) } else { out.into() }))
+        Ok(read.response(if is_shared { self.cache.insert(key, &read.whole, out) } else { out.into() }))
     }
 
     /// Reads the catalog for a path without blocking queries, where Consul always reports index 1. No rows
     /// are selected, so the handler must filter [`Read::whole`].
-    pub(super) async fn read_now(&self, request: &Request) -> Result<Read, HttpError> {
+    pub(crate) async fn read_now(&self, request: &Request) -> Result<Read, HttpError> {
         let options = request.read_options(&self.agent.identity)?;
         let freshness = self.fresh(&options).await?;
         let meta = ReadMeta { index: 1, freshness, consistency: Some(options.mode) };
@@ -242,7 +243,7 @@ impl Api {
 }
 
 /// Whether a row matches the filter, which needs the row as JSON.
-pub(super) fn fits(filter: Option<&RowFilter<'_>>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
+pub(crate) fn fits(filter: Option<&RowFilter<'_>>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
     let Some(filter) = filter else { return true };
     let mut row = Vec::new();
     write(&mut row);
@@ -250,7 +251,7 @@ pub(super) fn fits(filter: Option<&RowFilter<'_>>, write: impl FnOnce(&mut Vec<u
 }
 
 /// Writes a JSON list of the matching rows.
-pub(super) fn list<T>(
+pub(crate) fn list<T>(
     out: &mut Vec<u8>,
     filter: Option<&RowFilter<'_>>,
     items: impl IntoIterator<Item = T>,

@@ -18,21 +18,21 @@ use corediscover_model::scheduler::{Schedule, ScheduleCommand};
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::{ApiResponse, ReadMeta};
 use crate::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode, ServerRead};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 /// From this protocol version on, agents withhold the logs of units, and executors can install templates.
 const LOGS_AND_TEMPLATES: u32 = 10;
 
-pub(super) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     respond(api, request, ScheduleQuery::Overview).await
 }
 
 /// Returns the signed files of the units in `?name=`.
-pub(super) async fn units(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn units(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let names: BTreeSet<String> = request.query.all("name").map(str::to_owned).collect();
     if !(1..=NAMES_MAX).contains(&names.len()) {
         return Err(HttpError::Invalid(format!("Select 1 to {NAMES_MAX} units by repeating ?name=")));
@@ -40,7 +40,7 @@ pub(super) async fn units(api: &Api, request: &Request) -> Result<ApiResponse, H
     respond(api, request, ScheduleQuery::Units(names)).await
 }
 
-pub(super) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut changes: Vec<Change> = body(request)?;
     compute(true, || prepare_changes(&mut changes)).await.map_err(HttpError::Invalid)?;
@@ -59,7 +59,7 @@ pub(super) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, 
 }
 
 /// Forwards a heartbeat under this agent's name, so that a caller cannot speak for another machine.
-pub(super) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
     let mut heartbeat: Box<Heartbeat> = body(request)?;
     let report = &mut heartbeat.report;
@@ -87,7 +87,7 @@ pub(super) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiRespons
 }
 
 /// Removes this machine, whose units the caller has stopped.
-pub(super) async fn leave(api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn leave(api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
     propose(api, ScheduleCommand::Leave { node: api.agent.identity.node_name.clone() }).await
 }
 
@@ -166,8 +166,8 @@ async fn read(
             ));
         }
     }
-    let (answer, freshness) =
+    let (response, freshness) =
         api.agent.consensus.read(ServerRead { query: ServerQuery::Schedule(query), mode, blocking }).await?;
-    let ServerRows::Schedule(rows) = answer.rows else { return Err(unexpected()) };
-    Ok((rows, ReadMeta { index: answer.index, freshness, consistency: None }))
+    let ServerRows::Schedule(rows) = response.rows else { return Err(unexpected()) };
+    Ok((rows, ReadMeta { index: response.index, freshness, consistency: None }))
 }

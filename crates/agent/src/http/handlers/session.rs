@@ -10,20 +10,20 @@ use corediscover_model::catalog::{Catalog, Command, Listed as _, ServerQuery, Ta
 use corediscover_model::limits;
 use serde_json::Value;
 
-use super::Api;
-use super::error::HttpError;
 use super::kv::readable;
-use super::request::Request;
-use super::response::{ApiResponse, ReadMeta};
-use super::vet::names_of;
 use crate::acl::{Subject, TableRows};
 use crate::handle::{
     Blocking, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, Topic,
 };
+use crate::http::api::Api;
+use crate::http::authorization::catalog_writes::names_of;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 const MISSING: &str = "Missing session";
 
-pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
     request.write_options(identity)?;
     let body = if request.body.is_empty() { Value::Null } else { request.json()? };
@@ -41,7 +41,7 @@ pub(super) async fn create(api: &Api, request: &Request) -> Result<ApiResponse, 
     ApiResponse::value(&std::collections::BTreeMap::from([("ID", id)]))
 }
 
-pub(super) async fn destroy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn destroy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = session_id(request.name(MISSING)?)
         .map_err(|error| HttpError::Internal(format!("apply failed: {error}")))?;
@@ -53,7 +53,7 @@ pub(super) async fn destroy(api: &Api, request: &Request) -> Result<ApiResponse,
     Ok(ApiResponse::boolean(true))
 }
 
-pub(super) async fn renew(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn renew(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let name = request.name(MISSING)?;
     let id = known_id(name)?;
@@ -72,7 +72,7 @@ pub(super) async fn renew(api: &Api, request: &Request) -> Result<ApiResponse, H
     }
 }
 
-pub(super) async fn info(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn info(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = known_id(request.name(MISSING)?)?;
     read(api, request, TableRows::Session { id: id.clone() }.into(), |sessions| {
         sessions.get(&id).into_iter().cloned().collect()
@@ -80,7 +80,7 @@ pub(super) async fn info(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     .await
 }
 
-pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     read(api, request, TableRows::Sessions { node: name.to_owned() }.into(), |sessions| {
         sessions.of_node(name).cloned().collect()
@@ -88,22 +88,22 @@ pub(super) async fn node(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     .await
 }
 
-pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     read(api, request, Topic::Table(Sessions::NAME).into(), |sessions| sessions.iter().cloned().collect())
         .await
 }
 
 /// Lists the locked KV entries in the format of `/v1/kv`, without their values. Consul has no such endpoint.
-pub(super) async fn locks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn locks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let blocking = (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait });
     let query = readable(request, ServerQuery::Locks);
     let read = ServerRead { query, mode: options.mode, blocking };
-    let (answer, freshness) = api.agent.consensus.read(read).await?;
-    request.hide(|| answer.rows.hides_keys());
-    let meta = ReadMeta { index: answer.index, freshness, consistency: None };
+    let (response, freshness) = api.agent.consensus.read(read).await?;
+    request.hide(|| response.rows.hides_keys());
+    let meta = ReadMeta { index: response.index, freshness, consistency: None };
     let mut out = Vec::new();
-    kv::rows(&mut out, &answer.rows.into_keys());
+    kv::rows(&mut out, &response.rows.into_keys());
     Ok(ApiResponse::json(out).meta(meta))
 }
 

@@ -8,20 +8,20 @@ use corediscover_model::catalog::tables::restoring::RestorePart;
 use corediscover_model::catalog::{Command, Reply, ServerQuery, ServerRows, TableCommand};
 use corediscover_model::snapshot_file::{self, Meta, PackedSnapshot, SnapshotFileError};
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::{ApiResponse, ReadMeta};
 use crate::handle::ServerRead;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 /// Snapshot bytes per Raft log entry, small enough not to delay other writes.
 const PART_BYTES: u64 = 256 << 10;
 
-pub(super) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let consensus = &api.agent.consensus;
     let read = ServerRead::new(ServerQuery::Snapshot, options.mode);
-    let (answer, freshness) = consensus.read(read).await.map_err(|error| {
+    let (response, freshness) = consensus.read(read).await.map_err(|error| {
         if consensus.freshness().known_leader {
             HttpError::Internal(
                 "cannot fetch the snapshot from a server. A client agent cannot relay a snapshot larger \
@@ -32,10 +32,10 @@ pub(super) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, Ht
             error.into()
         }
     })?;
-    let ServerRows::Snapshot(state) = answer.rows else {
+    let ServerRows::Snapshot(state) = response.rows else {
         return Err(HttpError::Internal("the server did not respond with a snapshot".to_owned()));
     };
-    let (index, term) = (answer.index, consensus.status().await.term);
+    let (index, term) = (response.index, consensus.status().await.term);
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let file =
         off_thread(move || snapshot_file::write(&Meta::new(&state, index, term, now.as_millis()), &state));
@@ -44,7 +44,7 @@ pub(super) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, Ht
 }
 
 /// Validates the whole file before the first write. The last write replaces the catalog atomically.
-pub(super) async fn restore(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn restore(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     if request.query.has("stale") {
         return Err(HttpError::Internal("stale not allowed for restore".to_owned()));

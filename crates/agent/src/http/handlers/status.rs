@@ -2,12 +2,12 @@
 
 use corediscover_model::api::json;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
-pub(super) async fn leader(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn leader(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let status = api.agent.consensus.status().await;
     let mut out = Vec::new();
@@ -15,7 +15,7 @@ pub(super) async fn leader(api: &Api, request: &Request) -> Result<ApiResponse, 
     Ok(ApiResponse::json(out))
 }
 
-pub(super) async fn peers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn peers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let status = api.agent.consensus.status().await;
     let mut out = Vec::new();

@@ -11,15 +11,15 @@ use corediscover_model::catalog::{
 use corediscover_model::limits;
 use hyper::StatusCode;
 
-use super::Api;
-use super::error::HttpError;
 use super::read::{BYTES_MANY, ROWS_MANY};
-use super::request::Request;
-use super::response::{ApiResponse, ReadMeta};
-use super::vet::{CatalogAuthorizer, has};
 use crate::handle::{Freshness, ReadMode, ServerRead};
+use crate::http::api::Api;
+use crate::http::authorization::catalog_writes::{CatalogAuthorizer, has};
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
-pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
     let options = request.read_options(identity)?;
     let decoded = syntax::parse_first(&request.body)

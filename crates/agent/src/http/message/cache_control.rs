@@ -7,7 +7,7 @@ use super::request::Request;
 
 /// The client's limits on the age of a cached response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct CacheControl {
+pub(crate) struct CacheControl {
     /// `None` for any age.
     max_age: Option<Duration>,
     /// The maximum age that is acceptable when the leader is unreachable.
@@ -35,12 +35,12 @@ impl CacheControl {
 
     /// Whether data of this age is acceptable. Always false for a replica that has never been in contact with
     /// a leader.
-    pub(super) fn takes(&self, age: Duration) -> bool {
+    pub(crate) fn takes(&self, age: Duration) -> bool {
         age < NEVER && self.max_age.is_none_or(|max| age < max)
     }
 
     /// Like [`CacheControl::takes`], for use after the request to the leader failed.
-    pub(super) fn takes_after_error(&self, age: Duration) -> bool {
+    pub(crate) fn takes_after_error(&self, age: Duration) -> bool {
         age < NEVER && age <= self.stale_if_error
     }
 }
@@ -51,7 +51,7 @@ const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The source of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(crate) enum Source {
     /// The local replica, with the time since it was last in sync with the leader.
     Copy(Duration),
     /// The leader was queried, or the request blocked for a change.
@@ -60,7 +60,7 @@ pub(super) enum Source {
 
 impl Request {
     /// The cache limits of a `?cached` request; `None` without `?cached`.
-    pub(super) fn cached(&self) -> Result<Option<CacheControl>, HttpError> {
+    pub(crate) fn cached(&self) -> Result<Option<CacheControl>, HttpError> {
         if !self.query.has("cached") {
             return Ok(None);
         }

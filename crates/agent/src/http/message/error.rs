@@ -1,13 +1,13 @@
 //! Request errors, with their status codes and Consul's messages.
 
+use std::fmt;
+
 use corediscover_model::acl::login::LoginError;
 use corediscover_model::api::filter::{self, FilterError};
 use corediscover_model::api::{ApiError, DecodeError};
 use corediscover_model::limits::LimitError;
 use hyper::StatusCode;
 
-use super::body::LimitKind;
-use super::browser;
 use super::response::ApiResponse;
 use crate::acl::Denied;
 use crate::federation::Failure;
@@ -15,7 +15,7 @@ use crate::handle::{LocalChangeError, LocalError, NoLeader, NoSuchMember, Propos
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum HttpError {
+pub(crate) enum HttpError {
     /// An invalid body.
     #[error(transparent)]
     Api(#[from] ApiError),
@@ -39,7 +39,7 @@ pub(super) enum HttpError {
     FilterLimit(#[from] filter::LimitError),
     /// 403 for a request from a web page.
     #[error(transparent)]
-    Browser(#[from] browser::Refusal),
+    Browser(#[from] BrowserRefusal),
     /// 403 for a body larger than the given size, from a caller whose token allows nothing on this endpoint.
     /// The CLI adds a hint about tokens if the message contains "lacks permission".
     #[error(
@@ -47,7 +47,7 @@ pub(super) enum HttpError {
          than {0} bytes is not read. Send a token with the required permission."
     )]
     BodyNotPermitted(usize),
-    /// The request must be forwarded to this datacenter, which `Api::answer` does.
+    /// The request must be forwarded to this datacenter, which `Api::respond` does.
     #[error("No path to datacenter")]
     OtherDatacenter(String),
     /// Another datacenter has refused the request with this status and message.
@@ -143,17 +143,17 @@ impl From<ReadError> for HttpError {
 }
 
 impl From<ApiResponse> for Result<ApiResponse, HttpError> {
-    fn from(answer: ApiResponse) -> Self {
-        Ok(answer)
+    fn from(response: ApiResponse) -> Self {
+        Ok(response)
     }
 }
 
 impl HttpError {
-    pub(super) fn invalid(text: impl Into<String>) -> Self {
+    pub(crate) fn invalid(text: impl Into<String>) -> Self {
         Self::Invalid(text.into())
     }
 
-    pub(super) fn status(&self) -> StatusCode {
+    pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::Api(ApiError::Decode(_) | ApiError::Invalid(_) | ApiError::InvalidCheck(_))
             | Self::Invalid(_)
@@ -197,7 +197,52 @@ impl HttpError {
     }
 
     /// Converts the error to a response.
-    pub(super) fn answer(&self) -> ApiResponse {
+    pub(crate) fn to_response(&self) -> ApiResponse {
         ApiResponse::text(self.status(), self.to_string())
     }
+}
+
+/// Part of Consul's error message, which scripts may search for.
+const LIMIT_DOCUMENTATION: &str = "https://developer.hashicorp.com/docs/agent/config/config-files";
+
+/// The limit that applies to a body. It is displayed as the last sentence of a 413 response.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum LimitKind {
+    /// The limit with this configuration key.
+    Setting(&'static str),
+    General,
+    Snapshot,
+    WithoutToken,
+    Forwarded,
+}
+
+impl fmt::Display for LimitKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = match self {
+            Self::Setting(key) => return write!(f, "See {LIMIT_DOCUMENTATION}#{key}."),
+            Self::General => "requests other than KV writes, transactions and snapshots",
+            Self::Snapshot => "snapshots and imports",
+            Self::WithoutToken => "endpoints that need no token",
+            Self::Forwarded => "a request to another datacenter; send it to an agent in that datacenter",
+        };
+        write!(f, "This is the fixed limit for {subject}.")
+    }
+}
+
+/// The reason a browser's request is rejected.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BrowserRefusal {
+    /// A write request from a page of the given foreign origin.
+    #[error(
+        "Cross-origin request refused: a web page from another origin ({0:?}) may not change anything through this API. \
+         To allow that page, set Access-Control-Allow-Origin to its origin in http_config.response_headers of the agent's \
+         configuration."
+    )]
+    ForeignPage(String),
+    /// A request whose `Host` header has the given untrusted name.
+    #[error(
+        "Host name refused: a browser reached this loopback address as {0:?}, which may be DNS rebinding. Use localhost or \
+         the IP address, or add the name to http_config.allowed_hosts in the agent's configuration."
+    )]
+    UnknownHost(String),
 }

@@ -11,7 +11,7 @@ use super::request::Request;
 const CHEAP_BYTES_MAX: usize = 256;
 
 /// A request's filter, with the request's work counter.
-pub(super) struct RowFilter<'a> {
+pub(crate) struct RowFilter<'a> {
     filter: Filter,
     work: &'a Mutex<Work>,
 }
@@ -19,14 +19,14 @@ pub(super) struct RowFilter<'a> {
 impl RowFilter<'_> {
     /// Whether a JSON row matches. Once the work limit is exceeded, no row matches and the response is
     /// replaced by an error.
-    pub(super) fn matches(&self, row: &[u8]) -> bool {
+    pub(crate) fn matches(&self, row: &[u8]) -> bool {
         self.filter.matches_within(row, &mut self.work.lock())
     }
 }
 
 impl Request {
     /// Parses `?filter=` for rows with these fields.
-    pub(super) fn filter(
+    pub(crate) fn filter(
         &self,
         fields: &'static [(&'static str, Shape)],
     ) -> Result<Option<RowFilter<'_>>, HttpError> {
@@ -35,12 +35,12 @@ impl Request {
     }
 
     /// Whether compiling and applying the filter may take long enough to delay other tasks.
-    pub(super) fn has_costly_filter(&self) -> bool {
+    pub(crate) fn has_costly_filter(&self) -> bool {
         self.filter_text().is_some_and(|text| text.len() > CHEAP_BYTES_MAX || text.contains("matches"))
     }
 
     /// Fails if the filter was not applied to all rows.
-    pub(super) fn check_filter_work(&self) -> Result<(), HttpError> {
+    pub(crate) fn check_filter_work(&self) -> Result<(), HttpError> {
         Ok(self.filter_work.lock().check()?)
     }
 

@@ -47,7 +47,7 @@ impl Default for BlockingLimits {
 
 /// The query parameters of a URL, in order.
 #[derive(Debug, Default)]
-pub(super) struct Query {
+pub(crate) struct Query {
     pairs: Vec<(String, String)>,
 }
 
@@ -59,7 +59,7 @@ impl FromIterator<(String, String)> for Query {
 
 impl Query {
     /// Parses `a=1&b`; `None` for an invalid escape or too many parameters.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut pairs = Vec::new();
         for part in text.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -72,37 +72,37 @@ impl Query {
     }
 
     /// Whether the parameter is present, with any value.
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.pairs.iter().any(|(known, _)| known == name)
     }
 
     /// The parameter's first value; `None` if absent.
-    pub(super) fn first(&self, name: &str) -> Option<&str> {
+    pub(crate) fn first(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     /// The parameter's first value; empty if absent.
-    pub(super) fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.first(name).unwrap_or("")
     }
 
     /// All values of the parameter.
-    pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.pairs.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     /// The requested datacenter; empty for the local one.
-    pub(super) fn datacenter(&self) -> &str {
+    pub(crate) fn datacenter(&self) -> &str {
         self.first("datacenter").filter(|name| !name.is_empty()).unwrap_or_else(|| self.text("dc"))
     }
 
     /// A copy without these parameters.
-    pub(super) fn without(&self, names: &[&str]) -> Self {
+    pub(crate) fn without(&self, names: &[&str]) -> Self {
         self.pairs.iter().filter(|(name, _)| !names.contains(&name.as_str())).cloned().collect()
     }
 
     /// All parameters sorted by name, as Go encodes them.
-    pub(super) fn encoded(&self) -> String {
+    pub(crate) fn encoded(&self) -> String {
         let mut pairs: Vec<_> = self.pairs.iter().collect();
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
         let encode = |text: &str| escape_query(text.as_bytes());
@@ -114,7 +114,7 @@ impl Query {
 
 /// Decodes percent encoding. With `plus`, `+` is a space, as in query strings. Returns `None` for invalid
 /// escapes and invalid UTF-8.
-pub(super) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
+pub(crate) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
     if plus && text.contains('+') {
         let spaced = text.replace('+', " ");
         return Some(Cow::Owned(unescape(&spaced)?.into_owned()));
@@ -124,53 +124,53 @@ pub(super) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
 
 /// One request, with its body read.
 #[derive(Debug, Default)]
-pub(super) struct Request {
+pub(crate) struct Request {
     /// The parameter in the path, decoded.
-    pub(super) rest: String,
-    pub(super) query: Query,
-    pub(super) body: Bytes,
+    pub(crate) rest: String,
+    pub(crate) query: Query,
+    pub(crate) body: Bytes,
     /// The client's address; `None` through a Unix socket.
-    pub(super) client: Option<IpAddr>,
+    pub(crate) client: Option<IpAddr>,
     /// The original client according to `X-Forwarded-For`. It can be forged, so it grants no permissions.
-    pub(super) forwarded_for: Option<IpAddr>,
+    pub(crate) forwarded_for: Option<IpAddr>,
     /// Whether the request has the `fleet-lock-protocol: true` header.
-    pub(super) is_fleet_lock: bool,
+    pub(crate) is_fleet_lock: bool,
     /// The `Cache-Control` header; empty if absent.
-    pub(super) cache_control: String,
+    pub(crate) cache_control: String,
     /// The authenticated caller. The default has no permissions.
-    pub(super) caller: Caller,
+    pub(crate) caller: Caller,
     /// Whether ACLs filtered anything out of the response.
-    pub(super) hides: AtomicBool,
+    pub(crate) hides: AtomicBool,
     /// The work spent on evaluating `?filter=`, which is limited per request.
-    pub(super) filter_work: Mutex<Work>,
-    pub(super) waits: BlockingLimits,
+    pub(crate) filter_work: Mutex<Work>,
+    pub(crate) waits: BlockingLimits,
     /// Set if the request comes from another datacenter.
-    pub(super) origin: Option<Origin>,
+    pub(crate) origin: Option<Origin>,
 }
 
 /// The source of a forwarded request.
 #[derive(Debug, Clone)]
-pub(super) struct Origin {
+pub(crate) struct Origin {
     /// The node whose agent received the request.
-    pub(super) node: String,
-    pub(super) hops: u8,
+    pub(crate) node: String,
+    pub(crate) hops: u8,
 }
 
 /// Options of a read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReadOptions {
-    pub(super) mode: ReadMode,
+pub(crate) struct ReadOptions {
+    pub(crate) mode: ReadMode,
     /// For stale reads: the leader is queried if the local data is older than this.
-    pub(super) max_stale: Option<Duration>,
+    pub(crate) max_stale: Option<Duration>,
     /// Blocks until the resource has a higher index. 0 returns immediately.
-    pub(super) index: u64,
+    pub(crate) index: u64,
     /// The maximum wait, including jitter.
-    pub(super) wait: Duration,
+    pub(crate) wait: Duration,
 }
 
 impl Request {
     /// Records whether ACLs filtered the response. As in Consul, this is reported only to callers with a token.
-    pub(super) fn hide(&self, hides: impl FnOnce() -> bool) {
+    pub(crate) fn hide(&self, hides: impl FnOnce() -> bool) {
         if !["", corediscover_model::acl::Secret::ANONYMOUS].contains(&self.caller.secret().expose())
             && hides()
         {
@@ -178,11 +178,10 @@ impl Request {
         }
     }
 
-    /// Whether this request has no token, and lists members, nodes or services, all of which it may read. Such a
+    /// Whether this request has no token, and may read all members, nodes and services. Its
     /// response never has the header that reports filtering, so commands would otherwise assume that rows are hidden.
-    pub(super) fn is_complete_without_token(&self, route_path: &str) -> bool {
-        matches!(route_path, "/v1/agent/members" | "/v1/catalog/nodes" | "/v1/catalog/services")
-            && self.caller.secret().is_empty()
+    pub(crate) fn is_complete_without_token(&self) -> bool {
+        self.caller.secret().is_empty()
             && self
                 .caller
                 .permissions()
@@ -190,22 +189,36 @@ impl Request {
     }
 
     /// Whether ACLs filtered anything out of the response.
-    pub(super) fn has_hidden(&self) -> bool {
+    pub(crate) fn has_hidden(&self) -> bool {
         self.hides.load(Ordering::Relaxed)
     }
 
     /// The path parameter. If it is empty, fails with the message `missing`.
-    pub(super) fn name(&self, missing: &str) -> Result<&str, HttpError> {
+    pub(crate) fn name(&self, missing: &str) -> Result<&str, HttpError> {
         if self.rest.is_empty() { Err(HttpError::invalid(missing)) } else { Ok(&self.rest) }
     }
 
+    /// Splits the path parameter into the kind and the name of a configuration entry.
+    pub(crate) fn kind_and_name(&self) -> (&str, Option<&str>) {
+        match self.rest.split_once('/') {
+            Some((kind, name)) if !name.is_empty() => (kind, Some(name)),
+            Some((kind, _)) => (kind, None),
+            None => (&self.rest, None),
+        }
+    }
+
+    /// Whether a KV read is for all entries under a prefix.
+    pub(crate) fn lists_keys(&self) -> bool {
+        self.query.has("recurse") || self.query.has("keys")
+    }
+
     /// Whether it is a blocking query.
-    pub(super) fn may_wait(&self) -> bool {
+    pub(crate) fn may_wait(&self) -> bool {
         self.query.has("index") || self.query.has("hash")
     }
 
     /// Copies the request without its blocking parameters, for a caller whose permissions have changed.
-    pub(super) fn at_once(&self, caller: Caller) -> Self {
+    pub(crate) fn at_once(&self, caller: Caller) -> Self {
         Self {
             rest: self.rest.clone(),
             query: self.query.without(&["index", "hash"]),
@@ -223,17 +236,17 @@ impl Request {
     }
 
     /// Parses the first JSON value in the body.
-    pub(super) fn json(&self) -> Result<Value, HttpError> {
+    pub(crate) fn json(&self) -> Result<Value, HttpError> {
         Ok(syntax::parse_first(&self.body)?)
     }
 
     /// The node whose agent received the request, which may be in another datacenter.
-    pub(super) fn node<'a>(&'a self, identity: &'a Identity) -> &'a str {
+    pub(crate) fn node<'a>(&'a self, identity: &'a Identity) -> &'a str {
         self.origin.as_ref().map_or(&identity.node_name, |origin| &origin.node)
     }
 
     /// How long a blocking query may wait, without jitter.
-    pub(super) fn wait(&self) -> Result<Duration, HttpError> {
+    pub(crate) fn wait(&self) -> Result<Duration, HttpError> {
         let BlockingLimits { usual, longest } = self.waits;
         Ok(match self.query.first("wait").filter(|text| !text.is_empty()) {
             None => usual,
@@ -249,7 +262,7 @@ impl Request {
     }
 
     /// Parses the options of a read that supports blocking queries.
-    pub(super) fn read_options(&self, identity: &Identity) -> Result<ReadOptions, HttpError> {
+    pub(crate) fn read_options(&self, identity: &Identity) -> Result<ReadOptions, HttpError> {
         self.refuse_enterprise()?;
         let wait = self.wait()?;
         let index = match self.query.first("index").filter(|text| !text.is_empty()) {
@@ -284,13 +297,13 @@ impl Request {
     }
 
     /// Checks the options of a write: the datacenter, and parameters of Consul Enterprise.
-    pub(super) fn write_options(&self, identity: &Identity) -> Result<(), HttpError> {
+    pub(crate) fn write_options(&self, identity: &Identity) -> Result<(), HttpError> {
         self.refuse_enterprise()?;
         self.own_datacenter(identity)
     }
 
     /// Rejects Consul Enterprise parameters.
-    pub(super) fn refuse_enterprise(&self) -> Result<(), HttpError> {
+    pub(crate) fn refuse_enterprise(&self) -> Result<(), HttpError> {
         for (name, what) in [("ns", "Namespaces are"), ("partition", "Partitions are")] {
             if self.query.first(name).is_some_and(|value| !value.is_empty()) {
                 let text = format!("Invalid query parameter: {name:?} - {what} a Consul Enterprise feature");
@@ -305,12 +318,12 @@ impl Request {
     }
 
     /// Whether the request is for data from a cluster peer (`?peer=`). There are no peers, so nothing is found.
-    pub(super) fn is_for_peer(&self) -> bool {
+    pub(crate) fn is_for_peer(&self) -> bool {
         !self.query.text("peer").is_empty()
     }
 
     /// Whether a node has every pair of `?node-meta=key:value`.
-    pub(super) fn wants_node(&self, node: &Node) -> bool {
+    pub(crate) fn wants_node(&self, node: &Node) -> bool {
         self.query.all("node-meta").all(|pair| {
             let (key, value) = pair.split_once(':').unwrap_or((pair, ""));
             node.meta.as_ref().and_then(|meta| meta.get(key)).is_some_and(|found| found == value)
@@ -318,24 +331,24 @@ impl Request {
     }
 
     /// Whether an instance has every `?tag=`, ignoring case, and its node has every `?node-meta=` pair.
-    pub(super) fn wants_instance(&self, instance: &Instance<'_>) -> bool {
+    pub(crate) fn wants_instance(&self, instance: &Instance<'_>) -> bool {
         self.query.all("tag").all(|tag| instance.has_tag(tag)) && self.wants_node(instance.node())
     }
 
     /// Parses a boolean parameter. A parameter without a value is true.
-    pub(super) fn truth(&self, name: &str) -> Result<bool, HttpError> {
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, HttpError> {
         match self.query.first(name) {
             None => Ok(false),
             Some("") => Ok(true),
             Some(text) => {
-                parse_truth(text).ok_or_else(|| HttpError::invalid(format!("Invalid value for ?{name}")))
+                parse_bool(text).ok_or_else(|| HttpError::invalid(format!("Invalid value for ?{name}")))
             }
         }
     }
 }
 
 /// Parses a boolean as Go does.
-pub(super) fn parse_truth(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
@@ -344,7 +357,7 @@ pub(super) fn parse_truth(text: &str) -> Option<bool> {
 }
 
 /// Ends the handler if the request is for another datacenter. An empty name means the local datacenter.
-pub(super) fn same_datacenter(name: &str, identity: &Identity) -> Result<(), HttpError> {
+pub(crate) fn same_datacenter(name: &str, identity: &Identity) -> Result<(), HttpError> {
     if name.is_empty() || name == identity.datacenter {
         Ok(())
     } else {
@@ -353,7 +366,7 @@ pub(super) fn same_datacenter(name: &str, identity: &Identity) -> Result<(), Htt
 }
 
 /// Parses an unsigned number as Go does, with Go's error message.
-pub(super) fn parse_number(text: &str) -> Result<u64, HttpError> {
+pub(crate) fn parse_number(text: &str) -> Result<u64, HttpError> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let reason = if is_number { "value out of range" } else { "invalid syntax" };
     let error = || HttpError::Internal(format!("strconv.ParseUint: parsing {text:?}: {reason}"));

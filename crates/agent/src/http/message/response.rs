@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::cache_control::Source;
 use super::error::HttpError;
-use super::monitor::Lines;
+use super::log_stream::Lines;
 use crate::federation::messages::ApiReply;
 use crate::handle::{Freshness, ReadMode};
 
@@ -44,11 +44,11 @@ const FIELDS_USUAL: usize = 12;
 
 /// The header values of a read that supports blocking queries.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReadMeta {
-    pub(super) index: u64,
-    pub(super) freshness: Freshness,
+pub(crate) struct ReadMeta {
+    pub(crate) index: u64,
+    pub(crate) freshness: Freshness,
     /// Sent for the catalog, health and prepared queries, but not for KV entries, sessions and coordinates.
-    pub(super) consistency: Option<ReadMode>,
+    pub(crate) consistency: Option<ReadMode>,
 }
 
 /// The web UI's Content Security Policy: it may load its own files and call this agent, but not parse strings
@@ -71,18 +71,18 @@ enum Kind {
 }
 
 /// Sets `X-Consul-Default-ACL-Policy` to `deny` if the response has that header.
-pub(super) fn deny_by_default(headers: &mut HeaderMap) {
+pub(crate) fn deny_by_default(headers: &mut HeaderMap) {
     if let Some(policy) = headers.get_mut(DEFAULT_POLICY) {
         *policy = HeaderValue::from_static("deny");
     }
 }
 
 /// A complete or a streaming body.
-pub(super) type Body = Either<Full<Bytes>, Lines>;
+pub(crate) type Body = Either<Full<Bytes>, Lines>;
 
 /// A handler's response.
 #[derive(Debug)]
-pub(super) struct ApiResponse {
+pub(crate) struct ApiResponse {
     status: StatusCode,
     kind: Kind,
     body: Bytes,
@@ -116,7 +116,7 @@ impl ApiResponse {
     }
 
     /// Another datacenter's response. Only known headers and content types pass, so that it cannot serve a page here.
-    pub(super) fn relayed(reply: ApiReply) -> Self {
+    pub(crate) fn relayed(reply: ApiReply) -> Self {
         let header = |name: &HeaderName| {
             let (_, value) = reply.headers.iter().find(|(known, _)| known == name.as_str())?;
             HeaderValue::from_str(value).ok()
@@ -135,7 +135,7 @@ impl ApiResponse {
     }
 
     /// Converts to the form that is sent to another datacenter.
-    pub(super) fn into_reply(self) -> ApiReply {
+    pub(crate) fn into_reply(self) -> ApiReply {
         let (status, body) = (self.status.as_u16(), self.body.clone());
         let response = self.into_response();
         let headers = response
@@ -146,105 +146,105 @@ impl ApiResponse {
     }
 
     /// 200 with JSON.
-    pub(super) fn json(body: impl Into<Bytes>) -> Self {
+    pub(crate) fn json(body: impl Into<Bytes>) -> Self {
         Self::new(StatusCode::OK, Kind::Json, body.into())
     }
 
     /// 200 with a value serialized as Go would. New endpoints should use this.
-    pub(super) fn value(value: &(impl Serialize + ?Sized)) -> Result<Self, HttpError> {
+    pub(crate) fn value(value: &(impl Serialize + ?Sized)) -> Result<Self, HttpError> {
         go::compact(value).map(Self::json).map_err(|error| HttpError::Internal(error.to_string()))
     }
 
     /// 200 with `true` or `false`.
-    pub(super) fn boolean(value: bool) -> Self {
+    pub(crate) fn boolean(value: bool) -> Self {
         Self::json(Bytes::from_static(if value { b"true" } else { b"false" }))
     }
 
     /// 200 without a body, which is Consul's response to `PUT /v1/agent/…`.
-    pub(super) fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self::empty_with(StatusCode::OK)
     }
 
     /// A status without a body.
-    pub(super) fn empty_with(status: StatusCode) -> Self {
+    pub(crate) fn empty_with(status: StatusCode) -> Self {
         Self::new(status, Kind::Empty, Bytes::new())
     }
 
     /// A plain-text response, as used for all errors.
-    pub(super) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
+    pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self::new(status, Kind::Text, text.into())
     }
 
     /// A service's health as a single word, for `?format=text`.
-    pub(super) fn word(status: StatusCode, text: impl Into<Bytes>) -> Self {
+    pub(crate) fn word(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self::new(status, Kind::Word, text.into())
     }
 
     /// 200 with a raw KV value, and headers that keep browsers from rendering it as a page.
-    pub(super) fn raw(body: Bytes) -> Self {
+    pub(crate) fn raw(body: Bytes) -> Self {
         Self::new(StatusCode::OK, Kind::Raw, body)
     }
 
     /// 200 with a snapshot.
-    pub(super) fn archive(body: impl Into<Bytes>) -> Self {
+    pub(crate) fn archive(body: impl Into<Bytes>) -> Self {
         Self::new(StatusCode::OK, Kind::Archive, body.into())
     }
 
     /// 200 with a stream of log lines.
-    pub(super) fn lines(lines: Lines) -> Self {
+    pub(crate) fn lines(lines: Lines) -> Self {
         Self { lines: Some(lines), ..Self::new(StatusCode::OK, Kind::Text, Bytes::new()) }
     }
 
     /// 200 with a file of the web UI.
-    pub(super) fn page(content_type: &'static str, bytes: &'static [u8]) -> Self {
+    pub(crate) fn page(content_type: &'static str, bytes: &'static [u8]) -> Self {
         Self::new(StatusCode::OK, Kind::Page(content_type), Bytes::from_static(bytes))
     }
 
     /// 405 with an `Allow` header.
-    pub(super) fn method_not_allowed(method: &str, allow: &str) -> Self {
+    pub(crate) fn method_not_allowed(method: &str, allow: &str) -> Self {
         Self::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed")).allow(allow)
     }
 
     /// A 301 redirect to `location`.
-    pub(super) fn moved_to(location: &str) -> Self {
-        let mut answer = Self::empty_with(StatusCode::MOVED_PERMANENTLY);
-        answer.extra = HeaderValue::from_str(location).ok().map(|value| (LOCATION, value));
-        answer
+    pub(crate) fn moved_to(location: &str) -> Self {
+        let mut response = Self::empty_with(StatusCode::MOVED_PERMANENTLY);
+        response.extra = HeaderValue::from_str(location).ok().map(|value| (LOCATION, value));
+        response
     }
 
-    pub(super) fn allow(mut self, methods: &str) -> Self {
+    pub(crate) fn allow(mut self, methods: &str) -> Self {
         self.extra = HeaderValue::from_str(methods).ok().map(|value| (ALLOW, value));
         self
     }
 
-    pub(super) fn reason(mut self, reason: &str) -> Self {
+    pub(crate) fn reason(mut self, reason: &str) -> Self {
         self.extra = HeaderValue::from_str(reason).ok().map(|value| (REASON, value));
         self
     }
 
-    pub(super) fn content_hash(mut self, hash: &str) -> Self {
+    pub(crate) fn content_hash(mut self, hash: &str) -> Self {
         self.extra = HeaderValue::from_str(hash).ok().map(|value| (CONTENT_HASH, value));
         self
     }
 
     /// Sets only the index header, without the other query metadata.
-    pub(super) fn index(mut self, index: u64) -> Self {
+    pub(crate) fn index(mut self, index: u64) -> Self {
         self.extra = Some((INDEX, HeaderValue::from(index)));
         self
     }
 
-    pub(super) fn status(mut self, status: StatusCode) -> Self {
+    pub(crate) fn status(mut self, status: StatusCode) -> Self {
         self.status = status;
         self
     }
 
-    pub(super) fn meta(mut self, meta: ReadMeta) -> Self {
+    pub(crate) fn meta(mut self, meta: ReadMeta) -> Self {
         self.meta = Some(meta);
         self
     }
 
     /// Raises the index of a read to `lowest`.
-    pub(super) fn index_at_least(mut self, lowest: u64) -> Self {
+    pub(crate) fn index_at_least(mut self, lowest: u64) -> Self {
         if let Some(meta) = &mut self.meta {
             meta.index = meta.index.max(lowest);
         }
@@ -252,54 +252,54 @@ impl ApiResponse {
     }
 
     /// Omits the index, because this response does not support blocking queries.
-    pub(super) fn without_index(mut self) -> Self {
+    pub(crate) fn without_index(mut self) -> Self {
         self.hides_index = true;
         self
     }
 
     /// Omits `X-Consul-Default-ACL-Policy`, for a path that matches no route.
-    pub(super) fn of_no_route(mut self) -> Self {
+    pub(crate) fn of_no_route(mut self) -> Self {
         self.is_of_no_route = true;
         self
     }
 
     /// Sets the source of a `?cached` response.
-    pub(super) fn source(mut self, source: Option<Source>) -> Self {
+    pub(crate) fn source(mut self, source: Option<Source>) -> Self {
         self.source = source;
         self
     }
 
     /// States that the caller's permissions cannot hide any of the results.
-    pub(super) fn complete(mut self) -> Self {
+    pub(crate) fn complete(mut self) -> Self {
         self.extra = Some((COMPLETE, HeaderValue::from_static("true")));
         self
     }
 
     /// Sets whether ACLs filtered the results.
-    pub(super) fn filtered(mut self, is_filtered: bool) -> Self {
+    pub(crate) fn filtered(mut self, is_filtered: bool) -> Self {
         self.is_filtered = is_filtered;
         self
     }
 
     /// Whether the body is JSON, so that `?pretty` applies.
-    pub(super) fn is_json(&self) -> bool {
+    pub(crate) fn is_json(&self) -> bool {
         self.kind == Kind::Json
     }
 
     /// The length of the body in bytes.
-    pub(super) fn body_bytes(&self) -> usize {
+    pub(crate) fn body_bytes(&self) -> usize {
         self.body.len()
     }
 
     /// Indents the JSON and appends a newline. Consul also appends the newline only when it indents.
-    pub(super) fn indent(&mut self) {
+    pub(crate) fn indent(&mut self) {
         let Some(mut body) = go::indent_within(&self.body, INDENTED_BYTES_MAX) else { return };
         body.push(b'\n');
         self.body = body.into();
     }
 
     /// Converts to a hyper response with all headers.
-    pub(super) fn into_response(self) -> Response<Body> {
+    pub(crate) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(match self.lines {
             Some(lines) => Either::Right(lines),
             None => Either::Left(Full::new(self.body)),
@@ -370,4 +370,9 @@ impl ApiResponse {
         }
         response
     }
+}
+
+/// The response for a path without a route.
+pub(crate) fn not_found() -> ApiResponse {
+    ApiResponse::text(StatusCode::NOT_FOUND, "Invalid URL path: not a recognized HTTP API endpoint\n")
 }

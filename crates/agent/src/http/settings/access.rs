@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use corediscover_model::address::networks::Network;
 use hyper::Method;
 
-use super::error::HttpError;
-use super::request::decode;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::decode;
 
 /// The restrictions. The default allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Access {
 impl Access {
     /// Rejects a request that the restrictions forbid. Unix socket clients have no address; the socket's file
     /// permissions control their access.
-    pub(super) fn check(&self, method: &Method, path: &str, client: Option<IpAddr>) -> Result<(), HttpError> {
+    pub(crate) fn check(&self, method: &Method, path: &str, client: Option<IpAddr>) -> Result<(), HttpError> {
         // Route parameters are percent-decoded, so compare the decoded path.
         let decoded = decode(path, false).unwrap_or_default();
         if self.blocked.iter().any(|beginning| decoded.starts_with(beginning.as_str())) {

@@ -25,7 +25,7 @@ impl ResponseHeaders {
     }
 
     /// Whether `Access-Control-Allow-Origin` allows pages of this origin.
-    pub(super) fn allow_origin(&self, origin: &str) -> bool {
+    pub(crate) fn allow_origin(&self, origin: &str) -> bool {
         let allowed = self.0.iter().rfind(|(name, _)| name == ACCESS_CONTROL_ALLOW_ORIGIN);
         let allowed = allowed.and_then(|(_, value)| value.to_str().ok()).map(str::trim);
         allowed.is_some_and(|allowed| {
@@ -33,7 +33,7 @@ impl ResponseHeaders {
         })
     }
 
-    pub(super) fn add_to(&self, headers: &mut HeaderMap) {
+    pub(crate) fn add_to(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.0 {
             headers.insert(name, value.clone());
         }

@@ -113,17 +113,17 @@ async fn translates_legacy_rules_and_has_no_legacy_token_endpoints() {
 async fn authorize_reports_the_permissions_of_any_token() {
     let subject = start(Some(MANAGEMENT), None).await;
     let path = "/v1/internal/acl/authorize";
-    let asked = json!([{ "Resource": "key", "Segment": "a", "Access": "write" }, { "Resource": "acl", "Access": "read" }]);
+    let requested = json!([{ "Resource": "key", "Segment": "a", "Access": "write" }, { "Resource": "acl", "Access": "read" }]);
     for (token, allow) in [(MANAGEMENT, true), ("", false)] {
         let path = format!("{path}?token={token}");
-        let answer = subject.connect().await.send("POST", &path, &asked.to_string()).await.json();
+        let response = subject.connect().await.send("POST", &path, &requested.to_string()).await.json();
         let wanted = json!([
             { "Resource": "key", "Segment": "a", "Access": "write", "Allow": allow },
             { "Resource": "acl", "Access": "read", "Allow": allow },
         ]);
-        assert_eq!(answer, wanted, "{token:?}");
+        assert_eq!(response, wanted, "{token:?}");
     }
-    let many = Value::from(vec![asked[0].clone(); 65]);
+    let many = Value::from(vec![requested[0].clone(); 65]);
     let refused = subject.connect().await.send("POST", path, &many.to_string()).await;
     assert_eq!(
         (refused.status, refused.text()),

@@ -49,8 +49,8 @@ async fn query_wait_is_capped_by_the_configured_limits() {
     let index = subject.get("/v1/kv/a").await.index();
     for wait in ["", "&wait=10m"] {
         let path = format!("/v1/kv/a?index={index}{wait}");
-        let answered = tokio::time::timeout(DEADLINE, subject.get(&path)).await;
-        assert_eq!(answered.expect("the query times out").index(), index, "{wait}");
+        let responded = tokio::time::timeout(DEADLINE, subject.get(&path)).await;
+        assert_eq!(responded.expect("the query times out").index(), index, "{wait}");
     }
 }
 

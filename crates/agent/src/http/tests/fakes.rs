@@ -130,12 +130,12 @@ impl Consensus for FakeConsensus {
         }
         let topic = Topic::from(read.query.awaited());
         let (index, wait) = read.blocking.map_or((0, Duration::ZERO), |wanted| (wanted.index, wanted.wait));
-        let (_, answer) = blocking(&self.replica, topic, index, wait, |catalog| {
-            let answer = catalog.server_query(&read.query);
-            (answer.index, answer)
+        let (_, response) = blocking(&self.replica, topic, index, wait, |catalog| {
+            let response = catalog.server_query(&read.query);
+            (response.index, response)
         })
         .await;
-        Ok((answer, self.freshness()))
+        Ok((response, self.freshness()))
     }
 
     fn freshness(&self) -> Freshness {

@@ -75,10 +75,11 @@ async fn read_older_than_max_stale_falls_back_to_the_leader() {
     let subject = TestApi::start().await;
     subject.expect_put("/v1/kv/a", "1", 200, "true").await;
     *subject.consensus.last_contact.lock() = Duration::from_secs(9);
-    for (query, asked) in [("stale&max_stale=10s", 0), ("stale&max_stale=5s", 1), ("max_stale=5s&recurse", 2)]
+    for (query, requested) in
+        [("stale&max_stale=10s", 0), ("stale&max_stale=5s", 1), ("max_stale=5s&recurse", 2)]
     {
         assert_eq!(subject.get(&format!("/v1/kv/a?{query}")).await.status, 200);
-        assert_eq!(subject.consensus.barriers.load(Ordering::Relaxed), asked, "{query}");
+        assert_eq!(subject.consensus.barriers.load(Ordering::Relaxed), requested, "{query}");
     }
 }
 

@@ -36,8 +36,8 @@ async fn create(subject: &TestApi, body: &Value) -> String {
 async fn execute(subject: &TestApi, path: &str, sorted: bool) -> Vec<String> {
     let reply = subject.get(&format!("/v1/query/{path}")).await;
     assert_eq!(reply.status, 200, "{path}: {}", reply.text());
-    let answer: Value = serde_json::from_slice(&reply.body).unwrap();
-    let nodes = answer["Nodes"].as_array().unwrap().iter();
+    let response: Value = serde_json::from_slice(&reply.body).unwrap();
+    let nodes = response["Nodes"].as_array().unwrap().iter();
     let mut nodes: Vec<String> = nodes.map(|row| row["Node"]["Node"].as_str().unwrap().to_owned()).collect();
     if sorted {
         nodes.sort();

@@ -23,9 +23,9 @@ impl TestApi {
     /// Asserts that a request is rejected with this status and kind, and returns the reason.
     async fn refused(&self, path: &str, header: &str, body: &str, status: u16, kind: &str) -> String {
         let reply = self.post(path, header, body).await;
-        let said: Value = serde_json::from_slice(&reply.body).unwrap();
-        assert_eq!((reply.status, said["kind"].as_str()), (status, Some(kind)), "{path} {body}: {said}");
-        said["value"].as_str().unwrap().to_owned()
+        let error: Value = serde_json::from_slice(&reply.body).unwrap();
+        assert_eq!((reply.status, error["kind"].as_str()), (status, Some(kind)), "{path} {body}: {error}");
+        error["value"].as_str().unwrap().to_owned()
     }
 
     async fn granted(&self, path: &str, body: &str) {

@@ -48,7 +48,7 @@ async fn a_session_is_shown_renewed_and_destroyed() {
 async fn a_lock_has_one_holder() {
     let subject = TestApi::with_node().await;
     let (one, two) = (subject.session("").await, subject.session(r#"{"LockDelay":"0s"}"#).await);
-    for (request, answer) in [
+    for (request, response) in [
         (format!("acquire={one}"), "true"),
         (format!("acquire={two}"), "false"),
         (format!("release={two}"), "false"),
@@ -56,7 +56,7 @@ async fn a_lock_has_one_holder() {
         (format!("release={one}"), "true"),
         (format!("acquire={two}"), "true"),
     ] {
-        subject.expect_put(&format!("/v1/kv/k?{request}"), "v", 200, answer).await;
+        subject.expect_put(&format!("/v1/kv/k?{request}"), "v", 200, response).await;
     }
     let held = subject.get("/v1/kv/k").await;
     assert!(

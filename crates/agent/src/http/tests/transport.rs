@@ -175,9 +175,9 @@ async fn request_headers_have_a_size_limit() {
     assert_eq!(reply.status, 404);
     let mut client = subject.connect().await;
     client.write(&format!("GET /v1/kv/a HTTP/1.1\r\nX: {}", "x".repeat(70_000))).await;
-    let answer =
+    let response =
         tokio::time::timeout(DEADLINE, client.read(false)).await.expect("the server rejects the request");
-    assert_eq!(answer.status, 431);
+    assert_eq!(response.status, 431);
 }
 
 #[tokio::test]
@@ -207,14 +207,14 @@ async fn loopback_is_exempt_from_the_per_client_limit_but_not_the_total() {
     }
     assert!(refused, "the total limit applies");
     drop(open);
-    let mut answered = false;
+    let mut responded = false;
     let until = tokio::time::Instant::now() + DEADLINE;
-    while !answered && tokio::time::Instant::now() < until {
+    while !responded && tokio::time::Instant::now() < until {
         let mut client = subject.connect().await;
         client.write("GET /v1/kv/a HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n").await;
-        answered = client.read_to_end().await.contains(" 404 ");
+        responded = client.read_to_end().await.contains(" 404 ");
     }
-    assert!(answered, "closed connections free their slots");
+    assert!(responded, "closed connections free their slots");
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Reads request bodies, within the limits of their routes.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,20 +8,19 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::EXPECT;
 use hyper::http::request::Parts;
 
-use super::error::HttpError;
-use super::permission::{Permission, may_send_large_body};
-use super::request::{Query, same_datacenter};
-use super::{Api, Route};
 use crate::acl::Caller;
 use crate::federation::messages::BODY_BYTES_MAX;
+use crate::http::api::Api;
+use crate::http::authorization::admission::may_send_large_body;
+use crate::http::message::error::{HttpError, LimitKind};
+use crate::http::message::request::{Query, same_datacenter};
+use crate::http::route::{BodyKind, Permission, Route};
 
 /// Maximum bytes of a rejected body to read and discard. Clients read the error only after they have sent the
 /// body.
 const DRAIN_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum body size in bytes for a caller without permissions. Equal to the request header limit.
 pub(super) const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
-/// Part of Consul's error message, which scripts may search for.
-const LIMIT_DOCUMENTATION: &str = "https://developer.hashicorp.com/docs/agent/config/config-files";
 
 /// The limits on the body of one request.
 pub(super) struct BodyLimit {
@@ -31,30 +29,6 @@ pub(super) struct BodyLimit {
     pub(super) kind: LimitKind,
     /// Whether the limit is lower than usual, because the caller has no permission on the route.
     pub(super) is_unpermitted: bool,
-}
-
-/// The limit that applies to a body. It is displayed as the last sentence of a 413 response.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum LimitKind {
-    /// The limit with this configuration key.
-    Setting(&'static str),
-    General,
-    Snapshot,
-    WithoutToken,
-    Forwarded,
-}
-
-impl fmt::Display for LimitKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let subject = match self {
-            Self::Setting(key) => return write!(f, "See {LIMIT_DOCUMENTATION}#{key}."),
-            Self::General => "requests other than KV writes, transactions and snapshots",
-            Self::Snapshot => "snapshots and imports",
-            Self::WithoutToken => "endpoints that need no token",
-            Self::Forwarded => "a request to another datacenter; send it to an agent in that datacenter",
-        };
-        write!(f, "This is the fixed limit for {subject}.")
-    }
 }
 
 impl Api {
@@ -71,14 +45,13 @@ impl Api {
     pub(super) fn body_limit(&self, route: &Route, query: &Query, caller: &Caller) -> BodyLimit {
         let limits = &self.settings.limits;
         let deadline = if route.takes_snapshot() { limits.snapshot_deadline } else { limits.body_deadline };
-        let (mut limit, mut kind) = if route.takes_transaction() {
-            (limits.txn_bytes.max(limits.value_bytes), LimitKind::Setting("txn_max_req_len"))
-        } else if route.takes_value() {
-            (limits.value_bytes, LimitKind::Setting("kv_max_value_size"))
-        } else if route.takes_snapshot() {
-            (limits.snapshot_bytes, LimitKind::Snapshot)
-        } else {
-            (limits.body_bytes, LimitKind::General)
+        let (mut limit, mut kind) = match route.body {
+            BodyKind::Transaction => {
+                (limits.txn_bytes.max(limits.value_bytes), LimitKind::Setting("txn_max_req_len"))
+            }
+            BodyKind::KvValue => (limits.value_bytes, LimitKind::Setting("kv_max_value_size")),
+            BodyKind::Snapshot => (limits.snapshot_bytes, LimitKind::Snapshot),
+            BodyKind::General => (limits.body_bytes, LimitKind::General),
         };
         let is_unpermitted = !may_send_large_body(route, caller) && limit > SMALL_BODY_BYTES_MAX;
         if is_unpermitted || route.permission == Permission::Anyone && limit > SMALL_BODY_BYTES_MAX {

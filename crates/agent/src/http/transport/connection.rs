@@ -24,13 +24,13 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-use super::Api;
 use super::header_timeout::HeaderTimeout;
 use super::idle_timer::IdleTimer;
-use super::response::Body;
 use super::sending::TrackedBody;
 use crate::acl::Peer;
 use crate::connection_limits::Slot;
+use crate::http::api::Api;
+use crate::http::message::response::Body;
 
 /// Maximum size of the request line and headers in bytes. A 60 KiB key in the URL fits.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -46,7 +46,7 @@ struct Shared {
     /// The blocking query that the connection is about to be parked for.
     waiting: Mutex<Option<ParkedQuery>>,
     /// The response to the stand-in request.
-    answer: Mutex<Option<Response<Body>>>,
+    response: Mutex<Option<Response<Body>>>,
 }
 
 /// A pending blocking query.
@@ -72,17 +72,17 @@ pub(super) async fn serve(
         peer,
         loopback_port,
         waiting: Mutex::default(),
-        answer: Mutex::default(),
+        response: Mutex::default(),
     });
     // Boxed, so that a parked connection does not reserve memory for this future.
     while let Some((parked, mut waiting)) = Box::pin(exchange(stream, &shared, &stop)).await {
         stream = parked;
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = &mut waiting.handler => answer,
+            response = &mut waiting.handler => response,
             () = stream.closed() => return,
         };
-        *shared.answer.lock() = Some(answer);
+        *shared.response.lock() = Some(response);
         stream.prefix.splice(..0, waiting.stand_in);
     }
 }
@@ -151,17 +151,17 @@ impl Shared {
         request: Request<Incoming>,
         may_park: bool,
     ) -> Result<Response<TrackedBody>, Infallible> {
-        let answer = self.answer.lock().take();
-        let response = match answer {
-            Some(answer) => answer,
-            None if may_park && is_blocking_query(&request) => self.answer_or_park(request).await,
+        let response = self.response.lock().take();
+        let response = match response {
+            Some(response) => response,
+            None if may_park && is_blocking_query(&request) => self.respond_or_park(request).await,
             None => self.api.handle(request, self.slot.client(), &self.peer, self.loopback_port).await,
         };
         Ok(response.map(|body| TrackedBody::new(body, Arc::clone(&self.slot))))
     }
 
     /// Returns only if the query completes immediately. Otherwise parks the connection.
-    async fn answer_or_park(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn respond_or_park(&self, request: Request<Incoming>) -> Response<Body> {
         let stand_in = stand_in(&request);
         let (api, client, port) = (Arc::clone(&self.api), self.slot.client(), self.loopback_port);
         let peer = self.peer;

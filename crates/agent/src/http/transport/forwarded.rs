@@ -3,19 +3,22 @@
 use hyper::HeaderMap;
 
 use super::body::BodyLimit;
-use super::error::HttpError;
-use super::forward::is_forwarded;
-use super::request::{BlockingLimits, Origin, Query, Request};
-use super::response::ApiResponse;
-use super::{InProcessApi, Route, keyring, not_found, refusal, routes};
+use super::in_process::InProcessApi;
 use crate::acl::{Peer, or_anonymous};
 use crate::federation::messages::{ApiReply, ApiRequest};
 use crate::handle::ReadMode;
+use crate::http::dispatch::refusal;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{BlockingLimits, Origin, Query, Request};
+use crate::http::message::response::{ApiResponse, not_found};
+use crate::http::route::{Forward, Route};
+use crate::http::router::routes;
 
 impl InProcessApi {
-    pub(crate) async fn serve_forwarded(&self, forwarded: ApiRequest) -> ApiReply {
+    /// Handles a request from another datacenter. A route that is closed to other datacenters is not found.
+    pub async fn serve_forwarded(&self, forwarded: ApiRequest) -> ApiReply {
         let route = routes().find(|route| route.method == forwarded.method && route.path == forwarded.route);
-        let Some(route) = route.filter(|route| is_forwarded(route) || route.path == keyring::PATH) else {
+        let Some(route) = route.filter(|route| route.forward != Forward::Never) else {
             return not_found().into_reply();
         };
         let mut reply = self
@@ -24,8 +27,7 @@ impl InProcessApi {
             .unwrap_or_else(|error| refusal(&route, &error))
             .into_reply();
         let agent = &self.api.agent;
-        if route.method != "GET"
-            && route.path.starts_with("/v1/acl/")
+        if matches!(route.forward, Forward::ToOwner(_))
             && reply.status == 200
             && agent.consensus.barrier(ReadMode::Default).await.is_ok()
         {
@@ -58,6 +60,6 @@ impl InProcessApi {
             origin: Some(Origin { node, hops }),
             ..Request::default()
         };
-        Ok(self.api.answer(route, &request).await)
+        Ok(self.api.respond(route, &request).await)
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn handshake(
     let shaken = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first != [tls::HANDSHAKE_RECORD] {
-            return answer_plain(&stream).map(|()| None);
+            return reject_plain_http(&stream).map(|()| None);
         }
         tls.accept(stream).await.map(Some)
     };
@@ -44,7 +44,7 @@ pub(super) async fn handshake(
 }
 
 /// Responds to a client that sent plain HTTP.
-fn answer_plain(stream: &TcpStream) -> std::io::Result<()> {
+fn reject_plain_http(stream: &TcpStream) -> std::io::Result<()> {
     // Unread data would make the kernel reset the connection, and the client would lose the response.
     stream.try_read(&mut [0; 4096])?;
     stream.try_write(PLAIN_REQUEST).map(drop)

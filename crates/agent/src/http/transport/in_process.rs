@@ -8,11 +8,14 @@ use http_body_util::{BodyExt as _, Collected};
 use hyper::HeaderMap;
 use tokio_util::sync::CancellationToken;
 
-use super::request::{Query, Request};
-use super::router::routes;
-use super::{Api, Settings, not_found, refusal};
 use crate::acl::{Caller, Peer};
 use crate::handle::AgentHandle;
+use crate::http::api::Api;
+use crate::http::dispatch::refusal;
+use crate::http::message::request::{Query, Request};
+use crate::http::message::response::not_found;
+use crate::http::router::routes;
+use crate::http::settings::Settings;
 
 /// The API without its listeners.
 pub struct InProcessApi {
@@ -39,12 +42,13 @@ impl InProcessApi {
         Self::with(agent, Settings::default(), stop)
     }
 
-    pub(crate) fn with(agent: AgentHandle, settings: Settings, stop: CancellationToken) -> Self {
+    /// Like [`InProcessApi::new`], with the given settings.
+    pub fn with(agent: AgentHandle, settings: Settings, stop: CancellationToken) -> Self {
         Self { api: Api::new(agent, settings, stop) }
     }
 
     /// The token that a configured watch uses.
-    pub(crate) fn watch_token(&self, configured: Secret) -> Secret {
+    pub fn watch_token(&self, configured: Secret) -> Secret {
         if configured.is_empty() { self.api.agent.acl.watch_token() } else { configured }
     }
 
@@ -61,7 +65,7 @@ impl InProcessApi {
         let query = own.chain(datacenter).collect::<Query>();
         let route = routes().find(|route| (route.method, route.path) == ("GET", question.route));
         let remote = route.and_then(|route| self.api.remote_datacenter(&route, question.name, &query));
-        let answer = match (&route, remote) {
+        let response = match (&route, remote) {
             (Some(route), Some(name)) => {
                 let (rest, caller) = (question.name.to_owned(), Caller::anybody(token.clone()));
                 self.api.forward(&name, route, &Request { rest, query, caller, ..Request::default() }).await
@@ -71,14 +75,14 @@ impl InProcessApi {
                     Ok(caller) => {
                         let caller = self.api.audited(caller, route, &Peer::Agent, &HeaderMap::new());
                         let rest = question.name.to_owned();
-                        self.api.answer(route, &Request { rest, query, caller, ..Request::default() }).await
+                        self.api.respond(route, &Request { rest, query, caller, ..Request::default() }).await
                     }
                     Err(error) => refusal(route, &error),
                 }
             }
             (None, _) => not_found(),
         };
-        let (head, body) = answer.into_response().into_parts();
+        let (head, body) = response.into_response().into_parts();
         let index = head.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
         let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
         InsideReply { status: head.status.as_u16(), index, body }

@@ -7,10 +7,9 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use tracing::level_filters::LevelFilter;
 
-use super::router::{Target, find};
+use crate::http::route::Log;
+use crate::http::router::{Target, find};
 
-/// Routes whose parameter may be a token, or an id that is sufficient to use a session or a prepared query.
-const SECRET_PARAMETERS: [&str; 4] = ["/v1/acl/", "/v1/agent/token/", "/v1/query/", "/v1/session/"];
 /// Maximum number of bytes of a path that are logged.
 const PATH_BYTES_MAX: usize = 512;
 
@@ -46,7 +45,7 @@ impl LoggedRequest {
 /// Replaces the part of a path that may be a secret with `*`.
 fn without_secrets(method: &str, path: &str) -> String {
     let shown = match find(method, path) {
-        Target::Route(route, _) if SECRET_PARAMETERS.iter().any(|prefix| route.path.starts_with(prefix)) => {
+        Target::Route(route, _) if route.log == Log::Pattern => {
             return route.path.to_owned();
         }
         Target::Route(..) => path.len(),

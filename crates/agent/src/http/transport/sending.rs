@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
-use super::response::Body;
 use crate::connection_limits::Slot;
+use crate::http::message::response::Body;
 
 pub(super) struct TrackedBody {
     body: Body,

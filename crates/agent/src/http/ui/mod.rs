@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use hyper::StatusCode;
 
-use super::response::ApiResponse;
+use crate::http::message::response::{ApiResponse, not_found};
 
 /// Consul's response when its UI is disabled. The instructions also apply here.
 const DISABLED: &str = "Consul Agent: UI disabled. To enable, set ui_config.enabled=true in the agent configuration and restart.";
@@ -67,12 +67,12 @@ const FILES: &[File] = files! {
 };
 
 /// Handles `/` by redirecting to the UI.
-pub(super) fn root(access: UiAccess, client: Option<IpAddr>) -> ApiResponse {
+pub(crate) fn root(access: UiAccess, client: Option<IpAddr>) -> ApiResponse {
     if access.admits(client) { to_index() } else { ApiResponse::text(StatusCode::OK, DISABLED) }
 }
 
 /// Serves a UI file. `rest` is the path after `/ui`.
-pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest: &str) -> ApiResponse {
+pub(crate) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest: &str) -> ApiResponse {
     if !access.admits(client) {
         return ApiResponse::text(StatusCode::NOT_FOUND, DISABLED);
     }
@@ -90,7 +90,7 @@ pub(super) fn file(access: UiAccess, client: Option<IpAddr>, method: &str, rest:
         // Consul's UI has a path for each view. Redirect these, because bookmarks and dashboards may link to
         // them.
         None if name.contains('/') || !name.contains('.') => to_index(),
-        None => super::not_found(),
+        None => not_found(),
     }
 }
 

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{decoded, missing, read, remove, write};
 use crate::handle::{Order, OrderError, ReadMode, ServerRead};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::{ApiResponse, ReadMeta};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 const NO_NAME: &str = "Missing auth method name";
 /// How often a blocking query checks whether the cluster has begun to use auth methods.
@@ -80,13 +80,13 @@ fn found(row: AclRow) -> Option<AuthMethod> {
     if let AclRow::AuthMethod(method) = row { Some(method) } else { None }
 }
 
-pub(in crate::http) async fn auth_methods(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn auth_methods(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = read_rows(api, request, AclQuery::AuthMethods).await?;
     let rows: Vec<_> = rows.into_iter().filter_map(found).map(AuthMethodRow::stub).collect();
     Ok(ApiResponse::value(&rows)?.meta(meta))
 }
 
-pub(in crate::http) async fn auth_method(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn auth_method(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name(NO_NAME)?.to_owned();
     let (mut rows, meta) = read_rows(api, request, AclQuery::AuthMethod { name }).await?;
     match rows.pop().and_then(found) {
@@ -96,7 +96,7 @@ pub(in crate::http) async fn auth_method(api: &Api, request: &Request) -> Result
 }
 
 /// As in Consul, the paths with and without a name both create or replace the auth method.
-pub(in crate::http) async fn set_auth_method(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn set_auth_method(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut given = decoded(request, "AuthMethod decoding failed", AuthMethodRequest::decode)?;
     if given.method.name.is_empty() {
@@ -122,10 +122,7 @@ pub(in crate::http) async fn set_auth_method(api: &Api, request: &Request) -> Re
     ApiResponse::value(&found(written).map(AuthMethodRow::from))
 }
 
-pub(in crate::http) async fn delete_auth_method(
-    api: &Api,
-    request: &Request,
-) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete_auth_method(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name(NO_NAME)?.to_owned();
     delete_row(api, request, AclAuthMethodCommand::Delete { name }).await
 }

@@ -3,24 +3,24 @@
 use corediscover_model::api::acl::decode_questions;
 
 use super::decoded;
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 /// Maximum number of authorizations in one request, as in Consul.
 const QUESTIONS_MAX: usize = 64;
 
 /// Requires no permission, because trying the operation would reveal the same information.
-pub(in crate::http) fn authorize(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn authorize(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let questions = decoded(request, "Failed to decode request body", decode_questions)?;
     if questions.len() > QUESTIONS_MAX {
         let text = format!("Refusing to process more than {QUESTIONS_MAX} authorizations at once");
         return Err(HttpError::Invalid(text));
     }
-    let answers = questions
+    let decisions = questions
         .into_iter()
         .map(|question| question.answer(|resource, access| request.caller.allows(resource, access)));
-    ApiResponse::value(&answers.collect::<Result<Vec<_>, _>>().map_err(HttpError::Internal)?)
+    ApiResponse::value(&decisions.collect::<Result<Vec<_>, _>>().map_err(HttpError::Internal)?)
 }

@@ -10,22 +10,22 @@ use corediscover_model::catalog::tables::acl::{
 
 use super::auth_methods::{current_rows, delete_row, find_method, read_rows};
 use super::{decoded, missing, new_id, same_id, write};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 const NOT_DECODED: &str = "BindingRule decoding failed";
 const NO_ID: &str = "Missing binding rule ID";
 
 /// Lists binding rules. `?authmethod=NAME` selects the rules of that auth method.
-pub(in crate::http) async fn binding_rules(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn binding_rules(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let method = request.query.text("authmethod").to_owned();
     let (rows, meta) = read_rows(api, request, AclQuery::BindingRules { method }).await?;
     Ok(ApiResponse::value(&rows.into_iter().filter_map(found).collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::http) async fn binding_rule(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn binding_rule(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name(NO_ID)?.to_owned();
     let (mut rows, meta) = read_rows(api, request, AclQuery::BindingRule { id }).await?;
     match rows.pop().and_then(found) {
@@ -42,10 +42,7 @@ fn invalid(reason: &str) -> HttpError {
     HttpError::Internal(format!("Invalid Binding Rule: {reason}"))
 }
 
-pub(in crate::http) async fn create_binding_rule(
-    api: &Api,
-    request: &Request,
-) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn create_binding_rule(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let rule = decoded(request, NOT_DECODED, decode_binding_rule)?;
     same_id(request, &rule.id, "BindingRule")?;
@@ -65,10 +62,7 @@ pub(in crate::http) async fn create_binding_rule(
     }
 }
 
-pub(in crate::http) async fn update_binding_rule(
-    api: &Api,
-    request: &Request,
-) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn update_binding_rule(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut rule = decoded(request, NOT_DECODED, decode_binding_rule)?;
     let id = same_id(request, &rule.id, "BindingRule")?;
@@ -95,10 +89,7 @@ async fn set(
     ApiResponse::value(&found(written))
 }
 
-pub(in crate::http) async fn delete_binding_rule(
-    api: &Api,
-    request: &Request,
-) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete_binding_rule(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name(NO_ID)?.to_owned();
     delete_row(api, request, AclAuthMethodCommand::DeleteRule { id }).await
 }

@@ -13,16 +13,16 @@ use hyper::StatusCode;
 
 use super::{decoded, new_id, now, write};
 use crate::handle::ProposeError;
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 /// The file in the data directory that an operator creates to allow another ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
 /// Creates the first management token. Requires no permission; only the first request succeeds.
-pub(in crate::http) async fn bootstrap(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn bootstrap(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let wanted = if request.body.is_empty() {
         Secret::default()
@@ -77,7 +77,7 @@ async fn reset_index(path: Option<PathBuf>) -> Option<u64> {
     tokio::fs::read_to_string(path?).await.ok()?.trim().parse().ok()
 }
 
-pub(in crate::http) async fn replication(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn replication(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let federation = &api.agent.federation;
     ApiResponse::value(&match federation.table().primary {

@@ -13,10 +13,10 @@ use corediscover_model::catalog::tables::acl::{AclQuery, AclRow};
 
 use super::now;
 use crate::handle::{ReadMode, ServerRead};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 /// The message does not repeat the id, which may be a secret that was passed by mistake.
 const NO_TOKEN: &str = "No token has this accessor ID. It may have expired or been deleted.";
@@ -30,7 +30,7 @@ const NO_LIST_POLICY: &str =
     "Listing keys does not need list access, because acl.enable_key_list_policy is off.";
 
 /// Explains a permission of the token whose accessor id is in the path.
-pub(in crate::http) async fn explain_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn explain_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing token ID")?;
     let permission = permission(request)?;
     let mode = request.read_options(&api.agent.identity)?.mode;
@@ -43,7 +43,7 @@ pub(in crate::http) async fn explain_token(api: &Api, request: &Request) -> Resu
 
 /// Explains a permission of the request's own token. Without `acl:read`, the response has only the verdict,
 /// because even the existence of a rule would reveal a name.
-pub(in crate::http) async fn explain_own(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn explain_own(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (resource, access) = permission(request)?;
     let mode = request.read_options(&api.agent.identity)?.mode;
     let Some(identity) = request.caller.identity() else {

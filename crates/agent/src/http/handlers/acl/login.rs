@@ -12,15 +12,15 @@ use super::auth_methods::{current_rows, has_table};
 use super::tokens::found;
 use super::{decoded, new_id, now, remove, write};
 use crate::handle::{NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 /// How often a JWT is verified if its auth method, or a role or policy that it binds, changes during the login.
 const ATTEMPTS_MAX: usize = 3;
 
-pub(in crate::http) async fn login(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn login(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let login = decoded(request, "Failed to decode request body", LoginRequest::decode)?;
     let description = login.description().map_err(HttpError::Invalid)?;
@@ -65,7 +65,7 @@ async fn verify(api: &Api, login: &LoginRequest) -> Result<Bindings, HttpError> 
 }
 
 /// Deletes the request's own token. That needs no permission, but the token must come from a login.
-pub(in crate::http) async fn logout(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn logout(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let secret = request.caller.secret();
     if secret.is_empty() {

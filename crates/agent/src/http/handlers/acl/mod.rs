@@ -9,7 +9,6 @@ mod bootstrap;
 mod explain;
 mod login;
 mod policies;
-mod primary;
 mod roles;
 mod rules;
 mod templates;
@@ -24,39 +23,38 @@ use corediscover_model::names::uuid_text;
 use hyper::StatusCode;
 use serde_json::Value;
 
-pub(super) use self::auth_methods::{auth_method, auth_methods, delete_auth_method, set_auth_method};
-pub(super) use self::authorize::authorize;
-pub(super) use self::binding_rules::{
+pub(crate) use self::auth_methods::{auth_method, auth_methods, delete_auth_method, set_auth_method};
+pub(crate) use self::authorize::authorize;
+pub(crate) use self::binding_rules::{
     binding_rule, binding_rules, create_binding_rule, delete_binding_rule, update_binding_rule,
 };
-pub(super) use self::bootstrap::{bootstrap, replication};
-pub(super) use self::explain::{explain_own, explain_token};
-pub(super) use self::login::{login, logout};
-pub(super) use self::policies::{
+pub(crate) use self::bootstrap::{bootstrap, replication};
+pub(crate) use self::explain::{explain_own, explain_token};
+pub(crate) use self::login::{login, logout};
+pub(crate) use self::policies::{
     create_policy, delete_policy, policies, policy, policy_by_name, update_policy,
 };
-pub(super) use self::primary::require_owner;
-pub(super) use self::roles::{create_role, delete_role, role, role_by_name, roles, update_role};
-pub(super) use self::rules::{translate_rules, translate_token};
-pub(super) use self::templates::{preview_template, template, templates};
-pub(super) use self::tokens::{
+pub(crate) use self::roles::{create_role, delete_role, role, role_by_name, roles, update_role};
+pub(crate) use self::rules::{translate_rules, translate_token};
+pub(crate) use self::templates::{preview_template, template, templates};
+pub(crate) use self::tokens::{
     clone_token, create_token, delete_token, own_token, token, tokens, update_token,
 };
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::{ApiResponse, ReadMeta};
 use crate::acl::Denied;
 use crate::handle::{Blocking, ProposeError, ServerRead};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 /// Reads rows with the options of the request.
 async fn read(api: &Api, request: &Request, query: AclQuery) -> Result<(Vec<AclRow>, ReadMeta), HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let blocking = (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait });
     let read = ServerRead { query: ServerQuery::Acl(query), mode: options.mode, blocking };
-    let (answer, freshness) = api.agent.consensus.read(read).await?;
-    let meta = ReadMeta { index: answer.index, freshness, consistency: None };
-    Ok((answer.rows.into_acl(), meta))
+    let (response, freshness) = api.agent.consensus.read(read).await?;
+    let meta = ReadMeta { index: response.index, freshness, consistency: None };
+    Ok((response.rows.into_acl(), meta))
 }
 
 /// Writes a row and returns the stored result.
@@ -78,7 +76,7 @@ async fn remove(api: &Api, command: TableCommand) -> Result<ApiResponse, HttpErr
 }
 
 /// Decodes the body. `what` is the prefix of the error message.
-fn decoded<T>(
+pub(crate) fn decoded<T>(
     request: &Request,
     what: &str,
     decode: impl FnOnce(&Value) -> Result<T, DecodeError>,

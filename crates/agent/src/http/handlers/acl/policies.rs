@@ -6,26 +6,26 @@ use corediscover_model::catalog::TableCommand;
 use corediscover_model::catalog::tables::acl::{AclPolicyCommand, AclQuery, AclRow, Policy};
 
 use super::{decoded, missing, new_id, read, remove, same_id, write};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 const NOT_DECODED: &str = "Policy decoding failed";
 
-pub(in crate::http) async fn policies(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn policies(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = read(api, request, AclQuery::Policies).await?;
     Ok(ApiResponse::value(&rows.iter().filter_map(found).map(PolicyStub::from).collect::<Vec<_>>())?
         .meta(meta))
 }
 
-pub(in crate::http) async fn policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing policy ID")?;
     check_id(id).map_err(|error| HttpError::Internal(format!("failed acl policy lookup: {error}")))?;
     one(api, request, AclQuery::Policy { id: id.to_owned() }).await
 }
 
-pub(in crate::http) async fn policy_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn policy_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing policy Name")?.to_owned();
     one(api, request, AclQuery::PolicyNamed { name }).await
 }
@@ -42,7 +42,7 @@ fn found(row: &AclRow) -> Option<&Policy> {
     if let AclRow::Policy(policy) = row { Some(policy) } else { None }
 }
 
-pub(in crate::http) async fn create_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn create_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let policy = decoded(request, NOT_DECODED, decode_policy)?;
     if !policy.id.is_empty() {
@@ -52,7 +52,7 @@ pub(in crate::http) async fn create_policy(api: &Api, request: &Request) -> Resu
     set(api, policy, AclPolicyCommand::Create).await
 }
 
-pub(in crate::http) async fn update_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn update_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let policy = decoded(request, NOT_DECODED, decode_policy)?;
     let policy = Policy { id: same_id(request, &policy.id, "Policy")?, ..policy };
@@ -70,7 +70,7 @@ async fn set(
     ApiResponse::value(&found(&written).map(PolicyRow::from))
 }
 
-pub(in crate::http) async fn delete_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete_policy(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.name("Missing policy ID")?.to_owned();
     remove(api, TableCommand::AclPolicies(AclPolicyCommand::Delete { id })).await

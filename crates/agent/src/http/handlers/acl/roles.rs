@@ -5,15 +5,15 @@ use corediscover_model::catalog::TableCommand;
 use corediscover_model::catalog::tables::acl::{AclQuery, AclRoleCommand, AclRow, Role};
 
 use super::{decoded, missing, new_id, read, remove, same_id, write};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 const NOT_DECODED: &str = "Role decoding failed";
 
 /// Lists roles. `?policy=ID` selects the roles linked to that policy.
-pub(in crate::http) async fn roles(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn roles(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let policy = request.query.text("policy");
     let (rows, meta) = read(api, request, AclQuery::Roles).await?;
     let fits = |role: &&Role| policy.is_empty() || role.grants.policies.iter().any(|link| link.id == policy);
@@ -21,13 +21,13 @@ pub(in crate::http) async fn roles(api: &Api, request: &Request) -> Result<ApiRe
     Ok(ApiResponse::value(&fitting.map(RoleRow::from).collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::http) async fn role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing role ID")?;
     check_id(id).map_err(|error| HttpError::Internal(format!("failed acl role lookup: {error}")))?;
     one(api, request, AclQuery::Role { id: id.to_owned() }).await
 }
 
-pub(in crate::http) async fn role_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn role_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing role Name")?.to_owned();
     one(api, request, AclQuery::RoleNamed { name }).await
 }
@@ -44,7 +44,7 @@ fn found(row: &AclRow) -> Option<&Role> {
     if let AclRow::Role(role) = row { Some(role) } else { None }
 }
 
-pub(in crate::http) async fn create_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn create_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let role = decoded(request, NOT_DECODED, decode_role)?;
     if !role.id.is_empty() {
@@ -53,7 +53,7 @@ pub(in crate::http) async fn create_role(api: &Api, request: &Request) -> Result
     set(api, Role { id: new_id(), ..role }, AclRoleCommand::Create).await
 }
 
-pub(in crate::http) async fn update_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn update_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let role = decoded(request, NOT_DECODED, decode_role)?;
     let role = Role { id: same_id(request, &role.id, "Role")?, ..role };
@@ -70,7 +70,7 @@ async fn set(
     ApiResponse::value(&found(&written).map(RoleRow::from))
 }
 
-pub(in crate::http) async fn delete_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete_role(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.name("Missing role ID")?.to_owned();
     remove(api, TableCommand::AclRoles(AclRoleCommand::Delete { id })).await

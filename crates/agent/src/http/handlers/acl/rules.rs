@@ -4,12 +4,12 @@ use corediscover_model::acl::rules::translate;
 use hyper::StatusCode;
 
 use super::tokens::{unknown, with_id};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
-pub(in crate::http) fn translate_rules(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn translate_rules(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let rules = std::str::from_utf8(&request.body)
         .map_err(|error| HttpError::Invalid(format!("The rules are not UTF-8: {error}")))?;
     let translated = translate(rules).map_err(|error| HttpError::Invalid(error.to_string()))?;
@@ -18,7 +18,7 @@ pub(in crate::http) fn translate_rules(_api: &Api, request: &Request) -> Result<
 
 /// Handles a request to translate the rules embedded in a legacy token (before Consul 1.4). Always fails,
 /// because corediscover's tokens have no embedded rules.
-pub(in crate::http) async fn translate_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn translate_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = with_id(api, request).await?;
     if rows.is_empty() {
         return Ok(unknown(meta));

@@ -6,24 +6,24 @@ use corediscover_model::acl::templates::{TEMPLATES, Template};
 use corediscover_model::api::acl::{PolicyRow, TemplateRow, preview, template_variable};
 
 use super::decoded;
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::ApiResponse;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
-pub(in crate::http) fn templates(_api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn templates(_api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
     let all = TEMPLATES.map(|template| (template.name, TemplateRow::from(template)));
     ApiResponse::value(&BTreeMap::from(all))
 }
 
-pub(in crate::http) fn template(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn template(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing templated policy Name")?;
     let unknown = || HttpError::Invalid(format!("Invalid templated policy Name: {name}"));
     ApiResponse::value(&TemplateRow::from(Template::named(name).ok_or_else(unknown)?))
 }
 
 /// Renders a template with the given name and returns the resulting policy.
-pub(in crate::http) fn preview_template(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn preview_template(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing templated policy Name")?;
     let variable = decoded(request, "Failed to decode request body", template_variable)?;
     ApiResponse::value(&PolicyRow::from(&preview(name, &variable).map_err(HttpError::Invalid)?))

@@ -10,17 +10,17 @@ use hyper::StatusCode;
 use super::{decoded, new_id, now, read, remove, same_id, write};
 use crate::acl::Denied;
 use crate::handle::{ReadMode, ServerRead};
-use crate::http::Api;
-use crate::http::error::HttpError;
-use crate::http::request::Request;
-use crate::http::response::{ApiResponse, ReadMeta};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 const NOT_DECODED: &str = "Token decoding failed";
 const SEVERAL_FILTERS: &str = "can only filter by one of policy, role, serviceName, or methodName at a time";
 const NO_ID: &str = "Missing token ID";
 
 /// Lists tokens, optionally filtered by one of `?policy=`, `?role=`, `?servicename=` and `?authmethod=`.
-pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn tokens(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let given = |name: &str| Some(request.query.text(name)).filter(|text| !text.is_empty());
     let (policy, role, service) = (given("policy"), given("role"), given("servicename"));
     if [policy, role, service, given("authmethod")].iter().flatten().count() > 1 {
@@ -46,7 +46,7 @@ pub(in crate::http) async fn tokens(api: &Api, request: &Request) -> Result<ApiR
     Ok(ApiResponse::value(&shown.collect::<Vec<_>>())?.meta(meta))
 }
 
-pub(in crate::http) async fn token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (rows, meta) = with_id(api, request).await?;
     match rows.iter().find_map(found) {
         Some(token) => Ok(ApiResponse::value(&TokenRow::new(token, sees_secrets(request)))?.meta(meta)),
@@ -63,7 +63,7 @@ pub(super) async fn with_id(api: &Api, request: &Request) -> Result<(Vec<AclRow>
 }
 
 /// Returns the request's own token. A request without a token gets "not found", not the anonymous token.
-pub(in crate::http) async fn own_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn own_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let secret = request.caller.secret();
     let query = AclQuery::TokenWithSecret { secret: secret.hash(), now: now() };
     let (rows, meta) = read(api, request, query).await?;
@@ -92,7 +92,7 @@ fn sees_secrets(request: &Request) -> bool {
     request.caller.allows(Resource::Acl, Access::Write)
 }
 
-pub(in crate::http) async fn create_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn create_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let given = decoded(request, NOT_DECODED, decode_token)?;
     let mut token = new_token(given, now()).map_err(HttpError::Internal)?;
@@ -105,7 +105,7 @@ pub(in crate::http) async fn create_token(api: &Api, request: &Request) -> Resul
     set(api, AclTokenCommand::Create(Box::new(token))).await
 }
 
-pub(in crate::http) async fn update_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn update_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut given = decoded(request, NOT_DECODED, decode_token)?;
     given.token.accessor_id = same_id(request, &given.token.accessor_id, "Token Accessor")?;
@@ -113,7 +113,7 @@ pub(in crate::http) async fn update_token(api: &Api, request: &Request) -> Resul
     set(api, AclTokenCommand::Update(Box::new(token))).await
 }
 
-pub(in crate::http) async fn clone_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn clone_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let given = decoded(request, NOT_DECODED, decode_token)?;
     let token = Token {
@@ -131,7 +131,7 @@ async fn set(api: &Api, command: AclTokenCommand) -> Result<ApiResponse, HttpErr
     ApiResponse::value(&found(&written).map(|token| TokenRow::new(token, true)))
 }
 
-pub(in crate::http) async fn delete_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn delete_token(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let accessor_id = request.name(NO_ID)?.to_owned();
     if !is_uuid(&accessor_id) {

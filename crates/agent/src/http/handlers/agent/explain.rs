@@ -11,20 +11,19 @@ use corediscover_model::explain::{self, Facts};
 use corediscover_model::limits::Repeats;
 use corediscover_model::membership::Member;
 
-use super::Api;
-use super::agent::{reads_check, reads_service};
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
+use super::{reads_check, reads_service};
 use crate::handle::{Freshness, Identity, ReadMode};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
-pub(super) const PATH: &str = "/v1/agent/explain/*";
 /// Maximum name length in bytes. The name is compared with every name in the catalog, to suggest similar ones.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Explains the name in the path. If the path has no name, explains everything that is missing from DNS.
 /// `?type=SRV` selects the record type.
-pub(super) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn explain(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let agent = &api.agent;
     let identity = &*agent.identity;
     let options = request.read_options(identity)?;
@@ -197,12 +196,12 @@ fn zones(api: &Api) -> Result<Zones, HttpError> {
 }
 
 /// The datacenter in a DNS name, unless it is the local one.
-pub(super) fn datacenter_of(api: &Api, name: &str) -> Option<String> {
+pub(crate) fn datacenter_of(api: &Api, name: &str) -> Option<String> {
     datacenter_in(&Question::parse(&name.parse().ok()?, RecordType::SRV, &zones(api).ok()?))
 }
 
 /// The explanation for a name in a datacenter that cannot be reached.
-pub(super) fn unreachable(datacenter: &str, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn unreachable(datacenter: &str, request: &Request) -> Result<ApiResponse, HttpError> {
     if !request.query.datacenter().is_empty() {
         return Err(crate::federation::Failure::Unreachable.into());
     }

@@ -20,17 +20,17 @@ use corediscover_model::{protection, protocol};
 use hyper::StatusCode;
 use serde_json::Value;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 use crate::rpc::decode;
 use crate::telemetry::Metrics;
 
 type Stats = BTreeMap<&'static str, BTreeMap<&'static str, String>>;
 
-pub(super) async fn myself(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn describe(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let agent = &api.agent;
     let identity = &agent.identity;
     let members = agent.members.members();
@@ -230,7 +230,7 @@ fn raft(status: &ConsensusStatus, freshness: Freshness) -> BTreeMap<&'static str
     raft
 }
 
-pub(super) fn version(_: &Api, _: &Request) -> ApiResponse {
+pub(crate) fn version(_: &Api, _: &Request) -> ApiResponse {
     let mut out = Vec::new();
     json::field(&mut out, "{\"SHA\":", REVISION);
     json::field(&mut out, ",\"BuildDate\":", "1970-01-01T00:00:00Z");
@@ -239,7 +239,7 @@ pub(super) fn version(_: &Api, _: &Request) -> ApiResponse {
     ApiResponse::json(out)
 }
 
-pub(super) fn host(_: &Api, _: &Request) -> ApiResponse {
+pub(crate) fn host(_: &Api, _: &Request) -> ApiResponse {
     let system = rustix::system::sysinfo();
     let name = rustix::system::uname();
     let unit = u64::from(system.mem_unit.max(1));
@@ -258,7 +258,7 @@ pub(super) fn host(_: &Api, _: &Request) -> ApiResponse {
 }
 
 /// Returns the metrics of the last ten seconds as JSON, or the totals since startup in Prometheus format.
-pub(super) async fn metrics(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn metrics(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let settings = &api.settings.telemetry;
     let for_prometheus = request.query.text("format") == "prometheus";
     if for_prometheus && !settings.prometheus {

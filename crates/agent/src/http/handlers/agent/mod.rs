@@ -1,5 +1,12 @@
 //! `/v1/agent`: local services and checks, members, and the commands join, leave and reload.
 
+pub(crate) mod audit;
+pub(crate) mod explain;
+pub(crate) mod info;
+pub(crate) mod monitor;
+pub(crate) mod register;
+pub(crate) mod token;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +24,20 @@ use hyper::StatusCode;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Api;
-use super::error::HttpError;
+use super::operator::federation;
 use super::read::{fits, list};
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::handle::{JoinReport, LeaveMode, MEETS_IN_ETCD, Topic};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 use crate::telemetry::BLOCKING_QUERIES;
 
 /// Poll interval for a blocking query on a local service. Polling is needed because, without a leader, local
 /// changes do not reach the catalog and so wake no watcher.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn services(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::SERVICE)?;
     let datacenter = &api.agent.identity.datacenter;
     let write = |out: &mut Vec<u8>, service: &Service| rows::service(out, service, datacenter, None);
@@ -43,7 +51,7 @@ pub(super) fn services(api: &Api, request: &Request) -> Result<ApiResponse, Http
     Ok(ApiResponse::json(out))
 }
 
-pub(super) fn all_checks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn all_checks(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::CHECK)?;
     let checks = api.agent.local.checks();
     let mut out = Vec::new();
@@ -57,12 +65,12 @@ pub(super) fn all_checks(api: &Api, request: &Request) -> Result<ApiResponse, Ht
 }
 
 /// Whether the caller may read a service of this name.
-pub(super) fn reads_service(request: &Request, name: &str) -> bool {
+pub(crate) fn reads_service(request: &Request, name: &str) -> bool {
     request.caller.allows(Resource::Service(name), Access::Read)
 }
 
 /// Whether the caller may read a local check, based on the check's service or node.
-pub(super) fn reads_check(api: &Api, request: &Request, check: &Check) -> bool {
+pub(crate) fn reads_check(api: &Api, request: &Request, check: &Check) -> bool {
     if check.is_node_level() {
         request.caller.allows(Resource::Node(&api.agent.identity.node_name), Access::Read)
     } else {
@@ -71,7 +79,7 @@ pub(super) fn reads_check(api: &Api, request: &Request, check: &Check) -> bool {
 }
 
 /// Returns one service with its content hash. `?hash=` blocks until the hash changes.
-pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = &*request.rest;
     let identity = &api.agent.identity;
     let options = request.read_options(identity)?;
@@ -109,7 +117,7 @@ fn content_hash(bytes: &[u8]) -> String {
     format!("{hash:016x}")
 }
 
-pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let id = request.name("Missing serviceID")?;
     let Some(service) = &api.agent.local.service(id) else {
         let reason = format!("ServiceId {id} not found");
@@ -131,19 +139,19 @@ pub(super) fn health_by_id(api: &Api, request: &Request) -> Result<ApiResponse, 
     Ok(ApiResponse::json(out).status(status_code(status)).reason(status))
 }
 
-pub(super) fn health_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn health_by_name(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service Name")?;
     request.caller.check(Resource::Service(name), Access::Read)?;
     let services = api.agent.local.services_named(name);
     let found: Vec<_> = services.iter().collect();
     if found.is_empty() {
         let reason = format!("ServiceName {name} Not Found");
-        let answer = if wants_text(request) {
+        let response = if wants_text(request) {
             ApiResponse::word(StatusCode::NOT_FOUND, reason.clone())
         } else {
             ApiResponse::json("[]").status(StatusCode::NOT_FOUND)
         };
-        return Ok(answer.reason(&reason));
+        return Ok(response.reason(&reason));
     }
     let checks = ChecksByService::of(api, &found);
     let status = checks.status(&found);
@@ -208,7 +216,7 @@ fn service_health(out: &mut Vec<u8>, api: &Api, service: &Service, checks: &[Arc
     out.push(b'}');
 }
 
-pub(super) async fn members(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn members(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     if !["", "_all"].contains(&request.query.text("segment")) {
         let text = "Network segments are not supported in this version of Consul";
         return Err(HttpError::Internal(text.to_owned()));
@@ -216,7 +224,7 @@ pub(super) async fn members(api: &Api, request: &Request) -> Result<ApiResponse,
     let members = if request.query.text("wan").is_empty() {
         api.agent.members.members()
     } else {
-        super::federation::members(api).await?.into_iter().collect()
+        federation::members(api).await?.into_iter().collect()
     };
     let filter = request.filter(filter::MEMBER)?;
     let is_visible = |member: &Member| request.caller.allows(Resource::Node(&member.name), Access::Read);
@@ -229,12 +237,12 @@ pub(super) async fn members(api: &Api, request: &Request) -> Result<ApiResponse,
 
 /// Lists the configured join addresses at which this agent found a different cluster. Consul has no such
 /// endpoint.
-pub(super) async fn other_clusters(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn other_clusters(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
     ApiResponse::value(&api.agent.members.other_clusters().await)
 }
 
 /// Returns the change history that this agent has recorded, oldest first. Consul has no such endpoint.
-pub(super) async fn history(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn history(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let mut recent = api.agent.history.recent();
     let deadline = Instant::now() + options.wait;
@@ -255,10 +263,10 @@ pub(super) async fn history(api: &Api, request: &Request) -> Result<ApiResponse,
     }
 }
 
-pub(super) async fn join(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn join(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let address = request.name("Missing address to join")?.to_owned();
     if !request.query.text("wan").is_empty() {
-        return Box::pin(super::federation::join(api, request, &address)).await;
+        return Box::pin(federation::join(api, request, &address)).await;
     }
     let report = api.agent.members.join(&[address]).await;
     if report.joined > 0 {
@@ -300,7 +308,7 @@ fn join_failure(report: &JoinReport) -> String {
     format!("{count} {noun} occurred:\n{}\n", lines.concat())
 }
 
-pub(super) async fn force_leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn force_leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing node name")?;
     // Consul before 1.11 has no `?wan`, and recognizes a WAN member by its name.
     let is_wan =
@@ -316,13 +324,13 @@ pub(super) async fn force_leave(api: &Api, request: &Request) -> Result<ApiRespo
 
 /// Responds once the agent has left the cluster. The process then exits, after completing open requests such
 /// as this one. A server that the cluster cannot spare responds with 409 and keeps running, unless `?force` is set.
-pub(super) async fn leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let is_forced = request.query.has("force") && ["", "1", "true"].contains(&request.query.text("force"));
     request_leave(api, if is_forced { LeaveMode::Forced } else { LeaveMode::Checked }).await
 }
 
 /// Replaces this server and fails as `leave` does, but the agent stays in the cluster.
-pub(super) async fn prepare_leave(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn prepare_leave(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
     request_leave(api, LeaveMode::PrepareOnly).await
 }
 
@@ -340,7 +348,7 @@ async fn request_leave(api: &Api, mode: LeaveMode) -> Result<ApiResponse, HttpEr
 }
 
 /// Responds once the new configuration is in effect. On error, none of it is applied.
-pub(super) async fn reload(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn reload(api: &Api, _: &Request) -> Result<ApiResponse, HttpError> {
     let (request, done) = oneshot::channel();
     let Some(requests) = &api.settings.reload else {
         return Err(HttpError::Internal("this agent cannot reload its configuration".to_owned()));

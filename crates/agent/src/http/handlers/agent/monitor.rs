@@ -1,58 +1,25 @@
 //! `/v1/agent/monitor`: streams the agent's log.
 
-use std::convert::Infallible;
-use std::fmt;
 use std::net::IpAddr;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
-use bytes::Bytes;
-use corediscover_host::log::{Monitor, Verbosity, follow};
+use corediscover_host::log::{Verbosity, follow};
 use corediscover_model::acl::{Access, Resource};
-use futures_util::future::BoxFuture;
-use hyper::body::{Body, Frame};
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::acl::{Acl, Caller, Peer, RequestSource};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::log_stream::Lines;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
-/// Streams log lines until the client disconnects, its token loses the permission, or the agent stops.
-pub(super) struct Lines {
-    log: Monitor,
-    end: BoxFuture<'static, ()>,
-}
-
-impl fmt::Debug for Lines {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Lines").field(&self.log).finish()
-    }
-}
-
-impl Body for Lines {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if self.end.as_mut().poll(context).is_ready() {
-            return Poll::Ready(None);
-        }
-        self.log.poll_line(context).map(|line| line.map(|line| Ok(Frame::data(line))))
-    }
-}
-
-pub(super) fn monitor(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn monitor(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let level = match request.query.text("loglevel") {
         "" => "INFO",
         level => level,
     };
     let verbosity =
         Verbosity::parse(level).ok_or_else(|| HttpError::invalid(format!("Unknown log level: {level}")))?;
-    let log = follow(verbosity, request.truth("logjson")?);
+    let log = follow(verbosity, request.flag("logjson")?);
     let denied = until_denied(
         api.agent.acl.clone(),
         request.caller.clone(),

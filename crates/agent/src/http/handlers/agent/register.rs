@@ -6,12 +6,12 @@ use corediscover_model::catalog::{Service, Status};
 use corediscover_model::sync::CheckRegistration;
 use corediscover_model::{limits, reserved};
 
-use super::Api;
-use super::error::HttpError;
-use super::request::{Request, parse_truth};
-use super::response::ApiResponse;
-use super::vet::CatalogAuthorizer;
 use crate::handle::{LocalChange, Maintenance};
+use crate::http::api::Api;
+use crate::http::authorization::catalog_writes::CatalogAuthorizer;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, parse_bool};
+use crate::http::message::response::ApiResponse;
 
 /// Authorizes, validates and applies a change.
 async fn apply(api: &Api, request: &Request, change: LocalChange) -> Result<ApiResponse, HttpError> {
@@ -68,7 +68,7 @@ fn check_removable(kind: &str, id: &str) -> Result<(), HttpError> {
     Ok(())
 }
 
-pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.refuse_enterprise()?;
     let mut registration = {
         let body = request.json()?;
@@ -77,7 +77,7 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
     };
     registration.replace_existing_checks = match request.query.first("replace-existing-checks") {
         None => false,
-        Some(text) => text.is_empty() || parse_truth(text).unwrap_or(false),
+        Some(text) => text.is_empty() || parse_bool(text).unwrap_or(false),
     };
     if registration.token.is_empty() {
         registration.token.clone_from(request.caller.secret());
@@ -85,12 +85,12 @@ pub(super) async fn service(api: &Api, request: &Request) -> Result<ApiResponse,
     apply(api, request, LocalChange::RegisterService(Box::new(registration))).await
 }
 
-pub(super) async fn remove_service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn remove_service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let service_id = request.name("Missing service ID")?;
     apply(api, request, LocalChange::DeregisterService(service_id.to_owned())).await
 }
 
-pub(super) async fn check(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn check(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.refuse_enterprise()?;
     let mut registration = decode_check(&request.json()?)?;
     if registration.token.is_empty() {
@@ -99,20 +99,20 @@ pub(super) async fn check(api: &Api, request: &Request) -> Result<ApiResponse, H
     apply(api, request, LocalChange::RegisterCheck(Box::new(registration))).await
 }
 
-pub(super) async fn remove_check(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn remove_check(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let check_id = request.name("Missing check ID")?;
     apply(api, request, LocalChange::DeregisterCheck(check_id.to_owned())).await
 }
 
-pub(super) async fn pass(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn pass(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     note(api, request, Status::Passing).await
 }
 
-pub(super) async fn warn(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn warn(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     note(api, request, Status::Warning).await
 }
 
-pub(super) async fn fail(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn fail(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     note(api, request, Status::Critical).await
 }
 
@@ -122,13 +122,13 @@ async fn note(api: &Api, request: &Request, status: Status) -> Result<ApiRespons
     apply(api, request, LocalChange::UpdateTtl { check_id: check_id.to_owned(), status, output }).await
 }
 
-pub(super) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn update(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (status, output) = rows::decode_check_update(&request.json()?)?;
     let check_id = request.name("Missing check ID")?;
     apply(api, request, LocalChange::UpdateTtl { check_id: check_id.to_owned(), status, output }).await
 }
 
-pub(super) async fn service_maintenance(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn service_maintenance(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let service_id = request.name("Missing service ID")?.to_owned();
     // A caller without permission gets 403, even if its parameters are wrong too.
     if let Some(service) = api.agent.local.service(&service_id) {
@@ -137,7 +137,7 @@ pub(super) async fn service_maintenance(api: &Api, request: &Request) -> Result<
     maintain(api, request, Some(service_id)).await
 }
 
-pub(super) async fn node_maintenance(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn node_maintenance(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     maintain(api, request, None).await
 }
 
@@ -148,7 +148,7 @@ async fn maintain(
 ) -> Result<ApiResponse, HttpError> {
     let text = request.query.first("enable").ok_or_else(|| HttpError::invalid("Missing value for enable"))?;
     let enable =
-        parse_truth(text).ok_or_else(|| HttpError::invalid(format!("Invalid value for enable: {text:?}")))?;
+        parse_bool(text).ok_or_else(|| HttpError::invalid(format!("Invalid value for enable: {text:?}")))?;
     let reason = request.query.text("reason").to_owned();
     apply(api, request, LocalChange::Maintain(Maintenance { service_id, enable, reason })).await
 }

@@ -4,15 +4,15 @@ use corediscover_model::acl::Secret;
 use corediscover_model::api::ApiError;
 use corediscover_model::api::fields::Table;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::acl::TokenKind;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 const TOKEN: Table = Table { type_name: "api.AgentToken", names: &["Token"], aliases: &[] };
 
-pub(super) async fn set(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn set(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let body = request.json()?;
     let token = TOKEN.take(&body).and_then(|fields| fields.text("Token")).map_err(ApiError::from)?;
     let unknown = || HttpError::NotFound(format!("Token {:?} is unknown", request.rest));

@@ -1,29 +1,25 @@
 //! `/v1/connect/ca` and `/v1/agent/connect/ca`: the root of the cluster CA, and certificates for services.
 
-use std::sync::{Arc, Once};
+use std::sync::Once;
 use std::time::Duration;
 
 use corediscover_host::tls::cluster_ca::{colon_hex, new_key, renewal_delay};
-use corediscover_model::acl::{Access, Resource, Secret};
-use corediscover_model::catalog::tables::cluster_ca::{
-    CaRoot, ClusterCa, SignedCertificate, SigningRequest, Subject,
-};
+use corediscover_model::acl::{Access, Resource};
+use corediscover_model::catalog::tables::cluster_ca::{CaRoot, ClusterCa, SigningRequest, Subject};
 use corediscover_model::catalog::{ServerQuery, ServerRows, Table as _};
 use corediscover_model::duration;
 use corediscover_model::names::is_dns_label;
 use jiff::Timestamp;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Api;
-use super::error::HttpError;
-use super::leaf_slots::LeafSlots;
-use super::request::Request;
-use super::response::{ApiResponse, ReadMeta};
 use crate::acl::Caller;
 use crate::handle::{Blocking, Order, OrderReply, ReadMode, ServerRead};
+use crate::http::api::Api;
+use crate::http::api::leaves::Leaf;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::{ApiResponse, ReadMeta};
 
 /// Clients detect a cluster without a CA by this message.
 const DISABLED: &str = "Connect must be enabled in order to use this endpoint";
@@ -32,46 +28,6 @@ const NAME_BYTES_MAX: usize = 256;
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a request waits for the servers if the agent has a valid certificate.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The certificates that this agent has obtained, by service. All requests for a service get the same one, because
-/// the certificate and its key may be fetched separately.
-#[derive(Default)]
-pub(super) struct Leaves {
-    slots: Mutex<LeafSlots<Slot>>,
-    /// The highest index at which this agent has served the roots. A client that has received a new root must not
-    /// have to wait for the certificate that matches it.
-    roots_index: watch::Sender<u64>,
-}
-
-type Slot = Arc<tokio::sync::Mutex<Option<Leaf>>>;
-
-#[derive(Clone)]
-struct Leaf {
-    certificate: SignedCertificate,
-    key: Secret,
-    root_id: String,
-    /// The value of [`Leaves::roots_index`] before the last comparison with the current root.
-    roots_index: u64,
-    /// The time of issue in milliseconds. Unlike a counter, it also increases across a restart of the agent.
-    index: u64,
-    renew_at: Instant,
-    check_at: Instant,
-}
-
-impl Leaf {
-    fn is_valid(&self) -> bool {
-        Timestamp::now().as_second() < self.certificate.not_after
-    }
-}
-
-impl Leaves {
-    fn slot(&self, service: &str, caller: &Caller) -> Result<Slot, HttpError> {
-        let owner = caller.identity().map_or("", |identity| &identity.accessor_id);
-        let is_in_use =
-            |slot: &Slot| slot.try_lock().map_or(true, |leaf| leaf.as_ref().is_some_and(Leaf::is_valid));
-        self.slots.lock().get(service, owner, is_in_use).map_err(|full| HttpError::Invalid(full.to_string()))
-    }
-}
 
 async fn read_root(
     api: &Api,
@@ -85,10 +41,10 @@ async fn read_root(
         api.agent.consensus.barrier(mode).await?;
     }
     if is_supported() {
-        let (answer, freshness) =
+        let (response, freshness) =
             api.agent.consensus.read(ServerRead { query: ServerQuery::CaRoot, mode, blocking }).await?;
-        if let ServerRows::CaRoot(Some(root)) = answer.rows {
-            return Ok((*root, ReadMeta { index: answer.index, freshness, consistency: None }));
+        if let ServerRows::CaRoot(Some(root)) = response.rows {
+            return Ok((*root, ReadMeta { index: response.index, freshness, consistency: None }));
         }
     }
     WARNING.call_once(|| {
@@ -115,7 +71,7 @@ fn time(seconds: i64) -> String {
 }
 
 /// A secondary datacenter lists the primary's root first. Its own root still verifies its agents' certificates.
-pub(super) async fn roots(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn roots(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (own, meta) = requested_root(api, request).await?;
     api.leaves.roots_index.send_if_modified(|index| {
         let is_newer = meta.index > *index;
@@ -124,7 +80,7 @@ pub(super) async fn roots(api: &Api, request: &Request) -> Result<ApiResponse, H
     });
     let active = own.active();
     let inactive = (own.id != active.id).then_some(&own);
-    if request.truth("pem")? {
+    if request.flag("pem")? {
         let pem: String =
             std::iter::once(active).chain(inactive).map(|root| root.certificate.pem.as_str()).collect();
         return Ok(ApiResponse::raw(pem.into()).meta(meta));
@@ -157,7 +113,7 @@ fn root_json(root: &CaRoot, is_active: bool, index: u64) -> Value {
     })
 }
 
-pub(super) async fn configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let (root, meta) = requested_root(api, request).await?;
     let config = json!({
         "LeafCertTTL": duration::format(root.leaf_ttl),
@@ -167,7 +123,7 @@ pub(super) async fn configuration(api: &Api, request: &Request) -> Result<ApiRes
     Ok(ApiResponse::value(&body)?.meta(meta))
 }
 
-pub(super) async fn set_configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn set_configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     requested_root(api, request).await?;
     Err(HttpError::invalid(
         "The CA cannot be changed through the API; set connect.ca_config.leaf_cert_ttl on the servers",
@@ -175,7 +131,7 @@ pub(super) async fn set_configuration(api: &Api, request: &Request) -> Result<Ap
 }
 
 /// Returns a service's certificate and key. A blocking query returns when the certificate is renewed.
-pub(super) async fn leaf(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn leaf(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let service = request.name("Missing service name")?;
     request.caller.check(Resource::Service(service), Access::Write)?;
     if service.len() > NAME_BYTES_MAX {

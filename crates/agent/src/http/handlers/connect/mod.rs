@@ -1,5 +1,8 @@
 //! The routes for Connect-native services: the lists of their instances, and the authorization of a connection.
 
+pub(crate) mod cluster_ca;
+pub(crate) mod mesh;
+
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::{Access, Resource};
 use corediscover_model::api::authorize::{decide, decode_target};
@@ -9,15 +12,15 @@ use corediscover_model::api::health::service_row;
 use corediscover_model::catalog::{Catalog, Instance, Status, key_of};
 use corediscover_model::limits::Repeats;
 
-use super::Api;
-use super::error::HttpError;
 use super::read::list;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::handle::Topic;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
-pub(super) async fn health(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    let only_passing = request.truth("passing")?;
+pub(crate) async fn health(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let only_passing = request.flag("passing")?;
     let filter = request.filter(filter::HEALTH)?;
     let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let mut instances = native_instances(request, catalog);
@@ -30,7 +33,7 @@ pub(super) async fn health(api: &Api, request: &Request) -> Result<ApiResponse, 
     respond(api, request, encode).await
 }
 
-pub(super) async fn catalog(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn catalog(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let filter = request.filter(filter::SERVICE_NODE)?;
     let encode = |out: &mut Vec<u8>, catalog: &Catalog| {
         let instances = native_instances(request, catalog);
@@ -58,11 +61,11 @@ async fn respond(
     let read = api.read_cached(request, topic, |catalog| catalog.service_index(name)).await?;
     let mut out = Vec::new();
     compute(read.is_large_service(name), || encode(&mut out, &read.catalog)).await?;
-    Ok(read.answer(out))
+    Ok(read.response(out))
 }
 
 /// Reports whether a service should accept a client, whose certificate the service has already verified.
-pub(super) fn authorize(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn authorize(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.refuse_enterprise()?;
     let target = decode_target(&request.json()?)?;
     request.caller.check(Resource::Service(&target), Access::Write)?;

@@ -9,16 +9,16 @@ use corediscover_model::membership::{Member, MemberStatus};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::federation::Failure;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 /// How long the report waits for another datacenter's ACL policy.
 const SECURITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut report = api.agent.federation.view().await?;
     if api.agent.acl.is_in_force() {
@@ -54,19 +54,19 @@ async fn acl_mismatch(api: &Api, other: &str) -> Option<Problem> {
     })
 }
 
-pub(super) async fn enable(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn enable(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     api.agent.federation.set_enabled(true).await?;
     Ok(ApiResponse::empty())
 }
 
-pub(super) async fn disable(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn disable(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     api.agent.federation.set_enabled(false).await?;
     Ok(ApiResponse::empty())
 }
 
-pub(super) async fn join(api: &Api, request: &Request, address: &str) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn join(api: &Api, request: &Request, address: &str) -> Result<ApiResponse, HttpError> {
     let federation = &api.agent.federation;
     // Permission for one agent must not open a port on all servers.
     if !federation.table().mode.is_open() {
@@ -82,7 +82,7 @@ pub(super) async fn join(api: &Api, request: &Request, address: &str) -> Result<
 }
 
 /// The servers of all datacenters, named `NODE.DATACENTER`.
-pub(super) async fn members(api: &Api) -> Result<Vec<Member>, HttpError> {
+pub(crate) async fn members(api: &Api) -> Result<Vec<Member>, HttpError> {
     let mut members = Vec::new();
     for datacenter in api.agent.federation.view().await?.datacenters {
         members.extend(datacenter.servers.into_iter().filter_map(|server| {

@@ -6,16 +6,16 @@ use corediscover_host::runtime::compute;
 use corediscover_model::catalog::{Command, Reply, TxnOp};
 use corediscover_model::import::{self, COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection};
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::handle::ProposeError;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 use crate::rpc;
 
 /// Applies the valid commands, and lists the others. Table commands are applied in order. All KV commands share one
 /// log entry, as do all registrations.
-pub(super) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let too_large = || {
         HttpError::ResultTooLarge(format!(
@@ -85,7 +85,7 @@ async fn write_kv(
     while !pending.is_empty() {
         let command = Command::Txn(pending.iter().map(|(_, op)| op.clone()).collect());
         let errors = match api.agent.consensus.propose(command).await? {
-            Reply::Txn(answer) if !answer.has_succeeded() => answer.errors,
+            Reply::Txn(response) if !response.has_succeeded() => response.errors,
             _ => break,
         };
         for error in errors.into_iter().rev() {

@@ -15,10 +15,11 @@ use corediscover_model::membership::{Member, MemberList, MemberStatus, TAG_KEYS}
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::error::HttpError;
-use super::request::{Request, parse_truth};
-use super::response::ApiResponse;
-use super::{Api, keyring_wan};
+use super::{keyring_wan, security};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, parse_bool};
+use crate::http::message::response::ApiResponse;
 
 pub(super) const PATH: &str = "/v1/operator/keyring";
 const KEY: Table = Table { type_name: "agent.keyringArgs", names: &["Key", "Token"], aliases: &[] };
@@ -31,19 +32,19 @@ const FOLLOW_WAIT: Duration = Duration::from_secs(10);
 /// The keys of one pool of members, as Consul shows them.
 #[derive(Serialize, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Pool {
+pub(crate) struct Pool {
     #[serde(rename = "WAN")]
-    pub(super) wan: bool,
+    pub(crate) wan: bool,
     datacenter: String,
     segment: String,
     /// How many members have each key.
-    pub(super) keys: BTreeMap<String, usize>,
+    pub(crate) keys: BTreeMap<String, usize>,
     /// How many members encrypt with each key.
-    pub(super) primary_keys: BTreeMap<String, usize>,
-    pub(super) num_nodes: usize,
+    pub(crate) primary_keys: BTreeMap<String, usize>,
+    pub(crate) num_nodes: usize,
 }
 
-pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let local_only = check(api, request)?;
     let Some(ring) = api.agent.keys.current().ring else {
         return Err(refused(api, "Keyring is empty (encryption not enabled)", local_only));
@@ -79,19 +80,19 @@ pub(super) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     ApiResponse::value(&pools)
 }
 
-pub(super) async fn install(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn install(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, KeyRing::install)?;
     spread_everywhere(api, request, "POST", ring).await
 }
 
 /// Makes a key the primary one.
-pub(super) async fn use_key(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn use_key(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, |ring, key| ring.make_primary(&key))?;
     spread_everywhere(api, request, "PUT", ring).await
 }
 
 /// Removes an encryption key. Without `?force`, fails if a server would have none of the remaining keys.
-pub(super) async fn remove(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn remove(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let ring = changed(api, request, |ring, key| ring.remove(&key))?;
     let members = api.agent.members.members();
     let has_one = |state: RingState| ring.keys().any(|key| state.has(key.id()));
@@ -128,7 +129,7 @@ async fn spread_everywhere(
 
 /// Installs the first encryption key of a cluster on this agent. The agent keeps communicating with agents
 /// that do not have the key yet.
-pub(super) async fn begin(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn begin(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let key = given(request)?;
     check(api, request)?;
     let key = key.parse::<ClusterKey>().map_err(|wrong| HttpError::invalid(wrong.to_string()))?;
@@ -153,7 +154,7 @@ pub(super) async fn begin(api: &Api, request: &Request) -> Result<ApiResponse, H
 
 /// Sets whether unencrypted traffic is accepted, which is needed while a cluster enables or disables
 /// encryption.
-pub(super) async fn plain_text(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn plain_text(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     check_origin(api, request)?;
     let mut ring = current(api)?;
@@ -256,10 +257,10 @@ fn name_of(id: KeyId, ring: &KeyRing) -> String {
 fn check_origin(api: &Api, request: &Request) -> Result<(), HttpError> {
     // The key makes its holder a member, and every member can create management tokens.
     if api.agent.acl.security_mode() == SecurityMode::On {
-        return super::security::require_permanent_management(&request.caller);
+        return security::require_permanent_management(&request.caller);
     }
     if let Some(auditor) = request.caller.auditor()
-        && super::security::require_permanent_management(&request.caller).is_err()
+        && security::require_permanent_management(&request.caller).is_err()
     {
         auditor.record(Resource::Acl, Access::Write);
     }
@@ -298,7 +299,7 @@ fn check(api: &Api, request: &Request) -> Result<bool, HttpError> {
     if local_only.is_empty() {
         return Ok(false);
     }
-    parse_truth(local_only).ok_or_else(|| HttpError::Invalid(wrong()))
+    parse_bool(local_only).ok_or_else(|| HttpError::Invalid(wrong()))
 }
 
 /// Builds Consul's error for an operation that failed on every member for the same reason. Servers are also

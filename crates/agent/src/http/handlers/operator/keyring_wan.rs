@@ -4,11 +4,11 @@ use bytes::Bytes;
 use corediscover_model::key_ring::{ClusterKey, KEYS_MAX, KeyRing};
 use futures_util::future::join_all;
 
-use super::Api;
-use super::error::HttpError;
 use super::keyring::{PATH, Pool};
-use super::request::Request;
 use crate::federation::Failure;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
 
 const SKIP_ADVICE: &str = "No keyring was changed. Use -force to skip that datacenter";
 

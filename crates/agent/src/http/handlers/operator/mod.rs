@@ -1,6 +1,14 @@
 //! `/v1/operator`: Consul's Raft and autopilot endpoints, plus `servers` and `recover`, which Consul does not
 //! have.
 
+pub(crate) mod federation;
+pub(crate) mod import;
+pub(crate) mod keyring;
+mod keyring_wan;
+pub(crate) mod reboot;
+pub(crate) mod security;
+pub(crate) mod usage;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,11 +22,11 @@ use corediscover_model::{duration, protocol};
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
-use super::Api;
-use super::error::HttpError;
-use super::request::{Request, parse_number};
-use super::response::ApiResponse;
 use crate::handle::{Order, OrderError, OrderReply, ServerSelector};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::{Request, parse_number};
+use crate::http::message::response::ApiResponse;
 
 /// The Raft protocol version that Consul reports.
 const RAFT_PROTOCOL: &str = "3";
@@ -56,7 +64,7 @@ impl From<OrderError> for HttpError {
 }
 
 /// The leader's report on the servers.
-pub(super) async fn report(api: &Api) -> Result<Report, HttpError> {
+pub(crate) async fn report(api: &Api) -> Result<Report, HttpError> {
     match api.agent.consensus.order(Order::Report).await? {
         OrderReply::Report(report) => Ok(*report),
         _ => Err(HttpError::Internal("the leader's response is not a server report".to_owned())),
@@ -79,7 +87,7 @@ fn server_of(api: &Api, report: &Report, id: &str) -> ServerSelector {
 }
 
 /// Lists the Raft peers. With `?stale`, this agent responds without contacting the leader.
-pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn raft_configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let id = |name: &str, incarnation: &str| node_id(&api.agent.replica.load(), name, incarnation);
     let servers: Vec<Value> = if options.mode == crate::handle::ReadMode::Stale {
@@ -104,7 +112,7 @@ pub(super) async fn raft_configuration(api: &Api, request: &Request) -> Result<A
     ApiResponse::value(&json!({ "Servers": servers, "Index": 0 }))
 }
 
-pub(super) async fn remove_peer(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn remove_peer(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let (id, address) = (request.query.text("id"), request.query.text("address"));
     match (id, address) {
@@ -144,7 +152,7 @@ pub(super) async fn remove_peer(api: &Api, request: &Request) -> Result<ApiRespo
     Ok(ApiResponse::empty())
 }
 
-pub(super) async fn transfer_leader(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn transfer_leader(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let to = match request.query.text("id") {
         "" => None,
@@ -156,7 +164,7 @@ pub(super) async fn transfer_leader(api: &Api, request: &Request) -> Result<ApiR
 
 /// Lists the servers, the pending and the most recent server replacement and, if no replacement is possible,
 /// the reason.
-pub(super) async fn servers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn servers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let report = report(api).await?;
     let seconds = |millis: Option<u64>| millis.map(|millis| millis / 1000);
@@ -201,13 +209,13 @@ fn last(swap: &Swap) -> Value {
 }
 
 /// Formats a Unix timestamp in seconds as RFC 3339.
-pub(super) fn time(seconds: u64) -> String {
+pub(crate) fn time(seconds: u64) -> String {
     let stamp = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
     stamp.unwrap_or_default().to_string()
 }
 
 /// `?count=N` sets the desired number of servers.
-pub(super) async fn set_servers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn set_servers(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let count = parse_number(request.query.text("count"))
         .map_err(|_| HttpError::invalid("Missing or invalid ?count: expected the number of servers"))?;
@@ -222,7 +230,7 @@ pub(super) async fn set_servers(api: &Api, request: &Request) -> Result<ApiRespo
 }
 
 /// `?old=NAME&new=NAME` replaces a server. Without names, applies the proposed replacement.
-pub(super) async fn replace_server(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn replace_server(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let name = |key: &str| Some(request.query.text(key)).filter(|text| !text.is_empty()).map(str::to_owned);
     api.agent.consensus.order(Order::Replace { old: name("old"), new: name("new") }).await?;
@@ -230,7 +238,7 @@ pub(super) async fn replace_server(api: &Api, request: &Request) -> Result<ApiRe
 }
 
 /// Cancels the promotion of a client.
-pub(super) async fn cancel_change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn cancel_change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let members = api.agent.members.members();
     let outdated = members.servers().find(|server| {
@@ -248,16 +256,16 @@ pub(super) async fn cancel_change(api: &Api, request: &Request) -> Result<ApiRes
 }
 
 /// `?cluster=ID` starts a successor of a cluster that has lost its quorum, and returns the successor's ID.
-pub(super) async fn recover(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn recover(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let cluster = request.query.text("cluster").parse();
     let cluster =
         cluster.map_err(|_| HttpError::invalid("Missing or invalid ?cluster: expected the cluster's id"))?;
-    let successor = api.agent.consensus.recover(cluster, request.truth("force")?).await?;
+    let successor = api.agent.consensus.recover(cluster, request.flag("force")?).await?;
     ApiResponse::value(&json!(successor.as_str()))
 }
 
-pub(super) async fn autopilot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn autopilot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     api.agent.consensus.barrier(options.mode).await?;
     ApiResponse::value(&autopilot_json(&api.agent.replica.load().servers().autopilot))
@@ -279,7 +287,7 @@ fn autopilot_json(autopilot: &Autopilot) -> Value {
     })
 }
 
-pub(super) async fn set_autopilot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn set_autopilot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let wrong = |error: DecodeError| HttpError::invalid(format!("Error parsing autopilot config: {error}"));
     let body = syntax::parse_first(&request.body).map_err(wrong)?;
@@ -376,7 +384,7 @@ fn serf(server: &ServerReport) -> &'static str {
 }
 
 /// Reports the health of the servers. Responds with 429 if any server is unhealthy.
-pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn autopilot_health(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let judged = ServerHealth::read(api).await?;
     let health = judged.health();
@@ -398,7 +406,7 @@ pub(super) async fn autopilot_health(api: &Api, request: &Request) -> Result<Api
     Ok(ApiResponse::value(&body)?.status(status))
 }
 
-pub(super) async fn autopilot_state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn autopilot_state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let judged = ServerHealth::read(api).await?;
     let health = judged.health();

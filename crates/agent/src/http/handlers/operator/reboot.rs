@@ -12,12 +12,13 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
-use super::{Api, operator};
 use crate::acl::TokenKind;
 use crate::handle::{ProposeError, ReadMode};
+use crate::http::api::Api;
+use crate::http::handlers::operator;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 /// Maximum number of attempts to acquire the lock when another machine changes it concurrently.
 const ATTEMPTS: usize = 3;
@@ -38,16 +39,16 @@ struct ClientParams {
     id: String,
 }
 
-pub(super) async fn pre_reboot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    answer(take(api, request).await)
+pub(crate) async fn pre_reboot(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    response(take(api, request).await)
 }
 
-pub(super) async fn steady_state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    answer(give_back(api, request).await)
+pub(crate) async fn steady_state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    response(give_back(api, request).await)
 }
 
 /// Encodes errors in the form that FleetLock clients log: a kind and a message.
-fn answer(outcome: Result<Result<(), Denial>, HttpError>) -> Result<ApiResponse, HttpError> {
+fn response(outcome: Result<Result<(), Denial>, HttpError>) -> Result<ApiResponse, HttpError> {
     let (status, kind, value) = match outcome {
         Ok(Ok(())) => return Ok(ApiResponse::empty()),
         Ok(Err(denial)) => (StatusCode::CONFLICT, denial.kind(), denial.to_string()),
@@ -140,7 +141,7 @@ async fn check(api: &Api, request: &Request, node: &str) -> Result<(), HttpError
 
 /// Returns the lock holder or `null`, with an alarm if the machine has not come back. With `?stale`, does not
 /// contact the leader.
-pub(super) async fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     api.agent.consensus.barrier(options.mode).await?;
     let catalog = api.agent.replica.snapshot();
@@ -156,7 +157,7 @@ pub(super) async fn show(api: &Api, request: &Request) -> Result<ApiResponse, Ht
 }
 
 /// `?id=ID` force-releases the lock of that client. Returns false if the client does not hold it.
-pub(super) async fn free(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn free(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let id = request.query.text("id");
     if id.is_empty() {

@@ -9,12 +9,12 @@ use corediscover_model::protocol;
 use hyper::StatusCode;
 use serde::Deserialize;
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::acl::Caller;
 use crate::handle::ReadMode;
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -23,12 +23,12 @@ struct Body {
     mode: SecurityMode,
 }
 
-pub(super) fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) fn show(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.read_options(&api.agent.identity)?;
     ApiResponse::value(&api.agent.acl.security_status())
 }
 
-pub(super) async fn set(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn set(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let Body { mode } = serde_json::from_slice(&request.body).map_err(|error| {
         HttpError::Invalid(format!(r#"expected a body such as {{"Mode": "audit"}}: {error}"#))
@@ -66,7 +66,7 @@ pub(super) async fn set(api: &Api, request: &Request) -> Result<ApiResponse, Htt
 
 /// In the mode `on`, requires this permission from a request without a token. It guards data that Consul's rules
 /// would open to everyone who may discover services.
-pub(super) fn require_token(
+pub(crate) fn require_token(
     api: &Api,
     caller: &Caller,
     resource: Resource<'_>,
@@ -84,7 +84,7 @@ pub(super) fn require_token(
 }
 
 /// Guards requests that give access beyond any token: lowering the mode, and using the cluster key.
-pub(super) fn require_permanent_management(caller: &Caller) -> Result<(), HttpError> {
+pub(crate) fn require_permanent_management(caller: &Caller) -> Result<(), HttpError> {
     caller.check(Resource::Acl, Access::Write)?;
     // A caller without an identity was admitted before this agent learned the mode.
     if caller.identity().is_some_and(|identity| identity.expires_at.is_none()) {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use corediscover_model::catalog::{CONSUL_SERVICE, Catalog};
 use serde_json::{Value, json};
 
-use super::Api;
-use super::error::HttpError;
-use super::request::Request;
-use super::response::ApiResponse;
 use crate::handle::{ReadMode, Topic};
+use crate::http::api::Api;
+use crate::http::message::error::HttpError;
+use crate::http::message::request::Request;
+use crate::http::message::response::ApiResponse;
 
 const CONNECT_NATIVE: &str = "connect-native";
 /// The service mesh kinds, which Consul counts separately.
@@ -22,7 +22,7 @@ const OF_A_MESH: [&str; 6] = [
     "terminating-gateway",
 ];
 
-pub(super) async fn usage(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+pub(crate) async fn usage(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let read = api.read(request, Topic::Services, Catalog::services_index).await?;
     let datacenter = api.agent.identity.datacenter.clone();
     let usage: BTreeMap<String, Value> = [(datacenter, counts(&read.whole))].into();

@@ -123,7 +123,7 @@ export function key(main, item) {
       return false;
     } finally {
       isSending = false;
-      tell(latest);
+      showChange(latest);
     }
   }
 
@@ -158,7 +158,7 @@ export function key(main, item) {
     }
   }
 
-  function tell(entry) {
+  function showChange(entry) {
     // A lagging server may still return the value from before the last write.
     if (entry && base && entry.CreateIndex === base.CreateIndex && entry.ModifyIndex < base.ModifyIndex) return;
     latest = entry;
@@ -184,7 +184,7 @@ export function key(main, item) {
     draw(end, entry && h('button', { type: 'button', class: 'danger', onclick: remove }, 'Delete…'));
   }
 
-  const stop = follow(async wait => (await wait(path`/v1/kv/${item}`, { missing: [] }))[0], tell,
+  const stop = follow(async wait => (await wait(path`/v1/kv/${item}`, { missing: [] }))[0], showChange,
     { failed: error => draw(head, refusal(error)) });
   return () => {
     stop();

@@ -122,7 +122,7 @@ function tellPart({ hides, refuses, hasToken, mode }) {
   else draw(part, mode && hides && !refuses && ['ACLs may hide some results. ', tokenButton('Enter a token…')]);
 }
 
-function tell(facts) {
+function showStatus(facts) {
   const { answers, since, leader, contact, outage, refuses, unknown, hasToken, mode } = facts;
   const status = answers ? outage ?? (leader ? 'live' : 'no leader') : 'offline';
   draw(document.querySelector('#agent'),
@@ -165,11 +165,11 @@ async function introduce() {
   } catch {
     // Retried on the next change of the connection state.
   }
-  tell(connection);
+  showStatus(connection);
 }
 
 connection.changed = facts => {
-  tell(facts);
+  showStatus(facts);
   if (facts.answers && !(self && facts.mode)) introduce();
 };
 // A view sends this event to open the token dialog.

@@ -11,7 +11,7 @@ const PATH = '/v1/scheduler/state';
 const ALARMS_SHOWN = 3;
 const COLUMNS = [['Unit'], ['State', 'status wide'], ['Machine'], ['Last move', 'wide']];
 const HEALTH = { ready: ['passing', 'ready'], pending: ['warning', 'not ready'], failed: ['critical', 'failed'], refused: ['critical', 'refused'] };
-// These strings are defined in the model's `scheduler/detail.rs` and `scheduler/alarms.rs`.
+// These strings are defined in the scheduler's `detail.rs` and `alarms.rs`.
 const FINISHED = 'it has finished at once, or systemd has skipped it';
 const LOG_PREFIX = '; last log lines: ';
 const COMPARE_INSTANCES = 'corediscover fleet list-unit-files';

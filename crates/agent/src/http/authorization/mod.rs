@@ -1,0 +1,8 @@
+//! Decides who may send a request, and records what security mode `on` would deny.
+
+pub(crate) mod admission;
+mod audit;
+mod audited_rows;
+pub(crate) mod browser;
+pub(crate) mod catalog_writes;
+mod new_member;
