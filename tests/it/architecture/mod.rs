@@ -73,7 +73,7 @@ const PLACES: &[(&str, &[&str])] = &[
     ),
     (
         "TcpListener::bind(",
-        &["crates/agent/src/http/listeners.rs", "crates/provision/src/server.rs", "crates/proxy/src/"],
+        &["crates/agent/src/http/transport/listeners.rs", "crates/provision/src/server.rs", "crates/proxy/src/"],
     ),
     (
         "UdpSocket::bind(",
