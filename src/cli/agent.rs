@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use corediscover_doctor::installation::CONFIG_DIR_VARIABLE;
 use clap::ArgAction;
 
 use super::arguments::path_or_nothing;
@@ -22,9 +23,6 @@ use crate::model::provision::in_force::VARIABLE;
 /// Fallback hint for configuration errors that have no hint of their own.
 const CONFIGURATION_ADVICE: &str =
     "`corediscover agent --help` lists the flags; configuration files are JSON objects with Consul's keys";
-
-/// Environment variable that names a configuration directory. Drop-ins and the container image set it.
-pub(super) const CONFIG_DIR_VARIABLE: &str = "COREDISCOVER_CONFIG_DIR";
 
 /// Flags of `agent`, accepted with one dash or two.
 #[derive(clap::Args, Debug, Clone, Default)]

@@ -285,8 +285,8 @@ fn store(args: &Args) -> anyhow::Result<Arc<dyn ClaimStore>> {
     Ok(Arc::new(etcd(&args.etcd)?.0))
 }
 
-/// Returns a lazily connecting etcd client, with its URLs and TLS files.
-pub(super) fn etcd(args: &EtcdArgs) -> anyhow::Result<(Etcd, Vec<String>, Option<Tls>)> {
+/// Returns a lazily connecting etcd client, and its certificates.
+pub(super) fn etcd(args: &EtcdArgs) -> anyhow::Result<(Etcd, Option<Tls>)> {
     if !args.prefix.starts_with('/') || args.prefix.trim_end_matches('/').is_empty() {
         return Err(usage(
             format!("--prefix {} is not a valid etcd key path", args.prefix),
@@ -298,7 +298,7 @@ pub(super) fn etcd(args: &EtcdArgs) -> anyhow::Result<(Etcd, Vec<String>, Option
     let endpoints = args.endpoints();
     let (user, api) = (args.user()?, args.etcd_api.into());
     let etcd = Etcd::new_as(user, &endpoints, &args.prefix, tls.clone(), CLAIM_TTL, api)?;
-    Ok((etcd, endpoints, tls))
+    Ok((etcd, tls))
 }
 
 /// Loads the certificates and the key from these files.

@@ -1,5 +1,7 @@
 //! `corediscover members`: lists the cluster's gossip members.
 
+use corediscover_doctor::status::status_text;
+
 use super::connection::{ConnectionArgs, explain, note_filtering};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};
 use crate::client::Member;
@@ -76,17 +78,6 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         output.data(&standard(&members, args.as_consul))?;
     }
     Ok(EXIT_SUCCESS)
-}
-
-/// Returns Consul's name for a status number in `/v1/agent/members`.
-pub(super) fn status_text(status: u8) -> &'static str {
-    match status {
-        1 => "alive",
-        2 => "leaving",
-        3 => "left",
-        4 => "failed",
-        _ => "none",
-    }
 }
 
 fn json(members: &[Member]) -> anyhow::Result<String> {

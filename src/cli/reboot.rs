@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use corediscover_doctor::status::REBOOT_LOCK;
 use clap::Subcommand;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use serde_json::Value;
@@ -19,8 +20,6 @@ use crate::host::{self, program};
 use crate::model::acl::MachineToken;
 use crate::model::provision::in_force::VARIABLE;
 
-/// API path of the reboot lock.
-pub(super) const REBOOT_LOCK: &str = "/v1/operator/reboot-lock";
 /// FleetLock path that requests permission to reboot.
 const PRE_REBOOT: &str = "/v1/pre-reboot";
 /// FleetLock path that reports this machine as healthy.

@@ -63,19 +63,6 @@ pub(super) fn at_agent(given: String, file: Option<&Path>) -> anyhow::Result<Str
     })
 }
 
-/// Appends `flag` and `value` to a unit's command line as an agent flag, which for `bootstrap` means after
-/// `--`. Used for settings that the unit passes in environment variables.
-pub(super) fn with_flag(mut words: Vec<String>, flag: &str, value: Option<&str>) -> Vec<String> {
-    if let Some(value) = value {
-        let is_bootstrap = words.get(1).is_some_and(|command| command == "bootstrap");
-        if is_bootstrap && !words.iter().any(|word| word == "--") {
-            words.push("--".to_owned());
-        }
-        words.extend([flag.to_owned(), value.to_owned()]);
-    }
-    words
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;

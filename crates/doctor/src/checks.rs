@@ -1,27 +1,28 @@
 //! Passes the collected facts to each check.
 
-use super::facts::Facts;
-use super::gaps::{is_root, unreadable};
-use super::settings::Settings;
-use crate::agent::config::ConsulImage;
-use crate::model::address::AddressSource;
-use crate::model::doctor::coverage::{Inputs, Reason};
-use crate::model::doctor::diagnosis::Diagnosis;
-use crate::model::doctor::docker::Engine;
-use crate::model::doctor::exposure::{self, OpenPort};
-use crate::model::doctor::ports::{Listener, Protocol};
-use crate::model::doctor::{
+use corediscover_agent::config::ConsulImage;
+use corediscover_model::address::AddressSource;
+use corediscover_model::key_ring::PlainText;
+use corediscover_provision::model::units::AGENT;
+
+use crate::collect::Observations;
+use crate::gaps::{is_root, unreadable};
+use crate::installation::Installation;
+use crate::model::coverage::{Inputs, Reason};
+use crate::model::diagnosis::Diagnosis;
+use crate::model::docker::Engine;
+use crate::model::exposure::{self, OpenPort};
+use crate::model::ports::{Listener, Protocol};
+use crate::model::{
     Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, files, identity, keys,
     open_docker, ports, resolver, scheduler, security, tokens, units,
 };
-use crate::model::key_ring::PlainText;
-use crate::model::provision::units::AGENT;
 
 /// The name of the check that all settings could be read.
 const SETTINGS: &str = "settings";
 
 /// Runs all checks.
-pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
+pub(crate) fn run(settings: &Installation, facts: &Observations) -> Diagnosis {
     let mut all = Diagnosis::from(Report {
         settings: settings.sources.clone(),
         checks: Vec::new(),
@@ -35,10 +36,10 @@ pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
             ..inputs.get(&facts.units)?.clone()
         }))
     });
-    let should_answer =
+    let should_respond =
         settings.has_unit(AGENT) && all.report.checks.iter().all(|units| units.findings.is_empty());
     all.run(ports::NAME, |inputs| check_ports(settings, facts, inputs));
-    all.run(cluster::NAME, |inputs| check_cluster(settings, facts, should_answer, inputs));
+    all.run(cluster::NAME, |inputs| check_cluster(settings, facts, should_respond, inputs));
     all.run(address::NAME, |inputs| check_address(settings, facts, inputs));
     all.run(identity::NAME, |inputs| check_identity(settings, facts, inputs));
     all.run(etcd::NAME, |inputs| Some(etcd::judge(&facts.store.facts(inputs)?)));
@@ -95,7 +96,7 @@ pub(super) fn run(settings: &Settings, facts: &Facts) -> Diagnosis {
     all
 }
 
-fn run_security_checks(settings: &Settings, facts: &Facts, all: &mut Diagnosis) {
+fn run_security_checks(settings: &Installation, facts: &Observations, all: &mut Diagnosis) {
     let mut tls = None;
     all.run(certificates::NAME, |inputs| {
         // Only the agent knows its loaded certificates and its failed connections.
@@ -145,7 +146,7 @@ fn run_security_checks(settings: &Settings, facts: &Facts, all: &mut Diagnosis) 
     all.open = open;
 }
 
-fn agent_ports(facts: &Facts, inputs: &mut Inputs) -> Option<Vec<OpenPort>> {
+fn agent_ports(facts: &Observations, inputs: &mut Inputs) -> Option<Vec<OpenPort>> {
     let (agent, protection) = (inputs.get(&facts.agent)?, inputs.get(&facts.protection)?);
     if protection.anonymous.is_none() {
         inputs.lack(Reason::Failure.gap("the agent cannot resolve its token for requests that have none"));
@@ -161,7 +162,7 @@ fn need_holders(listeners: &[Listener], is_relevant: impl Fn(&Listener) -> bool,
     }
 }
 
-fn check_ports(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+fn check_ports(settings: &Installation, facts: &Observations, inputs: &mut Inputs) -> Option<Check> {
     let (needed, listeners) = (settings.needed_ports(facts.needs_port_53), inputs.get(&facts.listeners)?);
     need_holders(listeners, |one| needed.iter().any(|need| need.port == one.port), inputs);
     inputs.otherwise(unreadable());
@@ -169,9 +170,9 @@ fn check_ports(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Optio
 }
 
 fn check_cluster(
-    settings: &Settings,
-    facts: &Facts,
-    should_answer: bool,
+    settings: &Installation,
+    facts: &Observations,
+    should_respond: bool,
     inputs: &mut Inputs,
 ) -> Option<Check> {
     let agent = inputs.get(&facts.agent);
@@ -182,7 +183,7 @@ fn check_cluster(
             Some(agent) => Ok(agent.view.clone()),
             None => Err(facts.agent_error.clone()?),
         },
-        should_answer,
+        should_answer: should_respond,
         place: settings.place(),
         here: agent.map(|agent| agent.here(facts.firewall.clone())).unwrap_or_default(),
     });
@@ -192,7 +193,7 @@ fn check_cluster(
     Some(check)
 }
 
-fn check_address(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+fn check_address(settings: &Installation, facts: &Observations, inputs: &mut Inputs) -> Option<Check> {
     let machine = inputs.get(&facts.addresses)?.clone();
     let advertised = inputs.read(&facts.agent).map(|agent| agent.address);
     if let Ok(address) = advertised
@@ -213,7 +214,7 @@ fn check_address(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Opt
     Some(address::judge(&address::Facts { advertise, advertised, machine, unit, show }))
 }
 
-fn check_identity(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+fn check_identity(settings: &Installation, facts: &Observations, inputs: &mut Inputs) -> Option<Check> {
     if facts.disk.machine_id == identity::File::Missing && ConsulImage::is_active() {
         inputs.lack(Reason::Container.gap("the host's machine-id is not mounted"));
         return None;
@@ -230,7 +231,7 @@ fn check_identity(settings: &Settings, facts: &Facts, inputs: &mut Inputs) -> Op
     }))
 }
 
-fn check_keys(facts: &Facts, inputs: &mut Inputs) -> Option<Check> {
+fn check_keys(facts: &Observations, inputs: &mut Inputs) -> Option<Check> {
     let view = inputs.get(&facts.store.view())?.clone();
     let of_agent = inputs.get(&facts.agent).and_then(|agent| agent.cluster.clone());
     let members = if inputs.get(&facts.agent).is_some_and(|agent| agent.view.is_alone()) {

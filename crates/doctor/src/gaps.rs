@@ -2,16 +2,17 @@
 
 use std::io::ErrorKind;
 
-use crate::client::ClientError;
-use crate::hint::causes;
-use crate::model::doctor::coverage::{Gap, Reason};
+use corediscover_client::ClientError;
+use corediscover_host::hint::causes;
 
-pub(super) fn is_root() -> bool {
+use crate::model::coverage::{Gap, Reason};
+
+pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
 /// Classifies the failure of a request to the agent.
-pub(in crate::cli) fn reason_of(error: &ClientError) -> Reason {
+pub fn reason_of(error: &ClientError) -> Reason {
     match error {
         // The agent also returns 403 if it cannot reach a server to resolve the token.
         ClientError::Status { body, .. }
@@ -29,7 +30,7 @@ pub(in crate::cli) fn reason_of(error: &ClientError) -> Reason {
 }
 
 /// Converts any error to a gap.
-pub(super) fn gap(error: impl Into<anyhow::Error>) -> Gap {
+pub(crate) fn gap(error: impl Into<anyhow::Error>) -> Gap {
     let error: anyhow::Error = error.into();
     let detail = causes(&error);
     let reason = match (error.downcast_ref(), error.downcast_ref().map(std::io::Error::kind)) {
@@ -45,7 +46,7 @@ pub(super) fn gap(error: impl Into<anyhow::Error>) -> Gap {
 }
 
 /// The reason for a file that could not be read, if only the error message is known.
-pub(super) fn unreadable() -> Reason {
+pub(crate) fn unreadable() -> Reason {
     if is_root() { Reason::Failure } else { Reason::Root }
 }
 

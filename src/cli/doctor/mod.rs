@@ -1,35 +1,24 @@
 //! `corediscover doctor`: checks a machine for common problems.
-//!
-//! It changes nothing, and works without an agent, Docker, etcd or systemd. Checks that could not run are
-//! reported as skipped. Every call that could hang has a timeout.
 
-mod checks;
-mod cluster;
-mod environment;
-mod facts;
-mod gaps;
-mod machine;
-mod missing;
-mod names;
-pub(super) mod proxy;
-mod settings;
-mod store;
-mod token_files;
-mod tokens;
-mod volumes;
+mod access;
+#[cfg(test)]
+mod tests;
+mod unit_command;
 
 use std::path::PathBuf;
 
+use corediscover_doctor::diagnose;
+use corediscover_doctor::installation::{Installation, Overrides, Parsers};
+use corediscover_doctor::model::Level;
 use serde_json::json;
 
+use self::access::Credentials;
 use super::arguments::path_or_nothing;
 use super::bootstrap::EtcdArgs;
 use super::tls_options::TlsArgs;
-use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::model::doctor::Level;
-use facts::Facts;
-pub(super) use gaps::reason_of;
-use settings::Settings;
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, settings_file};
+
+const PARSERS: Parsers = Parsers { agent_command: unit_command::parse, settings_file: settings_file::read };
 
 /// Arguments of `doctor`.
 #[derive(clap::Args)]
@@ -69,13 +58,21 @@ pub(crate) struct Args {
 
 /// Runs the checks. Exits with status 1 on errors, but not on warnings or skipped checks.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let as_json = args.json;
-    let settings = Settings::find(args)?;
-    let facts = block_on(async { Ok(Box::pin(Facts::collect(&settings)).await) })?;
-    let mut diagnosis = checks::run(&settings, &facts);
-    diagnosis.adapt(&environment::detect(&settings, facts.agent_responds()));
+    let overrides = Overrides {
+        etcd: access::of_etcd(args.etcd),
+        machine_id_file: args.machine_id_file,
+        advertise: args.advertise,
+        data_dir: args.data_dir,
+        domain: args.domain,
+        dns_port: args.dns_port,
+        http_addr: args.http_addr,
+        docker_host: args.docker_host,
+    };
+    let installation = Installation::find(overrides, PARSERS)?;
+    let credentials = Credentials { tls: args.tls, token_file: args.token_file };
+    let diagnosis = block_on(async { Ok(diagnose(&installation, &credentials).await) })?;
     let errors = diagnosis.report.count(Level::Error);
-    let text = if as_json {
+    let text = if args.json {
         let mut document = json!(diagnosis);
         document["errors"] = json!(errors);
         document["warnings"] = json!(diagnosis.report.count(Level::Warning));

@@ -1,23 +1,33 @@
 //! Tests how `doctor` reads installed units and settings files.
 
-use super::{AGENT, Path, Settings, Spec, UnitFile};
-use crate::cli::agent::CONFIG_DIR_VARIABLE;
+use std::path::Path;
+
+use corediscover_doctor::installation::{CONFIG_DIR_VARIABLE, Installation};
+use corediscover_doctor::model::address::Advertise;
+use corediscover_doctor::model::missing_units::UnitSettings;
+use corediscover_doctor::model::ports::{Holder, Listener, Protocol, judge};
+
+use super::PARSERS;
 use crate::host::files::{MODE_PUBLIC, write_atomic};
-use crate::model::doctor::address::Advertise;
-use crate::model::doctor::ports::{Holder, Listener, Protocol, judge};
-use crate::model::provision::etcd::Etcd;
+use crate::host::unit_files::UnitFile;
+use crate::model::provision::Spec;
+use crate::model::provision::draft::Draft;
+use crate::model::provision::etcd::{Etcd, TlsFiles};
+use crate::model::provision::format::Format;
 use crate::model::provision::in_force::VARIABLE;
-use crate::model::provision::units::{Manager, UnitFile as Text, unit_files};
+use crate::model::provision::units::{
+    AGENT, CONTAINERS, Manager, Place, REGISTRATOR, RESOLVED, UnitFile as Text, unit_files, unit_files_at,
+};
 use crate::model::provision::wan;
 
 /// Returns the settings of a machine that was provisioned with `spec`.
-pub(in super::super) fn of(spec: &Spec) -> Settings {
+fn of(spec: &Spec) -> Installation {
     let files = unit_files(spec, Manager::Systemd).unwrap().into_iter();
     let files = files.map(|Text { name, text }| {
         (name, UnitFile { path: format!("/etc/systemd/system/{name}").into(), text, drop_ins: Vec::new() })
     });
-    let mut settings = Settings::usual(files.collect());
-    settings.read_units();
+    let mut settings = Installation::with_defaults(files.collect());
+    settings.read_units(PARSERS);
     settings
 }
 
@@ -25,7 +35,7 @@ pub(in super::super) fn of(spec: &Spec) -> Settings {
 fn a_provisioned_machine_needs_no_flags() {
     let settings = of(&Spec::default());
     assert_eq!(settings.sources, ["from /etc/systemd/system/corediscover-agent.service"]);
-    assert_eq!(settings.etcd.unwrap().etcd[0].to_string(), "http://127.0.0.1:2379");
+    assert_eq!(settings.etcd.unwrap().endpoints()[0], "http://127.0.0.1:2379");
     assert_eq!(settings.advertise, Some(Advertise::Source("private".parse().unwrap())));
     assert_eq!(settings.data_dir.display().to_string(), "/var/lib/corediscover");
     assert_eq!(settings.http.to_string(), "http://127.0.0.1:8500");
@@ -63,7 +73,7 @@ fn resolver_serves_containers_unless_the_agent_does() {
         ..Spec::default()
     };
     assert!(!of(&itself).serves_containers());
-    assert!(!Settings::usual(Vec::new()).serves_containers());
+    assert!(!Installation::with_defaults(Vec::new()).serves_containers());
 }
 
 #[test]
@@ -81,8 +91,8 @@ fn settings_file_takes_precedence_over_unit_flags() {
             for (_, unit) in &mut settings.units {
                 unit.drop_ins = vec![("/drop-in.conf".into(), drop_in.clone())];
             }
-            settings = Settings::usual(settings.units);
-            settings.read_units();
+            settings = Installation::with_defaults(settings.units);
+            settings.read_units(PARSERS);
             let found = (settings.domain.as_str(), settings.dns_port, settings.dns.len());
             assert_eq!(found, ("corp.example", Some(5353), 2), "{:?}", settings.sources);
         }
@@ -104,8 +114,8 @@ fn agent_address_is_read_from_the_units_config_dir() {
             for (_, unit) in &mut units {
                 unit.drop_ins = vec![("/drop-in.conf".into(), drop_in.clone())];
             }
-            let mut settings = Settings::usual(units);
-            settings.read_units();
+            let mut settings = Installation::with_defaults(units);
+            settings.read_units(PARSERS);
             assert_eq!(settings.domain, "corp.example", "{:?}", settings.sources);
             (settings.http.to_string(), settings.sources[0].clone())
         };
@@ -123,7 +133,7 @@ fn unparsable_unit_is_reported_and_defaults_are_used() {
     let mut settings = of(&Spec::default());
     settings.sources.clear();
     settings.units[0].1.text = "[Service]\nExecStart=/bin/true\n".to_owned();
-    settings.read_units();
+    settings.read_units(PARSERS);
     assert!(settings.sources[0].contains("cannot load the settings"), "{:?}", settings.sources);
 }
 
@@ -146,8 +156,8 @@ fn program_on_the_wan_port_is_reported_if_the_unit_joins_a_datacenter() {
         (variable.as_str(), Some(8302)),
     ] {
         let unit = UnitFile { path: AGENT.into(), text: format!("{start}{rest}\n"), drop_ins: Vec::new() };
-        let mut settings = Settings::usual(vec![(AGENT, unit)]);
-        settings.read_units();
+        let mut settings = Installation::with_defaults(vec![(AGENT, unit)]);
+        settings.read_units(PARSERS);
         let found = judge(&settings.needed_ports(false), &listeners, false).findings;
         let symptoms: Vec<String> = found.into_iter().map(|finding| finding.symptom).collect();
         let wanted = port.map(|port| format!("port {port}/tcp (WAN) is in use by nginx (pid 17)"));
@@ -162,9 +172,89 @@ fn invalid_wan_settings_do_not_discard_the_other_settings() {
     write_atomic(&path, b"retry_join_wan: [\n", MODE_PUBLIC).unwrap();
     let start = "[Service]\nExecStart=/opt/bin/corediscover agent -data-dir /data -bind 127.0.0.1 -serf-lan-port 9301";
     let text = format!("{start}\nEnvironment={}={}\n", wan::VARIABLE, path.display());
-    let mut settings =
-        Settings::usual(vec![(AGENT, UnitFile { path: AGENT.into(), text, drop_ins: Vec::new() })]);
-    settings.read_units();
+    let mut settings = Installation::with_defaults(vec![(
+        AGENT,
+        UnitFile { path: AGENT.into(), text, drop_ins: Vec::new() },
+    )]);
+    settings.read_units(PARSERS);
     assert_eq!(settings.gossip_port, 9301);
     assert!(settings.sources[0].contains("without the WAN settings"), "{:?}", settings.sources);
+}
+
+/// Returns the settings of a machine that has all units of `draft` except `missing`.
+fn without(missing: &str, draft: Draft) -> Installation {
+    let mut settings = of(&draft.into_spec(Format::Units).unwrap());
+    settings.units.retain(|(name, _)| *name != missing);
+    settings
+}
+
+/// Returns the arguments of the command that writes the missing unit.
+#[track_caller]
+fn written(missing: &str, draft: Draft) -> String {
+    let command = without(missing, draft).of_units().command(&[missing]);
+    let (_, words) = command.split_once(" units --systemd --only ").unwrap();
+    words.strip_suffix(" --out /etc/systemd/system").unwrap().to_owned()
+}
+
+#[test]
+fn command_writes_only_the_missing_unit_with_installed_settings() {
+    let etcd = |url: &str| vec![url.parse().unwrap()];
+    let gossip = Draft {
+        join: ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap()).to_vec(),
+        ..Draft::default()
+    };
+    assert_eq!(written(REGISTRATOR, gossip), REGISTRATOR, "the command should have no etcd flags");
+    let encrypted = Draft {
+        etcd: etcd("https://10.0.0.9"),
+        etcd_files: TlsFiles { ca: Some("/etc/etcd/ca.pem".parse().unwrap()), ..TlsFiles::default() },
+        ..Draft::default()
+    };
+    assert_eq!(written(REGISTRATOR, encrypted), REGISTRATOR, "the command should not need --etcd-ca");
+    let own = Draft {
+        servers: Some("5".parse().unwrap()),
+        datacenter: Some("ams".parse().unwrap()),
+        domain: Some("corp.example".parse().unwrap()),
+        dns_port: Some("5353".parse().unwrap()),
+        client: vec!["127.0.0.1".parse().unwrap(), "172.17.0.1".parse().unwrap()],
+        binary: Some("path=/usr/bin/corediscover".parse().unwrap()),
+        ..Draft::default()
+    };
+    for missing in [REGISTRATOR, CONTAINERS, RESOLVED] {
+        assert_eq!(
+            written(missing, own.clone()),
+            format!(
+                "{missing} --binary path=/usr/bin/corediscover --domain corp.example --dns-port 5353 \
+                 --client 127.0.0.1,172.17.0.1"
+            )
+        );
+    }
+}
+
+#[test]
+fn suggested_command_has_no_etcd_flag_after_fleet_up() {
+    let spec = Spec {
+        etcd: Etcd::Absent { join: vec!["10.0.0.1".parse().unwrap()] },
+        dns_port: "5353".parse().unwrap(),
+        ..Spec::default()
+    };
+    let place = Place { head: "here", advertise: [10, 0, 0, 1].into(), is_server: true };
+    let mut settings = of(&Spec::default());
+    settings.units.retain(|(name, _)| *name == AGENT);
+    settings.units[0].1.text = unit_files_at(&spec, place).unwrap().remove(0).text;
+    settings.read_units(PARSERS);
+    let known = UnitSettings { resolver: true, ..settings.of_units() };
+    assert_eq!(known.wanted().unwrap(), [AGENT, RESOLVED], "without Docker");
+    let command = known.command(&[REGISTRATOR]);
+    assert!(!command.contains("--etcd") && command.contains(" --dns-port 5353 "), "{command}");
+}
+
+#[test]
+fn agent_unit_takes_its_settings_from_the_other_units() {
+    let own = Draft { domain: Some("corp.example".parse().unwrap()), ..Draft::default() };
+    let mut settings = without(AGENT, own.clone());
+    settings.read_units(PARSERS);
+    assert_eq!(
+        settings.of_units().command(&[AGENT]).split_once(" --only ").unwrap().1,
+        format!("{AGENT} --etcd http://127.0.0.1:2379 --domain corp.example --out /etc/systemd/system")
+    );
 }

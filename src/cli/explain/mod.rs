@@ -6,19 +6,15 @@ mod units;
 
 use std::collections::BTreeMap;
 
+use corediscover_doctor::status::instances::EXPLAIN_PATH;
+
 use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use crate::client::{Client, ClientError, escape};
 use crate::hint::{advise, causes};
-use crate::model::explain::{Chain, Explanation, Kind, Link, State, Step};
+use crate::model::explain::{Explanation, Kind, Link, State, Step};
 use crate::model::fleet::schedule::whole_name;
 use crate::model::scheduler::overview::{Overview, UnitView};
-
-/// API path, to which the name is appended.
-const PATH: &str = "/v1/agent/explain/";
-
-/// Maximum length of a check's output in a one-line summary.
-const SHORT_OUTPUT_CHARS_MAX: usize = 100;
 
 /// Hint for a name that is not registered.
 const ELSEWHERE: &str =
@@ -121,7 +117,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 
 /// Fetches the agent's explanation.
 async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Result<Explanation> {
-    let path = format!("{PATH}{}", escape(name.trim()));
+    let path = format!("{EXPLAIN_PATH}{}", escape(name.trim()));
     let answer = client.get_json::<Explanation>(&path, &args.query()).await;
     let is_old = matches!(&answer, Err(ClientError::Status { code: 404, .. }));
     connection::explain(answer, "cannot explain the name").map_err(|error| {
@@ -133,21 +129,3 @@ async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Resu
     })
 }
 
-/// Returns the instances that are missing from DNS, and how many more the agent omitted, for `status`.
-pub(super) async fn hidden(client: &Client) -> Result<(Vec<Chain>, usize), ClientError> {
-    let found: Explanation = client.get_json(PATH, &[("stale", "")]).await?;
-    Ok((found.chains, found.omitted))
-}
-
-/// Summarises in one line why an instance is missing from DNS.
-pub(super) fn in_short(chain: &Chain) -> String {
-    let why = chain.missing().map_or("", |link| &link.text);
-    let mut line = format!("{}: {why}", text::title(chain));
-    if let Some(output) = chain.missing().and_then(|link| link.output.lines().next()) {
-        let mut characters = output.chars();
-        line.push_str(": ");
-        line.extend(characters.by_ref().take(SHORT_OUTPUT_CHARS_MAX));
-        line.extend(characters.next().map(|_| '…'));
-    }
-    super::table::visible(&line)
-}

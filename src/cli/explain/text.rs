@@ -1,8 +1,10 @@
 //! Renders an explanation for the terminal. Names and check output are untrusted, so control characters are
 //! escaped.
 
+use corediscover_doctor::status::instances::title;
+
 use crate::cli::table::visible;
-use crate::model::explain::{Chain, Explanation, Link, State};
+use crate::model::explain::{Explanation, Link, State};
 
 /// Maximum number of lines of check output that are shown.
 const OUTPUT_LINES_MAX: usize = 5;
@@ -34,19 +36,6 @@ pub(super) fn text(explanation: &Explanation) -> String {
     let suggestions = explanation.suggestions.iter();
     lines.extend(suggestions.map(|meant| format!("did you mean `{}`? {}", meant.name, meant.why)));
     lines.iter().map(|line| visible(line) + "\n").collect()
-}
-
-/// Formats an instance's heading, such as `web-1 on m1, 10.0.0.1:80`.
-pub(super) fn title(chain: &Chain) -> String {
-    let what = [&chain.id, &chain.container].into_iter().find(|text| !text.is_empty());
-    let what = what.map_or_else(|| chain.node.clone(), |what| format!("{what} on {}", chain.node));
-    let address =
-        if chain.address.contains(':') { format!("[{}]", chain.address) } else { chain.address.clone() };
-    match (address.is_empty(), chain.port) {
-        (true, _) => what,
-        (false, 0) => format!("{what}, {address}"),
-        (false, port) => format!("{what}, {address}:{port}"),
-    }
 }
 
 fn link(link: &Link) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! Finds the scheduler's units that belong to the name being explained.
 
-use crate::cli::status::{read_scheduler, units};
+use corediscover_doctor::status::{read_scheduler, units};
+
 use crate::client::{Client, ClientError};
 use crate::model::fleet::schedule::whole_name;
 use crate::model::scheduler::messages::Health;

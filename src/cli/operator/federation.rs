@@ -1,11 +1,12 @@
 //! `operator federation`: shows the datacenters, and opens or closes the WAN port of all servers.
 
+use corediscover_doctor::status::datacenters::{describe, table};
+
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::output::Output;
-use crate::cli::table::{lay_out, visible};
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, block_on};
 use crate::client::Reply;
-use crate::model::federation::{PATH, Problem, Report};
+use crate::model::federation::{PATH, Report};
 
 /// Arguments of `operator federation`.
 #[derive(clap::Args)]
@@ -59,25 +60,3 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if report.problems.iter().any(|problem| problem.is_error) { EXIT_FAILED } else { EXIT_SUCCESS })
 }
 
-pub(in crate::cli) fn describe(Problem { message, cause, fix, .. }: &Problem) -> String {
-    format!("{}: {}\n  fix: {}", visible(message), visible(cause), visible(fix))
-}
-
-pub(in crate::cli) fn table(report: &Report) -> String {
-    if !report.mode.is_open() {
-        return "The WAN port is closed; `corediscover operator federation enable` opens it\n".to_owned();
-    }
-    let mut rows = vec![["Datacenter", "Servers", "Round trip"].map(str::to_owned)];
-    for (position, view) in report.datacenters.iter().enumerate() {
-        let alive = view.servers.iter().filter(|server| server.alive).count();
-        let round_trip = match view.round_trip_ms {
-            _ if position == 0 => "local".to_owned(),
-            Some(millis) => format!("{millis:.1} ms"),
-            None if alive > 0 => "connecting".to_owned(),
-            None => "unreachable".to_owned(),
-        };
-        let role = if position > 0 && view.name == report.primary_datacenter { " (primary)" } else { "" };
-        rows.push([format!("{}{role}", view.name), format!("{alive} of {}", view.servers.len()), round_trip]);
-    }
-    lay_out(&rows)
-}

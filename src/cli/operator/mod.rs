@@ -4,7 +4,7 @@
 mod auth_methods;
 mod autopilot;
 mod export;
-pub(super) mod federation;
+mod federation;
 mod import;
 mod raft;
 mod recover;
@@ -13,8 +13,6 @@ mod security;
 mod servers;
 
 use super::Output;
-
-pub(super) use servers::lines as server_lines;
 
 /// Arguments of `operator`.
 #[derive(clap::Args)]

@@ -4,31 +4,31 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-
-use super::gaps::gap;
-use crate::agent::membership::PORT;
-use crate::cli::status;
-use crate::client::{Client, Member};
-use crate::model::acl::{Announcement, Enforcement, SecurityMode, SecurityStatus};
-use crate::model::api::debug_config::CLUSTER_SECURITY_MODE;
-use crate::model::doctor::acl_policy::CLUSTER_ACL_POLICY;
-use crate::model::doctor::certificates::Role;
-use crate::model::doctor::cluster::{AgentUnavailable, AgentView, Disagreement};
-use crate::model::doctor::cluster_key::Gossip;
-use crate::model::doctor::coverage::{Gap, Reason};
-use crate::model::doctor::gossip_port::{self, LocalMachine};
-use crate::model::doctor::{identity, security};
-use crate::model::membership::TAG_KEYS;
-use crate::model::names::ClusterId;
-use crate::model::protection::Protection;
-use crate::model::resolved::firewall::Firewall;
-use crate::model::scheduler::overview::Overview;
-use crate::model::sync::servers::{
+use corediscover_client::{Client, Member};
+use corediscover_model::acl::{Announcement, Enforcement, SecurityMode, SecurityStatus};
+use corediscover_model::api::debug_config::CLUSTER_SECURITY_MODE;
+use corediscover_model::membership::TAG_KEYS;
+use corediscover_model::names::ClusterId;
+use corediscover_model::protection::Protection;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::sync::servers::{
     ServerSettings, TAG_CLUSTER, TAG_NODE_ID, TAG_NOMINATION, TAG_SERVER_SETTINGS, TAG_SPARE,
 };
+use corediscover_resolver::model::firewall::Firewall;
+
+use crate::gaps::gap;
+use crate::installation::GOSSIP_PORT;
+use crate::model::acl_policy::CLUSTER_ACL_POLICY;
+use crate::model::certificates::Role;
+use crate::model::cluster::{AgentUnavailable, AgentView, Disagreement};
+use crate::model::cluster_key::Gossip;
+use crate::model::coverage::{Gap, Reason};
+use crate::model::gossip_port::{self, LocalMachine};
+use crate::model::{identity, security};
+use crate::status;
 
 /// Total timeout for all requests to the agent. A hung agent may never accept the connection or never respond.
-const ANSWER_WAIT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Status code of an alive member in the agent's responses.
 const ALIVE: u8 = 1;
@@ -37,43 +37,43 @@ const FAILED: u8 = 4;
 
 /// The state that a running agent reports about itself and its cluster.
 #[derive(Debug, Clone)]
-pub(super) struct Agent {
+pub(crate) struct Agent {
     /// The agent's view of the cluster.
-    pub(super) view: AgentView,
+    pub(crate) view: AgentView,
     /// The parts of that view that are missing.
-    pub(super) gaps: Vec<Gap>,
+    pub(crate) gaps: Vec<Gap>,
     /// The cluster's members, reduced to the fields that the identity check needs.
     members: Vec<identity::Member>,
     /// ID of the agent's cluster.
-    pub(super) cluster: Option<ClusterId>,
+    pub(crate) cluster: Option<ClusterId>,
     /// The address that the agent advertises.
-    pub(super) address: IpAddr,
+    pub(crate) address: IpAddr,
     /// The agent's node name.
-    pub(super) node: String,
+    pub(crate) node: String,
     /// The agent's gossip port.
-    pub(super) port: u16,
+    pub(crate) port: u16,
     /// State of gossip encryption.
-    pub(super) gossip: Gossip,
-    pub(super) role: Role,
+    pub(crate) gossip: Gossip,
+    pub(crate) role: Role,
     /// The reasons why no client could replace a server.
-    pub(super) no_replacement: Option<String>,
-    pub(super) security: SecurityStatus,
+    pub(crate) no_replacement: Option<String>,
+    pub(crate) security: SecurityStatus,
     /// The cluster's security mode, which can be weaker than the agent's.
-    pub(super) cluster_mode: SecurityMode,
+    pub(crate) cluster_mode: SecurityMode,
     /// The cluster's ACL policy.
-    pub(super) policy: Enforcement,
+    pub(crate) policy: Enforcement,
     /// The live members that the token may see.
-    pub(super) alive: Vec<security::Member>,
+    pub(crate) alive: Vec<security::Member>,
     /// The names of the members that are down.
-    pub(super) failed: Vec<String>,
-    pub(super) protection: Result<Protection, Gap>,
-    pub(super) scheduler: Option<Overview>,
-    pub(super) federation: Option<crate::model::federation::Report>,
+    pub(crate) failed: Vec<String>,
+    pub(crate) protection: Result<Protection, Gap>,
+    pub(crate) scheduler: Option<Overview>,
+    pub(crate) federation: Option<corediscover_model::federation::Report>,
 }
 
 impl Agent {
     /// Returns the members, unless ACLs hide some of them.
-    pub(super) fn all_members(&self) -> Result<Vec<identity::Member>, Gap> {
+    pub(crate) fn all_members(&self) -> Result<Vec<identity::Member>, Gap> {
         if self.view.disagreements.contains(&Disagreement::Hidden) {
             return Err(Reason::Token.gap("ACLs hide some members"));
         }
@@ -81,11 +81,11 @@ impl Agent {
     }
 
     /// Returns the facts needed to suggest firewall rules for this machine.
-    pub(super) fn here(&self, firewall: Firewall) -> LocalMachine {
+    pub(crate) fn here(&self, firewall: Firewall) -> LocalMachine {
         let others = self.members.iter().filter(|member| member.name != self.node);
         let others: Vec<IpAddr> = others.filter_map(|member| member.address.parse().ok()).collect();
         // If the prefix length is unknown, the rules list each machine separately.
-        let machine = crate::host::address::facts().ok();
+        let machine = corediscover_host::address::facts().ok();
         let prefix = machine.and_then(|machine| Some(machine.interface_of(self.address)?.prefix));
         let others = gossip_port::others(self.address, prefix, &others);
         LocalMachine { node: self.node.clone(), port: self.port, firewall, others }
@@ -93,15 +93,15 @@ impl Agent {
 }
 
 /// Queries the agent.
-pub(super) async fn ask(client: anyhow::Result<Client>) -> Result<Agent, Gap> {
+pub(super) async fn query(client: anyhow::Result<Client>) -> Result<Agent, Gap> {
     let client = client.map_err(gap)?;
-    match tokio::time::timeout(ANSWER_WAIT, read(&client)).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, read(&client)).await {
         Ok(agent) => agent.map_err(gap).map_err(|gap| match gap.reason {
             Reason::Token | Reason::Tls | Reason::NoLeader => gap,
             // Any other response comes from a broken agent or from another program.
             _ => Reason::AgentDown.gap(gap.detail),
         }),
-        Err(_) => Err(Reason::AgentDown.gap(format!("no response within {ANSWER_WAIT:?}"))),
+        Err(_) => Err(Reason::AgentDown.gap(format!("no response within {RESPONSE_TIMEOUT:?}"))),
     }
 }
 
@@ -137,7 +137,8 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
     let address = own["Member"]["Addr"].as_str().context("the agent does not report its address")?;
     let address = address.parse().with_context(|| format!("`{address}` is not an IP address"))?;
     let node = own["Member"]["Name"].as_str().context("the agent does not report its name")?.to_owned();
-    let port = own["Member"]["Port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(PORT);
+    let port =
+        own["Member"]["Port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(GOSSIP_PORT);
     let has_no_key = |member: &&Member| member.status == ALIVE && !member.tags.contains_key(TAG_KEYS);
     let gossip = Gossip {
         port,

@@ -2,14 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use super::gaps::is_root;
-use super::settings::Settings;
-use crate::agent::config::ConsulImage;
-use crate::model::doctor::environment::{Environment, Supervisor, TOOLS};
-use crate::model::provision::units::{AGENT, REGISTRATOR};
-use crate::model::scheduler::STATE_DIRECTORY;
+use corediscover_agent::config::ConsulImage;
+use corediscover_model::scheduler::STATE_DIRECTORY;
+use corediscover_provision::model::units::{AGENT, REGISTRATOR};
 
-pub(super) fn detect(settings: &Settings, agent_responds: bool) -> Environment {
+use crate::access::AgentAccess;
+use crate::gaps::is_root;
+use crate::installation::Installation;
+use crate::model::environment::{Environment, Supervisor, TOOLS};
+
+pub(crate) fn detect(settings: &Installation, access: &dyn AgentAccess, agent_responds: bool) -> Environment {
     let supervisor = if ConsulImage::is_active() {
         Supervisor::Container
     } else if agent_responds && !settings.has_unit(AGENT) {
@@ -23,7 +25,7 @@ pub(super) fn detect(settings: &Settings, agent_responds: bool) -> Environment {
     Environment {
         program: settings.program.clone(),
         agent: settings.http.to_string(),
-        variables: variables(settings),
+        variables: access.variables(),
         supervisor,
         has_scheduler: Path::new(STATE_DIRECTORY).exists(),
         is_root: is_root() && !is_by_sudo,
@@ -31,31 +33,8 @@ pub(super) fn detect(settings: &Settings, agent_responds: bool) -> Environment {
     }
 }
 
-/// The options with which `doctor` reaches the agent, except for those whose values are secrets.
-fn variables(settings: &Settings) -> Vec<(&'static str, String)> {
-    // A fix may run in another directory, and cannot read a pipe again.
-    let lasting = |path: Option<&Path>| {
-        let path = path.filter(|path| path.is_file() || path.is_dir())?;
-        Some(std::path::absolute(path).ok()?.display().to_string())
-    };
-    let tls = &settings.tls;
-    [
-        ("CONSUL_HTTP_TOKEN_FILE", lasting(settings.token_file.as_deref())),
-        ("CONSUL_CACERT", lasting(tls.ca_file.as_deref())),
-        ("CONSUL_CAPATH", lasting(tls.ca_path.as_deref())),
-        ("CONSUL_CLIENT_CERT", lasting(tls.client_cert.as_deref())),
-        ("CONSUL_CLIENT_KEY", lasting(tls.client_key.as_deref())),
-        ("CONSUL_TLS_SERVER_NAME", tls.tls_server_name.clone()),
-        ("CONSUL_HTTP_SSL", std::env::var("CONSUL_HTTP_SSL").ok()),
-        ("CONSUL_HTTP_SSL_VERIFY", std::env::var("CONSUL_HTTP_SSL_VERIFY").ok()),
-    ]
-    .into_iter()
-    .filter_map(|(name, value)| Some((name, value?)))
-    .collect()
-}
-
 /// Returns a note for a member whose Podman containers have no registrator.
-pub(super) fn podman_note(settings: &Settings) -> Option<String> {
+pub(super) fn podman_note(settings: &Installation) -> Option<String> {
     (settings.has_unit(AGENT) && !settings.has_unit(REGISTRATOR) && is_installed("podman")).then(|| {
         "Podman is installed but the registrator is not, so containers are not registered as services. \
          `corediscover fleet up` on your workstation prints the steps that Podman needs"

@@ -4,33 +4,34 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::gaps::gap;
-use super::settings::Settings;
-use crate::bootstrap::remembered;
-use crate::hint::causes;
-use crate::host::modes::Modes;
-use crate::host::{bounded, clock as host_clock, docker_socket, interfaces, program, sockets, unit_files};
-use crate::model::doctor::command_line;
-use crate::model::doctor::coverage::{Fact, Gap, Reason};
-use crate::model::doctor::docker::{self, Engine, Facts as Docker};
-use crate::model::doctor::files::Purpose;
-use crate::model::doctor::identity::File;
-use crate::model::doctor::missing_units::UnitSettings;
-use crate::model::doctor::open_docker::{ApiProbe, Facts as OpenDocker, Setting, candidates};
-use crate::model::doctor::ports::Listener;
-use crate::model::doctor::units::{Facts, PROPERTIES, read};
-use crate::model::election::Incarnation;
-use crate::model::names::ClusterId;
-use crate::model::provision::units::{self, REGISTRATOR};
-use crate::model::resolved;
-use crate::registrator;
+use corediscover_bootstrap::remembered;
+use corediscover_host::hint::causes;
+use corediscover_host::modes::Modes;
+use corediscover_host::{
+    bounded, clock as host_clock, docker_socket, interfaces, program, sockets, unit_files,
+};
+use corediscover_model::election::Incarnation;
+use corediscover_model::names::ClusterId;
+use corediscover_provision::model::units::{self, REGISTRATOR};
+
+use crate::gaps::gap;
+use crate::installation::Installation;
+use crate::model::command_line;
+use crate::model::coverage::{Fact, Gap, Reason};
+use crate::model::docker::{self, Engine, Facts as Docker};
+use crate::model::files::Purpose;
+use crate::model::identity::File;
+use crate::model::missing_units::UnitSettings;
+use crate::model::open_docker::{ApiProbe, Facts as OpenDocker, Setting, candidates};
+use crate::model::ports::Listener;
+use crate::model::units::{Facts, PROPERTIES, read};
 
 /// Timeout for reading files: a disk or a network file system may hang.
-pub(super) const LOOK_WAIT: Duration = Duration::from_secs(20);
+pub(super) const INSPECTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for one call of systemctl or journalctl.
-const SYSTEMD_WAIT: Duration = Duration::from_secs(10);
+const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for Docker's version request.
-const DOCKER_WAIT: Duration = Duration::from_secs(10);
+const DOCKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of recent journal lines that are searched for a unit's error.
 const JOURNAL_LINES: &str = "50";
 /// Process name of the Docker daemon, and the usual paths of its binary.
@@ -57,10 +58,10 @@ pub(super) fn may_expose_user_data(docker: &Result<Docker, Gap>) -> bool {
 }
 
 /// Queries systemd for the state of our units and the last error of each unhealthy one.
-pub(super) async fn units(settings: &Settings) -> Result<Facts, Gap> {
+pub(super) async fn units(settings: &Installation) -> Result<Facts, Gap> {
     let properties = format!("--property={PROPERTIES}");
     let arguments: Vec<&str> = [&["show", properties.as_str()], units::KNOWN].concat();
-    let text = program::run("systemctl", &arguments, SYSTEMD_WAIT).await.map_err(|error| {
+    let text = program::run("systemctl", &arguments, SYSTEMD_TIMEOUT).await.map_err(|error| {
         if unit_files::systemd_runs() || !settings.units.is_empty() {
             gap(error)
         } else {
@@ -72,16 +73,17 @@ pub(super) async fn units(settings: &Settings) -> Result<Facts, Gap> {
         let name = unit.name().to_owned();
         let arguments = ["--no-pager", "-q", "-o", "cat", "-n", JOURNAL_LINES, "-u", &name];
         // If there is no journal, only the unit's state is reported.
-        let journal = program::run("journalctl", &arguments, SYSTEMD_WAIT).await.unwrap_or_default();
+        let journal = program::run("journalctl", &arguments, SYSTEMD_TIMEOUT).await.unwrap_or_default();
         let other_error = || journal.lines().rfind(|line| line.contains("error: ")).map(str::to_owned);
         unit.said = last_error(&journal).or_else(other_error);
     }
     let uptime = bounded::read_to_string("/proc/uptime")
         .map_err(|error| Reason::Failure.gap(format!("/proc/uptime: {error}")))?;
     let uptime_seconds = uptime.split('.').next().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX);
-    let version = program::run("systemctl", &["--version"], SYSTEMD_WAIT).await.unwrap_or_default();
-    let known = settings.known(docker_is_installed() || Path::new(registrator::SOCKET_DEFAULT).exists());
-    let known = UnitSettings { systemd: resolved::version(&version), ..known };
+    let version = program::run("systemctl", &["--version"], SYSTEMD_TIMEOUT).await.unwrap_or_default();
+    let known =
+        settings.known(docker_is_installed() || Path::new(corediscover_registrator::SOCKET_DEFAULT).exists());
+    let known = UnitSettings { systemd: corediscover_resolver::model::version(&version), ..known };
     Ok(Facts {
         units,
         files: settings.units.iter().map(|(name, _)| *name).collect(),
@@ -108,10 +110,10 @@ pub(super) async fn last_error_since_start(unit: &str) -> Option<String> {
 pub(super) async fn journal_since_start(unit: &str) -> anyhow::Result<String> {
     // systemd has an `InvocationID` only since 232, and `--value` since 230.
     let show = ["show", "--property=ExecMainPID", unit];
-    let shown = program::run("systemctl", &show, SYSTEMD_WAIT).await?;
+    let shown = program::run("systemctl", &show, SYSTEMD_TIMEOUT).await?;
     let process = format!("_PID={}", shown.trim().trim_start_matches("ExecMainPID="));
     let arguments = ["--no-pager", "-q", "-o", "cat", "-n", JOURNAL_LINES, "-b", "-u", unit, &process];
-    program::run("journalctl", &arguments, SYSTEMD_WAIT).await
+    program::run("journalctl", &arguments, SYSTEMD_TIMEOUT).await
 }
 
 /// Extracts the last error from journal output, joining its causes and hint into one line.
@@ -131,30 +133,31 @@ fn last_error(journal: &str) -> Option<String> {
 
 /// All listening sockets.
 pub(super) async fn listeners() -> Result<Vec<Listener>, Gap> {
-    let looked = program::within("list the listening sockets", LOOK_WAIT, sockets::listeners).await;
-    looked.map_err(gap)
+    let inspection =
+        program::within("list the listening sockets", INSPECTION_TIMEOUT, sockets::listeners).await;
+    inspection.map_err(gap)
 }
 
 /// This machine's identity as stored on disk.
 #[derive(Debug)]
-pub(super) struct Disk {
-    pub(super) machine_id: File,
-    pub(super) addresses: Vec<IpAddr>,
-    pub(super) stored: Fact<StoredIdentity>,
+pub(crate) struct Disk {
+    pub(crate) machine_id: File,
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) stored: Fact<StoredIdentity>,
 }
 
 /// The identity in the agent's data directory.
 #[derive(Debug)]
-pub(super) struct StoredIdentity {
-    pub(super) incarnation: Option<Incarnation>,
-    pub(super) cluster: Option<ClusterId>,
+pub(crate) struct StoredIdentity {
+    pub(crate) incarnation: Option<Incarnation>,
+    pub(crate) cluster: Option<ClusterId>,
 }
 
 /// Reads the machine ID, the incarnation and the cluster ID from disk, and lists the machine's addresses.
-pub(super) async fn disk(settings: &Settings) -> Disk {
+pub(super) async fn disk(settings: &Installation) -> Disk {
     let (path, data_dir) = (settings.machine_id_file.clone(), settings.data_dir.clone());
     let given = settings.machine_id.clone();
-    let looked = program::within("read the disk", LOOK_WAIT, move || {
+    let inspection = program::within("read the disk", INSPECTION_TIMEOUT, move || {
         let machine_id = match given {
             Some(id) => File::Text(id.to_string()),
             None => machine_id(&path),
@@ -166,7 +169,7 @@ pub(super) async fn disk(settings: &Settings) -> Disk {
         let addresses = interfaces::addresses()?.into_iter().map(|(_, address)| address).collect();
         Ok(Disk { machine_id, addresses, stored: stored.into() })
     });
-    looked.await.unwrap_or_else(|error| Disk {
+    inspection.await.unwrap_or_else(|error| Disk {
         machine_id: File::Unreadable(causes(&error)),
         addresses: Vec::new(),
         stored: Err(gap(error)).into(),
@@ -182,11 +185,11 @@ fn machine_id(path: &Path) -> File {
 }
 
 /// Queries Docker's version, but only if Docker is running: with socket activation, the request would start it.
-pub(super) async fn docker(settings: &Settings) -> Result<Docker, Gap> {
+pub(super) async fn docker(settings: &Installation) -> Result<Docker, Gap> {
     let host = settings.docker_host.clone();
     let needed = settings.has_unit(REGISTRATOR);
     let path = host.strip_prefix("unix://").map(str::to_owned);
-    let looked = program::within("inspect Docker's socket", LOOK_WAIT, move || {
+    let inspection = program::within("inspect Docker's socket", INSPECTION_TIMEOUT, move || {
         let socket = path.as_deref().map(docker_socket::file).transpose()?.flatten();
         let installed = docker_is_installed();
         let has_group = docker_socket::has_group(docker::GROUP)?;
@@ -205,13 +208,13 @@ pub(super) async fn docker(settings: &Settings) -> Result<Docker, Gap> {
         };
         Ok((socket, installed, has_group, engine))
     });
-    let (socket, installed, has_group, engine) = looked.await.map_err(gap)?;
+    let (socket, installed, has_group, engine) = inspection.await.map_err(gap)?;
     let engine = match engine {
         Some(engine) => engine,
-        None => match tokio::time::timeout(DOCKER_WAIT, registrator::version(&host)).await {
+        None => match tokio::time::timeout(DOCKER_TIMEOUT, corediscover_registrator::version(&host)).await {
             Ok(Ok(found)) => Engine::Answers { version: found.version, api: found.api },
             Ok(Err(error)) => Engine::Silent(causes(&error)),
-            Err(_) => Engine::Silent(format!("no response within {DOCKER_WAIT:?}")),
+            Err(_) => Engine::Silent(format!("no response within {DOCKER_TIMEOUT:?}")),
         },
     };
     Ok(Docker { host, socket, engine, installed, needed, has_group })
@@ -220,9 +223,9 @@ pub(super) async fn docker(settings: &Settings) -> Result<Docker, Gap> {
 /// Probes the listening sockets that may belong to Docker, to find out whether its API is exposed without TLS.
 pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, Gap>) -> Result<OpenDocker, Gap> {
     let candidates = candidates(listeners.as_ref().map_err(Clone::clone)?);
-    let looked = program::within("probe Docker's API", LOOK_WAIT, move || {
-        let ask = |at| docker_socket::answers_without_tls(at).map_err(|error| causes(&error));
-        let asked = candidates.into_iter().map(|at| ApiProbe { at, answers: ask(at) }).collect();
+    let inspection = program::within("probe Docker's API", INSPECTION_TIMEOUT, move || {
+        let probe = |at| docker_socket::answers_without_tls(at).map_err(|error| causes(&error));
+        let probes = candidates.into_iter().map(|at| ApiProbe { at, answers: probe(at) }).collect();
         let unit = unit_files::find(ENGINE_UNIT).into_iter();
         let of_unit = unit.flat_map(|unit| {
             let paths: Vec<PathBuf> = unit.paths().into_iter().map(Path::to_owned).collect();
@@ -233,12 +236,12 @@ pub(super) async fn open_docker(listeners: &Result<Vec<Listener>, Gap>) -> Resul
         let of_files = files.filter_map(|path| Some((path.clone(), bounded::read_to_string(path).ok()?)));
         let setting = |(path, text): (PathBuf, String)| Setting { path: path.display().to_string(), text };
         Ok(OpenDocker {
-            asked,
+            asked: probes,
             settings: of_files.chain(of_unit).map(setting).collect(),
             sockets: unit_files::all("socket").into_iter().map(setting).collect(),
         })
     });
-    looked.await.map_err(gap)
+    inspection.await.map_err(gap)
 }
 
 /// Whether the kernel's clock is synchronised.
@@ -250,10 +253,10 @@ pub(super) async fn is_synchronised() -> Result<bool, Gap> {
 }
 
 /// Reads the owners and modes of the unit files, the binaries that they run, and the agent's data.
-pub(super) async fn files(settings: &Settings) -> Result<Modes, Gap> {
+pub(super) async fn files(settings: &Installation) -> Result<Modes, Gap> {
     let (units, data_dir) = (settings.units.clone(), settings.data_dir.clone());
     let secrets = settings.etcd_secrets();
-    let looked = program::within("inspect the files", LOOK_WAIT, move || {
+    let inspection = program::within("inspect the files", INSPECTION_TIMEOUT, move || {
         let mut modes = Modes::default();
         for (_, unit) in &units {
             unit.paths().into_iter().for_each(|path| modes.file(path, Purpose::Unit));
@@ -279,7 +282,7 @@ pub(super) async fn files(settings: &Settings) -> Result<Modes, Gap> {
         modes.tree(&data_dir, Purpose::State);
         Ok(modes)
     });
-    looked.await.map_err(gap)
+    inspection.await.map_err(gap)
 }
 
 #[cfg(test)]

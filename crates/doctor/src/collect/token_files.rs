@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_client::read_token_file;
+use corediscover_host::files::read_at_most;
+use corediscover_host::modes::is_world_readable;
+use corediscover_host::unit_files::{self, UnitFile};
+use corediscover_model::acl::{MachineToken, Secret, SecurityMode};
 
-use super::gaps::gap;
-use crate::client::read_token_file;
-use crate::host::files::read_at_most;
-use crate::host::modes::is_world_readable;
-use crate::host::unit_files::{self, UnitFile};
-use crate::model::acl::{MachineToken, Secret, SecurityMode};
-use crate::model::doctor::coverage::{Gap, Reason};
-use crate::model::doctor::token_source::{self, Source};
-use crate::model::doctor::tokens::{Origin, Problem, UnitToken};
+use crate::gaps::gap;
+use crate::model::coverage::{Gap, Reason};
+use crate::model::token_source::{self, Source};
+use crate::model::tokens::{Origin, Problem, UnitToken};
 
 /// Maximum size of an environment file or a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;

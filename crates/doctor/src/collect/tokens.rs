@@ -2,27 +2,28 @@
 
 use std::time::Duration;
 
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::program;
+use corediscover_host::unit_files::{self, UnitFile};
+use corediscover_model::acl::{Level, MachineToken, SecurityMode};
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_provision::model::reboot::REBOOT;
+use corediscover_provision::model::scheduler::SCHEDULER;
+use corediscover_provision::model::template::TEMPLATE;
+use corediscover_provision::model::tokens::TOKENS;
+use corediscover_provision::model::units::{AGENT, REGISTRATOR};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::cluster::Agent;
-use super::gaps::{gap, is_root};
-use super::machine::{self, LOOK_WAIT};
-use super::settings::Settings;
+use super::machine::{self, INSPECTION_TIMEOUT};
 use super::token_files;
-use crate::client::{Client, ClientError, Reply};
-use crate::host::program;
-use crate::host::unit_files::{self, UnitFile};
-use crate::model::acl::{Level, MachineToken, SecurityMode};
-use crate::model::doctor::coverage::{Gap, Reason};
-use crate::model::doctor::tokens::{self, Origin, Permission, Problem};
-use crate::model::doctor::{Finding, token_source, units};
-use crate::model::provision::proxy::PROXY;
-use crate::model::provision::reboot::REBOOT;
-use crate::model::provision::scheduler::SCHEDULER;
-use crate::model::provision::template::TEMPLATE;
-use crate::model::provision::tokens::TOKENS;
-use crate::model::provision::units::{AGENT, REGISTRATOR};
+use crate::access::AgentAccess;
+use crate::gaps::{gap, is_root};
+use crate::installation::Installation;
+use crate::model::coverage::{Gap, Reason};
+use crate::model::tokens::{self, Origin, Permission, Problem};
+use crate::model::{Finding, token_source, units};
 
 const UNITS: [(&str, MachineToken); 5] = [
     (REGISTRATOR, MachineToken::Registrator),
@@ -40,7 +41,8 @@ type Results = Vec<Result<Vec<Finding>, Gap>>;
 
 /// Examines the machine tokens, and the token of each unit that is in use.
 pub(super) async fn examine(
-    settings: &Settings,
+    settings: &Installation,
+    access: &dyn AgentAccess,
     agent: Result<&Agent, Gap>,
     states: Option<&units::Facts>,
 ) -> Results {
@@ -56,9 +58,11 @@ pub(super) async fn examine(
         let is_unused =
             states.iter().flat_map(|all| &all.units).any(|state| state.name() == unit && !state.is_in_use());
         let Some(file) = unit_files::find(unit).filter(|_| !is_unused) else { continue };
-        let examined =
-            tokio::time::timeout_at(deadline, of_unit(settings, agent, (unit, kind), file, &mut results))
-                .await;
+        let examined = tokio::time::timeout_at(
+            deadline,
+            of_unit(settings, access, agent, (unit, kind), file, &mut results),
+        )
+        .await;
         if let Err(gap) = examined.map_err(gap).flatten() {
             results.push(Err(gap.reason.gap(format!("{unit}: {}", gap.detail))));
         }
@@ -66,7 +70,7 @@ pub(super) async fn examine(
     results
 }
 
-async fn of_machine(settings: &Settings, agent: &Agent) -> Results {
+async fn of_machine(settings: &Installation, agent: &Agent) -> Results {
     let mut findings = Vec::new();
     if !agent.security.tokens_ready {
         findings.push(tokens::not_ready());
@@ -84,12 +88,14 @@ async fn of_machine(settings: &Settings, agent: &Agent) -> Results {
         }
         Ok(exposed)
     };
-    let exposed = program::within("inspect the machine tokens", LOOK_WAIT, move || Ok(inspect())).await;
+    let exposed =
+        program::within("inspect the machine tokens", INSPECTION_TIMEOUT, move || Ok(inspect())).await;
     vec![Ok(findings), exposed.map_err(gap).flatten()]
 }
 
 async fn of_unit(
-    settings: &Settings,
+    settings: &Installation,
+    access: &dyn AgentAccess,
     agent: &Agent,
     (unit, kind): (&'static str, MachineToken),
     file: UnitFile,
@@ -109,14 +115,22 @@ async fn of_unit(
     }
     let mode = agent.security.mode;
     let read = move || Ok(token_files::read(unit, kind, &file, mode));
-    let (mut token, secret) = program::within("read the token", LOOK_WAIT, read).await.map_err(gap)??;
+    let (mut token, secret) =
+        program::within("read the token", INSPECTION_TIMEOUT, read).await.map_err(gap)??;
     // Outside a secured cluster, the agent takes the reboot lock with its own token.
     let uses_agent_token = kind == MachineToken::Reboot && token.origin == Origin::Anonymous;
     let probed = match secret.filter(|_| !uses_agent_token) {
         Some(secret) => {
             let is_anonymous = secret.is_empty();
             async {
-                probe(&settings.local_client(secret)?, unit, needed, is_anonymous, &mut token.problems).await
+                probe(
+                    &settings.local_client(access, secret)?,
+                    unit,
+                    needed,
+                    is_anonymous,
+                    &mut token.problems,
+                )
+                .await
             }
             .await
         }

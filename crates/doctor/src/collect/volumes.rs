@@ -1,22 +1,35 @@
 //! Reads the files of the scheduler's units, to find those that would lose their data in a move.
 
-use super::gaps::gap;
-use super::machine::LOOK_WAIT;
-use super::settings::Settings;
-use crate::model::doctor::coverage::Gap;
-use crate::model::doctor::{Finding, scheduler};
-use crate::model::scheduler::UNITS_PATH;
-use crate::model::scheduler::overview::{NAMES_MAX, Overview};
-use crate::model::scheduler::rows::{Phase, SignedUnit};
+use corediscover_model::scheduler::UNITS_PATH;
+use corediscover_model::scheduler::overview::{NAMES_MAX, Overview};
+use corediscover_model::scheduler::rows::{Phase, SignedUnit};
 
-pub(super) async fn examine(settings: &Settings, overview: Option<&Overview>) -> Result<Vec<Finding>, Gap> {
+use super::machine::INSPECTION_TIMEOUT;
+use crate::access::AgentAccess;
+use crate::gaps::gap;
+use crate::installation::Installation;
+use crate::model::coverage::Gap;
+use crate::model::{Finding, scheduler};
+
+pub(super) async fn examine(
+    settings: &Installation,
+    access: &dyn AgentAccess,
+    overview: Option<&Overview>,
+) -> Result<Vec<Finding>, Gap> {
     let Some(overview) = overview else { return Ok(Vec::new()) };
-    let found = tokio::time::timeout(LOOK_WAIT, read(settings, overview)).await.map_err(gap).flatten();
+    let found = tokio::time::timeout(INSPECTION_TIMEOUT, read(settings, access, overview))
+        .await
+        .map_err(gap)
+        .flatten();
     found
         .map_err(|gap| gap.reason.gap(format!("whether units with local volumes are pinned: {}", gap.detail)))
 }
 
-async fn read(settings: &Settings, overview: &Overview) -> Result<Vec<Finding>, Gap> {
+async fn read(
+    settings: &Installation,
+    access: &dyn AgentAccess,
+    overview: &Overview,
+) -> Result<Vec<Finding>, Gap> {
     let names: Vec<(&str, &str)> = overview
         .units
         .iter()
@@ -25,7 +38,7 @@ async fn read(settings: &Settings, overview: &Overview) -> Result<Vec<Finding>, 
         })
         .map(|(name, _)| ("name", name.as_str()))
         .collect();
-    let client = settings.client().map_err(gap)?;
+    let client = settings.client(access).map_err(gap)?;
     let mut findings = Vec::new();
     for query in names.chunks(NAMES_MAX) {
         let units: Vec<SignedUnit> = client.get_json(UNITS_PATH, query).await.map_err(gap)?;

@@ -1,32 +1,62 @@
 //! Reads the settings from the command lines and environment of the installed units.
 
-use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context as _;
-use clap::Parser as _;
+use corediscover_agent::config::Settings as AgentSettings;
+use corediscover_host::hint::causes;
+use corediscover_host::machine_id::MACHINE_ID_FILE;
+use corediscover_model::count::counted;
+use corediscover_model::names::MachineId;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_provision::model::spec::DnsPort;
+use corediscover_provision::model::units::{AGENT, RESOLVED};
+use corediscover_provision::model::wan;
 
-use super::{Settings, advertise};
-use crate::agent::config::Fragment;
-use crate::cli::agent::CONFIG_DIR_VARIABLE;
-use crate::cli::doctor::gaps::{gap, unreadable};
-use crate::cli::local_agent::CheckedFlags;
-use crate::cli::{Command, CommandLine, arguments, settings_file};
-use crate::hint::causes;
-use crate::host::machine_id::MACHINE_ID_FILE;
-use crate::model::count::counted;
-use crate::model::doctor::address::Advertise;
-use crate::model::doctor::command_line;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::in_force::VARIABLE;
-use crate::model::provision::spec::DnsPort;
-use crate::model::provision::units::{AGENT, RESOLVED};
-use crate::model::provision::wan;
+use super::{Installation, advertise};
+use crate::access::EtcdAccess;
+use crate::gaps::{gap, unreadable};
+use crate::model::address::Advertise;
+use crate::model::command_line;
 
-impl Settings {
+/// Environment variable that names a configuration directory. Drop-ins and the container image set it.
+pub const CONFIG_DIR_VARIABLE: &str = "COREDISCOVER_CONFIG_DIR";
+
+/// The parsers that the units' own commands use. With them, `doctor` arrives at the same settings as the units.
+#[derive(Debug, Clone, Copy)]
+pub struct Parsers {
+    /// Parses the words of the agent unit's `ExecStart`, and loads the configuration that they name.
+    pub agent_command: fn(Vec<String>) -> anyhow::Result<AgentCommand>,
+    /// Reads the machine's settings file.
+    pub settings_file: fn(&Path) -> anyhow::Result<Draft>,
+}
+
+/// The command that the agent's unit runs.
+pub enum AgentCommand {
+    /// `corediscover bootstrap`.
+    Bootstrap {
+        agent: AgentSettings,
+        data_dir: PathBuf,
+        etcd: Option<Arc<dyn EtcdAccess>>,
+        machine_id: Option<MachineId>,
+        machine_id_file: Option<PathBuf>,
+        /// An address or its source, in the syntax of `--advertise`.
+        advertise: Option<String>,
+    },
+    /// `corediscover agent`.
+    Agent {
+        agent: AgentSettings,
+        /// Whether the address to advertise could be determined. Otherwise `agent` holds a placeholder.
+        has_address: bool,
+    },
+}
+
+impl Installation {
     /// Reads the settings from the agent unit's command line, or from the resolver unit's if there is no
     /// agent unit.
-    pub(in crate::cli::doctor) fn read_units(&mut self) {
+    pub fn read_units(&mut self, parsers: Parsers) {
         let Some(unit) = self.unit(AGENT).cloned() else {
             let resolved = self.unit(RESOLVED).cloned();
             let commands = resolved.as_ref().map(|unit| command_line::commands(&unit.texts()));
@@ -34,7 +64,7 @@ impl Settings {
                 self.read_resolved(&command.words);
             }
             let file = resolved.and_then(|unit| command_line::variable(&unit.texts(), VARIABLE));
-            match file.map(|path| settings_file::read(Path::new(&path))) {
+            match file.map(|path| (parsers.settings_file)(Path::new(&path))) {
                 Some(Ok(file)) => self.take_file(&file),
                 Some(Err(error)) => self.gaps.push(gap(error)),
                 None => {}
@@ -48,10 +78,10 @@ impl Settings {
         let file = command_line::variable(&unit.texts(), VARIABLE);
         let source = match start.with_context(|| format!("{path} has no ExecStart")) {
             Ok(start) => {
-                let words = settings_file::with_flag(start.words, "--settings", file.as_deref());
+                let words = with_flag(start.words, "--settings", file.as_deref());
                 let wan_file = command_line::variable(&unit.texts(), wan::VARIABLE);
                 let dir = command_line::variable(&unit.texts(), CONFIG_DIR_VARIABLE);
-                self.read_with_wan_file(words, dir.as_deref(), wan_file.as_deref()).map(|unread| {
+                self.read_with_wan_file(parsers, words, dir.as_deref(), wan_file.as_deref()).map(|unread| {
                     let source = match (file, unit.drop_ins.len()) {
                         (Some(file), _) => format!("from {file}, with the remaining settings from {path}"),
                         (None, 0) => format!("from {path}"),
@@ -91,18 +121,19 @@ impl Settings {
         }
     }
 
-    /// Like [`Self::read_with_folder`], with the WAN settings from the unit's environment. If those are unusable, the
+    /// Like [`Self::read_with_config_dir`], with the WAN settings from the unit's environment. If those are unusable, the
     /// other settings still apply.
     fn read_with_wan_file(
         &mut self,
+        parsers: Parsers,
         words: Vec<String>,
         dir: Option<&str>,
         file: Option<&str>,
     ) -> anyhow::Result<String> {
-        let whole = settings_file::with_flag(words.clone(), "--wan-settings", file);
-        match (self.read_with_folder(whole, dir), file) {
+        let whole = with_flag(words.clone(), "--wan-settings", file);
+        match (self.read_with_config_dir(parsers, whole, dir), file) {
             (Err(error), Some(file)) => {
-                let note = self.read_with_folder(words, dir)?;
+                let note = self.read_with_config_dir(parsers, words, dir)?;
                 self.gaps.push(unreadable().gap(format!("cannot load the WAN settings in {file}")));
                 Ok(format!("{note}, without the WAN settings in {file} ({})", one_line(&error)))
             }
@@ -115,61 +146,65 @@ impl Settings {
     ///
     /// Returns a note for the report if the directory is unusable, for example because only root and the
     /// agent may read it.
-    fn read_with_folder(&mut self, words: Vec<String>, dir: Option<&str>) -> anyhow::Result<String> {
+    fn read_with_config_dir(
+        &mut self,
+        parsers: Parsers,
+        words: Vec<String>,
+        dir: Option<&str>,
+    ) -> anyhow::Result<String> {
         let is_flag = |word: &String| {
             let name = word.split('=').next().unwrap_or_default();
             matches!(name, "-config-dir" | "--config-dir")
         };
         let Some(dir) = dir.filter(|_| !words.iter().any(is_flag)) else {
-            return self.read_command(words).map(|()| String::new());
+            return self.read_command(parsers, words).map(|()| String::new());
         };
-        let whole = settings_file::with_flag(words.clone(), "--config-dir", Some(dir));
-        let Err(error) = self.read_command(whole) else { return Ok(String::new()) };
-        self.read_command(words)?;
+        let whole = with_flag(words.clone(), "--config-dir", Some(dir));
+        let Err(error) = self.read_command(parsers, whole) else { return Ok(String::new()) };
+        self.read_command(parsers, words)?;
         self.gaps.push(unreadable().gap(format!("cannot load the agent's configuration in {dir}")));
         Ok(format!(", without the agent's configuration in {dir} ({})", one_line(&error)))
     }
 
-    fn read_command(&mut self, words: Vec<String>) -> anyhow::Result<()> {
-        let words = arguments::normalise(words.into_iter().map(Into::into).collect())?;
-        let line = CommandLine::try_parse_from(words).map_err(|error| {
-            let text = error.to_string();
-            anyhow::anyhow!("{}", text.lines().next().unwrap_or_default())
-        })?;
-        // The address is not needed here, and detecting it could fail.
-        let anywhere = || Some(Ipv4Addr::LOCALHOST.to_string());
-        match line.command {
-            Command::Bootstrap(args) => {
-                let decided = Fragment {
-                    data_dir: Some(args.data_dir.clone()),
-                    advertise_addr: anywhere(),
-                    ..Fragment::default()
-                };
-                self.take_agent(&CheckedFlags::new(&args.agent_flags, decided)?.settings);
-                self.data_dir = args.data_dir;
-                self.etcd = Some(args.etcd).filter(|etcd| !etcd.etcd.is_empty());
-                self.machine_id = args.machine_id;
-                self.machine_id_file = args.machine_id_file.unwrap_or_else(|| MACHINE_ID_FILE.into());
-                let interface = args.interface.map(|name| format!("interface:{name}"));
-                self.advertise = args.advertise.or(interface).map(|text| advertise(&text)).transpose()?;
+    fn read_command(&mut self, parsers: Parsers, words: Vec<String>) -> anyhow::Result<()> {
+        match (parsers.agent_command)(words)? {
+            AgentCommand::Bootstrap {
+                agent,
+                data_dir,
+                etcd,
+                machine_id,
+                machine_id_file,
+                advertise: source,
+            } => {
+                self.take_agent(&agent);
+                self.data_dir = data_dir;
+                self.etcd = etcd;
+                self.machine_id = machine_id;
+                self.machine_id_file = machine_id_file.unwrap_or_else(|| MACHINE_ID_FILE.into());
+                self.advertise = source.as_deref().map(advertise).transpose()?;
             }
-            Command::Agent(args) => {
-                let own = args.clone().settings(Fragment::default());
-                let settings = match own {
-                    Ok(settings) => {
-                        self.advertise = Some(Advertise::Fixed(settings.advertise));
-                        settings
-                    }
-                    Err(_) => {
-                        args.settings(Fragment { advertise_addr: anywhere(), ..Fragment::default() })?
-                    }
-                };
-                self.take_agent(&settings);
+            AgentCommand::Agent { agent, has_address } => {
+                if has_address {
+                    self.advertise = Some(Advertise::Fixed(agent.advertise));
+                }
+                self.take_agent(&agent);
             }
-            _ => anyhow::bail!("its ExecStart runs neither `bootstrap` nor `agent`"),
         }
         Ok(())
     }
+}
+
+/// Appends `flag` and `value` to a unit's command line as an agent flag, which for `bootstrap` means after
+/// `--`. Used for settings that the unit passes in environment variables.
+fn with_flag(mut words: Vec<String>, flag: &str, value: Option<&str>) -> Vec<String> {
+    if let Some(value) = value {
+        let is_bootstrap = words.get(1).is_some_and(|command| command == "bootstrap");
+        if is_bootstrap && !words.iter().any(|word| word == "--") {
+            words.push("--".to_owned());
+        }
+        words.extend([flag.to_owned(), value.to_owned()]);
+    }
+    words
 }
 
 /// Joins the lines of a configuration error.

@@ -3,110 +3,112 @@
 
 mod client;
 mod from_units;
+mod missing;
+mod overrides;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::Args;
-use super::gaps::gap;
-use crate::agent::config::{HttpAddress, Settings as AgentSettings};
-use crate::agent::protection::tls_files;
-use crate::cli::Usage;
-use crate::cli::bootstrap::EtcdArgs;
-use crate::cli::tls_options::TlsArgs;
-use crate::client::Address;
-use crate::hint::fault;
-use crate::host::machine_id::MACHINE_ID_FILE;
-use crate::host::program;
-use crate::host::tls::TlsFiles;
-use crate::host::unit_files::{self, UnitFile};
-use crate::model::address::AddressSource;
-use crate::model::doctor::address::Advertise;
-use crate::model::doctor::command_line;
-use crate::model::doctor::coverage::Gap;
-use crate::model::doctor::other_cluster::Place;
-use crate::model::doctor::ports::{Protocol, RequiredPort};
-use crate::model::names::MachineId;
-use crate::model::provision::units::{self, AGENT, REGISTRATOR, RESOLVED};
-use crate::model::provision::{Spec, resolved};
-use crate::model::resolved::STANDARD_PORT;
-use crate::registrator::SOCKET_DEFAULT;
+use corediscover_agent::config::{HttpAddress, Settings as AgentSettings};
+use corediscover_agent::protection::tls_files;
+use corediscover_client::Address;
+use corediscover_host::hint::fault;
+use corediscover_host::machine_id::MACHINE_ID_FILE;
+use corediscover_host::program;
+use corediscover_host::tls::TlsFiles;
+use corediscover_host::unit_files::{self, UnitFile};
+use corediscover_model::address::AddressSource;
+use corediscover_model::names::MachineId;
+use corediscover_provision::model::units::{self, AGENT, REGISTRATOR, RESOLVED};
+use corediscover_provision::model::{Spec, resolved};
+use corediscover_registrator::SOCKET_DEFAULT;
+use corediscover_resolver::model::STANDARD_PORT;
+
+pub use self::from_units::{AgentCommand, CONFIG_DIR_VARIABLE, Parsers};
+pub use self::overrides::Overrides;
+use crate::access::EtcdAccess;
+use crate::gaps::gap;
+use crate::model::address::Advertise;
+use crate::model::command_line;
+use crate::model::coverage::Gap;
+use crate::model::other_cluster::Place;
+use crate::model::ports::{Protocol, RequiredPort};
 
 /// The data directory that the units use.
 const DATA_DIR: &str = "/var/lib/corediscover";
+/// The agent's default gossip port.
+pub(crate) const GOSSIP_PORT: u16 = 8301;
 /// The agent's default ports: DNS, HTTP, RPC, gossip.
-const PORTS: [u16; 4] = [8600, 8500, 8300, 8301];
+const PORTS: [u16; 4] = [8600, 8500, 8300, GOSSIP_PORT];
 
 /// The settings of this machine.
-#[derive(Debug, Clone)]
-pub(super) struct Settings {
-    /// Connection flags for etcd; `None` if the cluster does not use etcd.
-    pub(super) etcd: Option<EtcdArgs>,
+#[derive(Debug)]
+pub struct Installation {
+    /// Connection settings for etcd; `None` if the cluster does not use etcd.
+    pub etcd: Option<Arc<dyn EtcdAccess>>,
     /// File that contains the machine ID.
-    pub(super) machine_id_file: PathBuf,
+    pub(crate) machine_id_file: PathBuf,
     /// The machine ID, if it is set by a flag.
-    pub(super) machine_id: Option<MachineId>,
+    pub(crate) machine_id: Option<MachineId>,
     /// The address that the agent should advertise.
-    pub(super) advertise: Option<Advertise>,
+    pub advertise: Option<Advertise>,
     /// The agent's data directory.
-    pub(super) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// The DNS domain, without leading or trailing dots.
-    pub(super) domain: String,
+    pub domain: String,
     /// Addresses that DNS listens on.
-    pub(super) dns: Vec<IpAddr>,
+    pub dns: Vec<IpAddr>,
     /// `None` if DNS is disabled.
-    pub(super) dns_port: Option<u16>,
+    pub dns_port: Option<u16>,
     /// HTTP and HTTPS listen addresses, excluding Unix sockets.
     http_listeners: Vec<SocketAddr>,
     /// Address that RPC and gossip listen on.
     bind: IpAddr,
     server_port: u16,
-    gossip_port: u16,
+    pub gossip_port: u16,
     /// Address on which the agent, as a server, listens for other datacenters; `None` without WAN join addresses.
     wan_listener: Option<SocketAddr>,
     /// Address of the agent's HTTP API.
-    pub(super) http: Address,
-    /// TLS flags for an agent that serves HTTPS.
-    pub(super) tls: TlsArgs,
-    /// File that contains the ACL token.
-    pub(super) token_file: Option<PathBuf>,
+    pub http: Address,
     /// Docker's URL.
-    pub(super) docker_host: String,
+    pub(crate) docker_host: String,
     /// The command that invokes this binary from a shell.
-    pub(super) program: String,
+    pub(crate) program: String,
     /// Our units that are installed.
-    pub(super) units: Vec<(&'static str, UnitFile)>,
+    pub units: Vec<(&'static str, UnitFile)>,
     /// Where the settings came from, for the report.
-    pub(super) sources: Vec<String>,
+    pub sources: Vec<String>,
     /// The sources that could not be read. The checks may then have used wrong settings.
-    pub(super) gaps: Vec<Gap>,
-    pub(super) tls_files: Vec<TlsFiles>,
+    pub(crate) gaps: Vec<Gap>,
+    pub(crate) tls_files: Vec<TlsFiles>,
     /// Whether the agent is configured as a server.
-    pub(super) is_server: bool,
+    pub(crate) is_server: bool,
 }
 
-impl Settings {
+impl Installation {
     /// Reads the settings from the flags and the installed units.
     ///
     /// # Errors
     /// When a flag is invalid.
-    pub(super) fn find(args: Args) -> anyhow::Result<Self> {
+    pub fn find(overrides: Overrides, parsers: Parsers) -> anyhow::Result<Self> {
         let units = units::ALL.into_iter().filter_map(|name| Some((name, unit_files::find(name)?))).collect();
-        let mut settings = Self::usual(units);
+        let mut settings = Self::with_defaults(units);
         settings
             .gaps
             .extend(units::KNOWN.iter().filter_map(|name| unit_files::check_readable(name).err()).map(gap));
-        settings.read_units();
+        settings.read_units(parsers);
         if let Some(host) =
             settings.unit(REGISTRATOR).and_then(|unit| command_line::variable(&unit.texts(), "DOCKER_HOST"))
         {
             settings.docker_host = host;
         }
-        settings.take_flags(args)?;
+        settings.apply(overrides)?;
         Ok(settings)
     }
 
-    pub(super) fn usual(units: Vec<(&'static str, UnitFile)>) -> Self {
+    /// The default settings, for a machine with these units.
+    pub fn with_defaults(units: Vec<(&'static str, UnitFile)>) -> Self {
         let [dns, http, server, gossip] = PORTS;
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         Self {
@@ -124,8 +126,6 @@ impl Settings {
             gossip_port: gossip,
             wan_listener: None,
             http: Address::default(),
-            tls: TlsArgs::default(),
-            token_file: None,
             docker_host: format!("unix://{SOCKET_DEFAULT}"),
             program: program::own_path(),
             units,
@@ -141,7 +141,7 @@ impl Settings {
     }
 
     /// Describes the agent's installation, for use in hints.
-    pub(super) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> Place {
         Place {
             program: self.program.clone(),
             data_dir: Some(self.data_dir.display().to_string()),
@@ -151,17 +151,17 @@ impl Settings {
     }
 
     /// Whether this unit is installed.
-    pub(super) fn has_unit(&self, name: &str) -> bool {
+    pub(crate) fn has_unit(&self, name: &str) -> bool {
         self.unit(name).is_some()
     }
 
     /// Returns the path of a unit's file.
-    pub(super) fn file_of(&self, name: &str) -> Option<&Path> {
+    pub(crate) fn file_of(&self, name: &str) -> Option<&Path> {
         self.unit(name).map(|unit| unit.path.as_path())
     }
 
     /// Whether our unit configures the resolver to serve containers.
-    pub(super) fn serves_containers(&self) -> bool {
+    pub fn serves_containers(&self) -> bool {
         let commands = self.unit(RESOLVED).map(|unit| command_line::commands(&unit.texts()));
         let mut commands = commands.unwrap_or_default().into_iter();
         commands.any(|command| {
@@ -207,63 +207,14 @@ impl Settings {
         self.http_listeners.extend(encrypted);
     }
 
-    fn take_flags(&mut self, args: Args) -> anyhow::Result<()> {
-        let mut said = Vec::new();
-        if !args.etcd.etcd.is_empty() {
-            self.etcd = Some(args.etcd);
-            said.push("--etcd");
-        }
-        if let Some(path) = args.machine_id_file {
-            self.machine_id_file = path;
-            said.push("--machine-id-file");
-        }
-        if let Some(text) = args.advertise {
-            self.advertise = Some(advertise(&text).map_err(|error| error.context(Usage("--advertise")))?);
-            said.push("--advertise");
-        }
-        if let Some(path) = args.data_dir {
-            self.data_dir = path;
-            said.push("--data-dir");
-        }
-        if let Some(domain) = args.domain {
-            domain.trim_matches('.').clone_into(&mut self.domain);
-            said.push("--domain");
-        }
-        if let Some(port) = args.dns_port {
-            self.dns_port = Some(port);
-            said.push("--dns-port");
-        }
-        if let Some(text) = args.http_addr.filter(|text| !text.is_empty()) {
-            self.http = text.parse().map_err(|error| {
-                fault(error, "for example `--http-addr 127.0.0.1:8500`").context(Usage("--http-addr"))
-            })?;
-            if let Address::Http { host, port } | Address::Https { host, port } = &self.http
-                && let Ok(ip) = host.trim_matches(['[', ']']).parse()
-            {
-                self.http_listeners = vec![SocketAddr::new(ip, *port)];
-            }
-            said.push("--http-addr");
-        }
-        self.tls = args.tls;
-        self.token_file = args.token_file;
-        if let Some(host) = args.docker_host.filter(|host| !host.is_empty()) {
-            self.docker_host = host;
-            said.push("--docker-host");
-        }
-        if !said.is_empty() {
-            self.sources.push(format!("{} from the command line or its environment", said.join(", ")));
-        }
-        Ok(())
-    }
-
     /// The agent's DNS listener, preferably on loopback.
-    pub(super) fn dns_target(&self) -> Option<SocketAddr> {
+    pub(crate) fn dns_target(&self) -> Option<SocketAddr> {
         let best = self.dns.iter().copied().map(reachable).max_by_key(IpAddr::is_loopback);
         Some(SocketAddr::new(best?, self.dns_port?))
     }
 
     /// Returns the ports that the agent needs. `plain` means that the resolver can only query port 53.
-    pub(super) fn needed_ports(&self, plain: bool) -> Vec<RequiredPort> {
+    pub fn needed_ports(&self, plain: bool) -> Vec<RequiredPort> {
         let need = |what, protocol, address, port| RequiredPort { what, protocol, address, port };
         let mut needed = vec![
             need("RPC", Protocol::Tcp, self.bind, self.server_port),
@@ -286,7 +237,7 @@ impl Settings {
     }
 
     /// Returns the flags of `resolved apply` that differ from its defaults, each with a leading space.
-    pub(super) fn resolved_flags(&self) -> String {
+    pub fn resolved_flags(&self) -> String {
         // Values that the command would reject are replaced by defaults.
         let target = self.dns_target();
         resolved::flags(&Spec {
@@ -299,17 +250,17 @@ impl Settings {
 
     /// Returns the files that hold the etcd key and password. If the unit gives the agent private copies,
     /// returns the originals.
-    pub(super) fn etcd_secrets(&self) -> Vec<PathBuf> {
+    pub fn etcd_secrets(&self) -> Vec<PathBuf> {
         let Some(etcd) = &self.etcd else { return Vec::new() };
         let unit = self.unit(AGENT).map(|unit| command_line::commands(&unit.texts())).unwrap_or_default();
-        let original = |copy: &PathBuf| {
+        let original = |copy: &Path| {
             unit.iter().find_map(|command| match &command.words[..] {
                 [.., original, last] if Path::new(last) == copy => Some(PathBuf::from(original)),
                 _ => None,
             })
         };
-        let used = [&etcd.etcd_key, &etcd.etcd_user_file].into_iter().flatten();
-        used.map(|path| original(path).unwrap_or_else(|| path.clone())).collect()
+        let used = [etcd.files().key, etcd.files().user].into_iter().flatten();
+        used.map(|path| original(path).unwrap_or_else(|| path.to_owned())).collect()
     }
 }
 
@@ -337,6 +288,3 @@ fn host_of(address: IpAddr) -> String {
         IpAddr::V6(v6) => format!("[{v6}]"),
     }
 }
-
-#[cfg(test)]
-pub(super) mod tests;

@@ -66,7 +66,7 @@ pub fn judge(facts: &Facts) -> Check {
 #[cfg(test)]
 mod tests {
     use super::{Facts, RemoteClock, judge};
-    use crate::doctor::Level;
+    use crate::model::Level;
 
     fn facts(ahead_seconds: i64) -> Facts {
         let other = RemoteClock { name: "http://10.0.0.2:2379".to_owned(), ahead_seconds };

@@ -76,7 +76,7 @@ mod tests {
 
     use super::{Facts, Gossip, remarks};
 
-    fn told(ring: Option<&KeyRing>, keyless: &[&str]) -> Facts {
+    fn facts_with(ring: Option<&KeyRing>, keyless: &[&str]) -> Facts {
         let keyless = keyless.iter().map(|name| (*name).to_owned()).collect();
         let gossip = Gossip { port: 8301, ring: ring.map(KeyRing::state), keyless };
         Facts { gossip: Some(gossip), ..Facts::default() }
@@ -86,13 +86,13 @@ mod tests {
     fn notes_missing_key_but_not_enforced_key() {
         let key = ClusterKey::new(&[7; 32]).unwrap();
         assert_eq!(remarks(&Facts::default()), Vec::<String>::new(), "no agent responds");
-        assert!(remarks(&told(None, &[]))[0].contains("port 8301"));
+        assert!(remarks(&facts_with(None, &[]))[0].contains("port 8301"));
         let whole = KeyRing::new(key.clone());
-        assert_eq!(remarks(&told(Some(&whole), &[])), Vec::<String>::new());
-        let said = remarks(&told(Some(&KeyRing::for_moving(key)), &["n2", "n3"]));
+        assert_eq!(remarks(&facts_with(Some(&whole), &[])), Vec::<String>::new());
+        let notes = remarks(&facts_with(Some(&KeyRing::for_moving(key)), &["n2", "n3"]));
         assert!(
-            said[0].ends_with("until all machines have it. These machines lack the key: n2, n3"),
-            "{said:?}"
+            notes[0].ends_with("until all machines have it. These machines lack the key: n2, n3"),
+            "{notes:?}"
         );
     }
 
@@ -100,12 +100,12 @@ mod tests {
     fn notes_key_exposure_through_etcd_and_user_data() {
         let ring = KeyRing::new(ClusterKey::new(&[7; 32]).unwrap());
         let open = Some("http://10.0.0.1:2379".to_owned());
-        let said = remarks(&Facts { open_etcd: open, user_data: true, ..told(Some(&ring), &[]) });
-        assert_eq!(said.len(), 2, "{said:?}");
-        assert!(said[0].starts_with("the etcd at http://10.0.0.1:2379 has the cluster's key"), "{said:?}");
-        assert!(said[1].contains("metadata service"), "{said:?}");
+        let notes = remarks(&Facts { open_etcd: open, user_data: true, ..facts_with(Some(&ring), &[]) });
+        assert_eq!(notes.len(), 2, "{notes:?}");
+        assert!(notes[0].starts_with("the etcd at http://10.0.0.1:2379 has the cluster's key"), "{notes:?}");
+        assert!(notes[1].contains("metadata service"), "{notes:?}");
         assert_eq!(
-            remarks(&Facts { user_data: true, ..told(None, &[]) }).len(),
+            remarks(&Facts { user_data: true, ..facts_with(None, &[]) }).len(),
             1,
             "without a key, user-data holds no secret"
         );

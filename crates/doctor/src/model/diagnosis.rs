@@ -79,7 +79,7 @@ impl Diagnosis {
 
 /// Counts the findings and the skipped checks. Each skip comes with the name under which it is listed, and
 /// `label` precedes each list of names.
-pub(crate) fn summary(errors: usize, warnings: usize, skipped: &[(&str, &Skip)], label: &str) -> String {
+pub fn summary(errors: usize, warnings: usize, skipped: &[(&str, &Skip)], label: &str) -> String {
     let findings = format!("{}, {}", counted(errors, "error"), counted(warnings, "warning"));
     if skipped.is_empty() {
         return if errors + warnings == 0 { "nothing is wrong".to_owned() } else { findings };
@@ -97,7 +97,7 @@ pub(crate) fn summary(errors: usize, warnings: usize, skipped: &[(&str, &Skip)],
 }
 
 /// Formats one hint for each reason.
-pub(crate) fn hints<'a>(skipped: impl Iterator<Item = &'a Skip>) -> String {
+pub fn hints<'a>(skipped: impl Iterator<Item = &'a Skip>) -> String {
     let hints: BTreeSet<_> = skipped.map(|skip| format!("hint: {}: {}", skip.reason, skip.fix)).collect();
     hints.iter().map(|hint| one_line(hint) + "\n").collect()
 }
@@ -137,7 +137,7 @@ impl fmt::Display for Diagnosis {
 #[cfg(test)]
 mod tests {
     use super::{Check, Diagnosis, Reason, Report};
-    use crate::doctor::coverage::Fact;
+    use crate::model::coverage::Fact;
 
     /// Runs a check that ignores a missing fact.
     fn output_without(reason: Reason) -> String {

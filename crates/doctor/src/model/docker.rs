@@ -215,7 +215,7 @@ mod tests {
             symptom(&Facts { engine: Engine::Stopped, ..facts() }),
             "the Docker daemon is not running"
         );
-        let silent = Facts { engine: Engine::Silent("no answer".to_owned()), ..facts() };
+        let silent = Facts { engine: Engine::Silent("no response".to_owned()), ..facts() };
         assert!(symptom(&silent).contains("does not respond at unix://"));
         let old = Engine::Answers { version: "1.11.2".to_owned(), api: "1.23".to_owned() };
         assert_eq!(

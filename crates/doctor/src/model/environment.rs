@@ -143,8 +143,8 @@ impl Environment {
 #[cfg(test)]
 mod tests {
     use super::{DEFAULT_AGENT, Environment, RELOAD, Supervisor, TOOLS};
-    use crate::doctor::coverage::Reason;
-    use crate::doctor::exposure::SECURE;
+    use crate::model::coverage::Reason;
+    use crate::model::exposure::SECURE;
 
     fn member() -> Environment {
         Environment {

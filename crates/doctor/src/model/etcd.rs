@@ -45,13 +45,13 @@ pub fn judge(facts: &Facts) -> Check {
     if facts.endpoints.is_empty() {
         return Check::not_checked(NAME, "no etcd endpoint is known; pass --etcd");
     }
-    let answering = facts.endpoints.iter().filter(|endpoint| endpoint.version.is_ok()).count();
+    let responding = facts.endpoints.iter().filter(|endpoint| endpoint.version.is_ok()).count();
     let mut findings = Vec::new();
     for endpoint in &facts.endpoints {
         let Err(why) = &endpoint.version else { continue };
         let symptom = format!("etcd at {} does not respond: {why}", endpoint.url);
         let fix = fix(endpoint, facts);
-        findings.push(if answering == 0 {
+        findings.push(if responding == 0 {
             Finding::error(symptom, "no etcd endpoint responds: machines that start now cannot join", fix)
         } else {
             Finding::warning(
@@ -82,7 +82,7 @@ pub fn judge(facts: &Facts) -> Check {
             findings.extend(two_spaces(spaces));
             Check::of(NAME, findings)
         }
-        Err(_) if answering == 0 => Check::of(NAME, findings),
+        Err(_) if responding == 0 => Check::of(NAME, findings),
         Err(why) => Check::of(NAME, findings).but_not(format!("the key spaces: {why}")),
     }
 }
@@ -116,7 +116,7 @@ fn two_spaces(spaces: &Spaces) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::{Endpoint, Facts, Spaces, judge};
-    use crate::doctor::Level;
+    use crate::model::Level;
 
     fn endpoint(url: &str, version: Result<&str, &str>, here: bool) -> Endpoint {
         Endpoint { url: url.to_owned(), version: version.map(str::to_owned).map_err(str::to_owned), here }

@@ -173,9 +173,9 @@ pub(super) mod tests {
 
     use super::{Facts, File, Member, judge};
 
-    pub(in crate::doctor) const ID: &str = "0123456789abcdef0123456789abcdef";
+    pub(in crate::model) const ID: &str = "0123456789abcdef0123456789abcdef";
 
-    pub(in crate::doctor) fn claim(id: &str, address: &str, disk: u128) -> Claim {
+    pub(in crate::model) fn claim(id: &str, address: &str, disk: u128) -> Claim {
         Claim {
             machine_id: id.parse().unwrap(),
             address: address.to_owned(),
@@ -192,7 +192,7 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::doctor) fn member(name: &str, address: &str, disk: u128) -> Member {
+    pub(in crate::model) fn member(name: &str, address: &str, disk: u128) -> Member {
         Member {
             name: name.to_owned(),
             address: address.to_owned(),

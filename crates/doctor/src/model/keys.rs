@@ -120,7 +120,7 @@ mod tests {
 
     use super::super::identity::tests::{ID, claim, member};
     use super::{Facts, judge};
-    use crate::doctor::{Level, identity::Member};
+    use crate::model::{Level, identity::Member};
 
     fn facts() -> Facts {
         let certificate = Certificate {

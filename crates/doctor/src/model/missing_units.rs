@@ -12,7 +12,7 @@ use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::units::{AGENT, Manager, has_use, unit_files};
 
 /// Directory for units installed by the administrator.
-const FOLDER: &str = "/etc/systemd/system";
+const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 
 /// The settings found in this machine's units.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl UnitSettings {
         if let Some(version) = self.systemd.filter(|version| Systemd::found(Some(*version)).is_old()) {
             add("--oldest-systemd", version.to_string());
         }
-        add("--out", FOLDER.to_owned());
+        add("--out", UNIT_DIRECTORY.to_owned());
         let words: Vec<String> = words.iter().map(|word| quote(word)).collect();
         format!("{} {}", self.program, words.join(" "))
     }

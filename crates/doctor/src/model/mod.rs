@@ -26,6 +26,7 @@ pub mod missing_units;
 pub mod open_docker;
 pub mod other_cluster;
 pub mod ports;
+pub mod proxy_exposure;
 pub mod resolver;
 pub mod scheduler;
 pub mod security;
@@ -172,7 +173,7 @@ fn split_comment(line: &str) -> (&str, Option<&str>) {
 
 /// Joins the lines of a message, because each item of the report has one line. Removes control characters,
 /// which other users can put into the names of processes.
-pub(crate) fn one_line(text: &str) -> String {
+pub fn one_line(text: &str) -> String {
     text.lines().map(str::trim).collect::<Vec<_>>().join("; ").replace(char::is_control, " ")
 }
 

@@ -58,15 +58,15 @@ pub fn candidates(listeners: &[Listener]) -> Vec<SocketAddr> {
 /// Reports each listener that serves Docker's API without TLS.
 pub fn judge(facts: &Facts) -> Check {
     let mut check = Check::of(NAME, Vec::new());
-    for asked in &facts.asked {
-        match &asked.answers {
+    for probe in &facts.asked {
+        match &probe.answers {
             Ok(false) => {}
             Ok(true) => check.findings.push(Finding::error(
-                format!("Docker's API is open at tcp://{}, without TLS", asked.at),
+                format!("Docker's API is open at tcp://{}, without TLS", probe.at),
                 "any client that reaches that port has root access to this machine",
-                fix(asked.at, facts),
+                fix(probe.at, facts),
             )),
-            Err(why) => check = check.but_not(format!("tcp://{}: {why}", asked.at)),
+            Err(why) => check = check.but_not(format!("tcp://{}: {why}", probe.at)),
         }
     }
     check
@@ -111,7 +111,7 @@ fn tcp_words(text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::{ApiProbe, Facts, Setting, candidates, judge};
-    use crate::doctor::ports::{Holder, Listener, Protocol};
+    use crate::model::ports::{Holder, Listener, Protocol};
 
     fn setting(path: &str, text: &str) -> Setting {
         Setting { path: path.to_owned(), text: text.to_owned() }
@@ -161,8 +161,8 @@ mod tests {
         let asked = vec![ApiProbe { at: "0.0.0.0:2375".parse().unwrap(), answers: Ok(false) }];
         assert!(judge(&Facts { asked, settings: Vec::new(), sockets: Vec::new() }).is_fine());
         let asked =
-            vec![ApiProbe { at: "0.0.0.0:2375".parse().unwrap(), answers: Err("no answer".to_owned()) }];
+            vec![ApiProbe { at: "0.0.0.0:2375".parse().unwrap(), answers: Err("no response".to_owned()) }];
         let found = judge(&Facts { asked, settings: Vec::new(), sockets: Vec::new() });
-        assert_eq!(found.not_checked, ["tcp://0.0.0.0:2375: no answer"]);
+        assert_eq!(found.not_checked, ["tcp://0.0.0.0:2375: no response"]);
     }
 }

@@ -26,7 +26,7 @@ pub use self::RequiredPort as Needed;
 
 /// Checks the ports for conflicts. If an agent responds on its HTTP port, `docker-proxy` is allowed to hold
 /// the ports, because the agent then runs in a container.
-pub fn judge(needed: &[RequiredPort], listeners: &[Listener], agent_answers: bool) -> Check {
+pub fn judge(needed: &[RequiredPort], listeners: &[Listener], agent_responds: bool) -> Check {
     let mut findings: Vec<Finding> = Vec::new();
     let mut unknown = Vec::new();
     for need in needed {
@@ -34,12 +34,12 @@ pub fn judge(needed: &[RequiredPort], listeners: &[Listener], agent_answers: boo
         for listener in others {
             let port = format!("port {}/{} ({})", need.port, need.protocol.word(), need.what);
             let Some(holder) = &listener.holder else {
-                if !agent_answers {
+                if !agent_responds {
                     unknown.push(format!("{port} is in use by a program that only root can see"));
                 }
                 continue;
             };
-            if is_ours(holder) || (agent_answers && engine_of(holder).is_some()) {
+            if is_ours(holder) || (agent_responds && engine_of(holder).is_some()) {
                 continue;
             }
             let finding = Finding::error(

@@ -8,8 +8,8 @@ use corediscover_model::registration::unit::OPTION;
 use corediscover_model::unit_file::unit_options;
 use serde_json::Value;
 
-use crate::doctor::command_line::commands;
-use crate::doctor::one_line;
+use crate::model::command_line::commands;
+use crate::model::one_line;
 
 /// The beginning of every notice, by which `fleet doctor` finds it among a machine's notes.
 pub const NOTICE_START: &str = "the proxy is public: ";

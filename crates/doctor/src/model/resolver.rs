@@ -112,7 +112,7 @@ pub fn judge(facts: &Facts) -> Check {
             "systemd-resolved is not configured to forward queries to the agent",
             apply.clone(),
         ));
-    } else if let Some(agent) = told(&facts.agent) {
+    } else if let Some(agent) = describe_failure(&facts.agent) {
         let (cause, fix) = if facts.agent == Answer::Unknown {
             (
                 "the agent has not found a server yet, or ACLs hide the servers from DNS",
@@ -125,14 +125,14 @@ pub fn judge(facts: &Facts) -> Check {
             )
         };
         findings.push(Finding::error(format!("the agent cannot resolve {name}: {agent}"), cause, fix));
-    } else if let Some(resolver) = told(&facts.resolver) {
+    } else if let Some(resolver) = describe_failure(&facts.resolver) {
         findings.push(Finding::error(
             format!("systemd-resolved cannot resolve {name}: {resolver}"),
             "the agent resolves the name, but systemd-resolved queries another DNS server or has lost its settings",
             apply.clone(),
         ));
     } else if let Ok(library) = &facts.library
-        && let Some(library) = told(library)
+        && let Some(library) = describe_failure(library)
     {
         findings.push(Finding::error(
             format!("programs on this machine cannot resolve {name}: {library}"),
@@ -157,9 +157,9 @@ fn containers(facts: &Facts, apply: &str, mut check: Check) -> Check {
     }
     let name = &facts.name;
     let serve = if facts.unit { apply.to_owned() } else { format!("{apply} --docker") };
-    if let Some(said) = facts.for_containers.as_ref().and_then(told) {
+    if let Some(message) = facts.for_containers.as_ref().and_then(describe_failure) {
         check.findings.push(Finding::error(
-            format!("containers cannot resolve {name}: {said}"),
+            format!("containers cannot resolve {name}: {message}"),
             "systemd-resolved does not answer on the address that containers use",
             serve,
         ));
@@ -168,16 +168,16 @@ fn containers(facts: &Facts, apply: &str, mut check: Check) -> Check {
     if facts.for_containers.is_none() && facts.wanted && facts.docker {
         check.findings.push(Finding::error(
             format!("containers cannot resolve {name}: systemd-resolved does not serve them"),
-            said_or(facts, "the unit was stopped too early, or started before Docker was installed"),
-            after_said(facts, serve),
+            unit_error_or(facts, "the unit was stopped too early, or started before Docker was installed"),
+            after_unit_error(facts, serve),
         ));
         return check;
     }
     if facts.for_containers.is_some() && !facts.told && facts.docker {
         check.findings.push(Finding::error(
             format!("new containers cannot resolve {name}: Docker does not give them the DNS server {LINK_ADDRESS}"),
-            said_or(facts, &format!("it is not the first `dns` entry in {DAEMON_FILE}: the file was changed after setup")),
-            after_said(facts, format!("{serve} && systemctl restart docker.service")),
+            unit_error_or(facts, &format!("it is not the first `dns` entry in {DAEMON_FILE}: the file was changed after setup")),
+            after_unit_error(facts, format!("{serve} && systemctl restart docker.service")),
         ));
         return check;
     }
@@ -191,19 +191,19 @@ fn containers(facts: &Facts, apply: &str, mut check: Check) -> Check {
 }
 
 /// The error of the unit's last start, or else the usual cause.
-fn said_or(facts: &Facts, usually: &str) -> String {
-    facts.said.as_ref().map_or_else(|| usually.to_owned(), |said| format!("the unit reported `{said}`"))
+fn unit_error_or(facts: &Facts, usually: &str) -> String {
+    facts.said.as_ref().map_or_else(|| usually.to_owned(), |message| format!("the unit reported `{message}`"))
 }
 
 /// If the unit failed, adds a reminder that its error must be resolved before the fix can work.
-fn after_said(facts: &Facts, fix: String) -> String {
+fn after_unit_error(facts: &Facts, fix: String) -> String {
     if facts.said.is_some() { format!("{fix} # after solving the cause above") } else { fix }
 }
 
 fn judge_inside(facts: &Facts, inside: &ContainerLookup) -> Option<Finding> {
-    let said = told(&inside.answer)?;
+    let message = describe_failure(&inside.answer)?;
     let (name, container) = (&facts.name, &inside.container);
-    let symptom = format!("the container {container} cannot resolve {name}: {said}");
+    let symptom = format!("the container {container} cannot resolve {name}: {message}");
     // An earlier step showed that the resolver's address answers queries from the host, so a timeout in a
     // container points to a firewall.
     let ours = if inside.server == LINK_ADDRESS { Some(&inside.answer) } else { inside.behind.as_ref() };
@@ -242,7 +242,7 @@ fn judge_inside(facts: &Facts, inside: &ContainerLookup) -> Option<Finding> {
     ))
 }
 
-fn told(answer: &Answer) -> Option<String> {
+fn describe_failure(answer: &Answer) -> Option<String> {
     match answer {
         Answer::Found => None,
         Answer::Unknown => Some("no such name".to_owned()),
@@ -354,15 +354,15 @@ mod tests {
 
     #[test]
     fn reports_containers_that_the_resolver_should_serve_but_does_not() {
-        let unserved = Facts { for_containers: None, inside: Err("not told".to_owned()), ..facts() };
+        let unserved = Facts { for_containers: None, inside: Err("not configured".to_owned()), ..facts() };
         let found = judge(&unserved);
         let [finding] = &found.findings[..] else { panic!("{found:?}") };
         assert!(finding.symptom.starts_with("containers cannot resolve"), "{finding:?}");
         assert_eq!(finding.fix, "systemctl restart corediscover-resolved.service");
-        let said = "error: dockerd runs with --dns; hint: take --dns out";
-        let found = judge(&Facts { said: Some(said.to_owned()), ..unserved.clone() });
+        let message = "error: dockerd runs with --dns; hint: take --dns out";
+        let found = judge(&Facts { said: Some(message.to_owned()), ..unserved.clone() });
         assert!(
-            found.findings[0].cause.contains(said) && found.findings[0].fix.contains(" # after"),
+            found.findings[0].cause.contains(message) && found.findings[0].fix.contains(" # after"),
             "{found:?}"
         );
         // Serving containers is switched off, or there is no Docker.
@@ -403,18 +403,18 @@ mod tests {
         // In a user-defined network, containers query Docker's embedded DNS server, which forwards to our
         // resolver.
         let docker = "127.0.0.11".parse().unwrap();
-        let asks_docker = |behind| Facts {
+        let queries_docker = |behind| Facts {
             inside: Ok(ContainerLookup { server: docker, answer: failed(), behind, ..inside.clone() }),
             ..facts()
         };
         for firewall in [Firewall::Ufw, Firewall::Iptables] {
-            for behind in [behind.clone(), asks_docker(Some(silent.clone()))] {
+            for behind in [behind.clone(), queries_docker(Some(silent.clone()))] {
                 let found = judge(&Facts { firewall: firewall.clone(), ..behind });
                 let [finding] = &found.findings[..] else { panic!("{found:?}") };
                 assert!(finding.cause.contains("firewall") && finding.fix == firewall.allow(), "{finding:?}");
             }
         }
-        let found = judge(&asks_docker(Some(Answer::Found)));
+        let found = judge(&queries_docker(Some(Answer::Found)));
         assert!(found.findings[0].fix.starts_with("systemctl restart docker.service"), "{found:?}");
         // The local firewall is irrelevant for a container that uses another DNS server.
         let server = "10.0.0.2".parse().unwrap();

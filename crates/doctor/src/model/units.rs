@@ -148,7 +148,7 @@ pub fn judge(facts: &Facts) -> Check {
 
 fn judge_one(unit: &Unit, uptime_seconds: u64) -> Option<Finding> {
     let name = unit.name();
-    let said = || unit.said.clone().unwrap_or_else(|| format!("see `journalctl -u {name}`"));
+    let last_error = || unit.said.clone().unwrap_or_else(|| format!("see `journalctl -u {name}`"));
     let grant = unit.said.as_deref().filter(|_| name == AGENT).and_then(unreadable::fix);
     let again = grant.unwrap_or_else(|| format!("systemctl reset-failed {name}; systemctl restart {name}"));
     let enabled = unit.get("UnitFileState");
@@ -164,7 +164,7 @@ fn judge_one(unit: &Unit, uptime_seconds: u64) -> Option<Finding> {
     let state = unit.get("ActiveState");
     if state == "failed" {
         let symptom = format!("{name} has failed ({})", unit.get("Result"));
-        return Some(Finding::error(symptom, said(), again));
+        return Some(Finding::error(symptom, last_error(), again));
     }
     let since = unit.get("ActiveEnterTimestampMonotonic").parse::<u64>().unwrap_or(0) / 1_000_000;
     let is_young = state != "active" || uptime_seconds.saturating_sub(since) < RUNS_SECONDS;
@@ -177,10 +177,10 @@ fn judge_one(unit: &Unit, uptime_seconds: u64) -> Option<Finding> {
         let cause = if state == "active" {
             format!(
                 "{}. It is running now; if you have fixed the cause, check again in {RUNS_SECONDS} s",
-                said()
+                last_error()
             )
         } else {
-            said()
+            last_error()
         };
         return Some(Finding::error(symptom, cause, again));
     }
@@ -218,7 +218,7 @@ mod tests {
     use corediscover_provision::model::units::{Manager, UnitFile, unit_files};
 
     use super::{AGENT, Facts, INSTALL, REGISTRATOR, Unit, UnitSettings, judge, read};
-    use crate::doctor::{Finding, Level};
+    use crate::model::{Finding, Level};
 
     fn text(name: &str, more: &str) -> String {
         format!(

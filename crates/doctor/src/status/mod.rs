@@ -1,28 +1,27 @@
-//! `corediscover status`: prints an overview of the cluster's leader, members, services and problems.
+//! An overview of the cluster's leader, members, services and problems, as `corediscover status` prints it.
 
+pub mod datacenters;
+pub mod instances;
 mod query;
-pub(super) mod units;
+pub mod servers;
+pub mod units;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use corediscover_client::Member;
+use corediscover_model::acl::{Level, SecurityMode, SecurityStatus};
+use corediscover_model::count::counted;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
+use corediscover_model::table::{self, indented};
 use serde::Serialize;
 use serde_json::Value;
 
-pub(super) use self::query::{protection_of, read, read_scheduler, read_self, read_with};
-use super::connection::{self, ConnectionArgs};
-use super::doctor::reason_of;
-use super::members::status_text;
-use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};
-use crate::client::Member;
-use crate::hint::fault;
-use crate::model::acl::{Level, SecurityMode, SecurityStatus};
-use crate::model::count::counted;
-use crate::model::doctor::cluster::{Disagreement, Peer, disagreements};
-use crate::model::doctor::coverage::{Gap, Reason};
-use crate::model::scheduler::overview::Overview;
-use crate::model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
-use crate::model::table::indented;
+pub use self::query::{REBOOT_LOCK, read, read_scheduler};
+pub(crate) use self::query::{protection_of, read_self, read_with};
+use crate::model::cluster::{Disagreement, Peer, disagreements};
+use crate::model::coverage::Gap;
 
 /// Milliseconds within which a voter must have responded to the leader to be certainly running. Gossip needs
 /// longer to mark a stopped server as failed.
@@ -32,95 +31,67 @@ const SERVERS_USUAL: usize = 3;
 /// Maximum number of instances listed under "Not in DNS".
 const HIDDEN_SHOWN_MAX: usize = 10;
 
-/// Arguments of `status`.
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    connection: ConnectionArgs,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
-}
-
 /// The state of the cluster as one agent sees it.
 #[derive(Debug, Serialize)]
-pub(super) struct Status {
+pub struct Status {
     /// Node name of the queried agent.
-    pub(super) node: Option<String>,
+    pub node: Option<String>,
     /// RPC address of the leader; empty if there is none.
-    pub(super) leader: String,
+    pub leader: String,
     /// RPC addresses of the voters.
-    pub(super) voters: Vec<String>,
+    pub voters: Vec<String>,
     /// How many more voters may fail before the quorum is lost.
-    pub(super) fault_tolerance: usize,
+    pub fault_tolerance: usize,
     /// Members by name.
-    pub(super) members: Vec<MemberLine>,
+    pub members: Vec<MemberLine>,
     /// Number of passing instances of each service.
-    pub(super) services: BTreeMap<String, usize>,
+    pub services: BTreeMap<String, usize>,
     /// Instances that are not in DNS, each with the reason.
-    pub(super) not_in_dns: Vec<String>,
+    pub not_in_dns: Vec<String>,
     /// Number of further such instances that the agent omitted.
-    pub(super) not_in_dns_more: usize,
+    pub not_in_dns_more: usize,
     /// Report lines about the servers and their replacement.
-    pub(super) servers: Vec<String>,
+    pub servers: Vec<String>,
     /// For a small cluster, the consequences of losing a machine and how to recover.
-    pub(super) advice: Vec<String>,
+    pub advice: Vec<String>,
     /// Messages about inconsistencies in the cluster.
-    pub(super) warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// The scheduler's units and machines, if the cluster uses it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) scheduler: Option<Overview>,
+    pub scheduler: Option<Overview>,
     /// The datacenters, if the cluster is federated.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) federation: Option<crate::model::federation::Report>,
+    pub federation: Option<corediscover_model::federation::Report>,
     /// The security mode of the queried agent.
     security: SecurityMode,
     /// The parts of the status that could not be read.
     not_checked: Vec<String>,
     /// Those parts with their reasons, for `doctor`.
     #[serde(skip)]
-    pub(super) gaps: Vec<Gap>,
+    pub gaps: Vec<Gap>,
     #[serde(skip)]
-    pub(super) enforced: SecurityStatus,
+    pub enforced: SecurityStatus,
     /// Whether the request had no token, and ACLs hid all members.
     #[serde(skip)]
-    needs_token: bool,
+    pub needs_token: bool,
     /// The warnings in structured form, for `doctor`.
     #[serde(skip)]
-    pub(super) disagreements: Vec<Disagreement>,
+    pub disagreements: Vec<Disagreement>,
     /// The reasons why no client could replace a server, for `doctor`.
     #[serde(skip)]
-    pub(super) no_replacement: Option<String>,
+    pub no_replacement: Option<String>,
     /// The members, for `doctor`.
     #[serde(skip)]
-    pub(super) peers: Vec<Peer>,
+    pub peers: Vec<Peer>,
 }
 
 /// A member's row in the table.
 #[derive(Debug, Serialize)]
-pub(super) struct MemberLine {
-    pub(super) name: String,
-    pub(super) address: String,
-    pub(super) role: String,
-    pub(super) status: String,
-}
-
-/// Prints the status. Exits with status 1 if there is no leader.
-pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.local_client()?;
-    let status = block_on(async { Ok(read(&client).await) })?;
-    let needs_token = |cause: &str| {
-        let skip = Reason::Token.skip("status", cause);
-        fault(format!("cannot read the cluster's state: {}: {cause}", skip.reason), skip.fix)
-    };
-    let status = match status {
-        Err(error) if reason_of(&error) == Reason::Token => return Err(needs_token(&error.to_string())),
-        Ok(status) if status.needs_token => return Err(needs_token("ACLs hide all members")),
-        status => connection::explain(status, "cannot read the cluster's state")?,
-    };
-    let text = if args.json { serde_json::to_string_pretty(&status)? + "\n" } else { status.text()? };
-    output.data(&text)?;
-    Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS })
+pub struct MemberLine {
+    pub name: String,
+    pub address: String,
+    pub role: String,
+    pub status: String,
 }
 
 fn assess(
@@ -188,6 +159,17 @@ fn assess(
 const ALIVE: u8 = 1;
 /// Gossip status code of a member that has left.
 const LEFT: u8 = 3;
+
+/// Returns Consul's name for a status number in `/v1/agent/members`.
+pub fn status_text(status: u8) -> &'static str {
+    match status {
+        1 => "alive",
+        2 => "leaving",
+        3 => "left",
+        4 => "failed",
+        _ => "none",
+    }
+}
 
 fn role(member: &Member, address: &String, leader: &str, voters: &[String], peers: &[Peer]) -> String {
     // A live member now has this address: the machine was replaced or renamed.
@@ -280,7 +262,7 @@ impl Status {
     }
 
     /// Renders the status as text.
-    pub(super) fn text(&self) -> Result<String, std::fmt::Error> {
+    pub fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         let leader = if self.leader.is_empty() { "none" } else { &self.leader };
         let voters = counted(self.voters.len(), "voter");
@@ -309,7 +291,7 @@ impl Status {
         rows.extend(self.services.iter().map(|(name, passing)| [name.clone(), passing.to_string()]));
         writeln!(text, "\n{}", table::lay_out(&rows).trim_end())?;
         if let Some(report) = &self.federation {
-            write!(text, "\n{}", super::operator::federation::table(report))?;
+            write!(text, "\n{}", datacenters::table(report))?;
         }
         if let Some(overview) = &self.scheduler {
             text.push_str(&units::table(overview)?);
@@ -320,7 +302,7 @@ impl Status {
 }
 
 /// Renders the end of `status` and `fleet status`. `omitted` counts the instances that `not_in_dns` lacks.
-pub(super) fn problems(
+pub fn problems(
     not_in_dns: &[String],
     omitted: usize,
     warnings: &[String],
@@ -351,7 +333,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::{ALIVE, assess};
-    use crate::client::Member;
+    use corediscover_client::Member;
 
     #[test]
     fn dead_member_with_the_leaders_address_is_not_shown_as_leader() {

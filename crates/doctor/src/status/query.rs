@@ -3,46 +3,46 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use corediscover_client::{Client, ClientError, Member};
+use corediscover_model::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
+use corediscover_model::federation;
+use corediscover_model::membership::OtherCluster;
+use corediscover_model::protection::{self, Protection};
+use corediscover_model::protocol;
+use corediscover_model::scheduler::detail::expanded;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::{STATE_DIRECTORY, STATE_PATH};
+use corediscover_model::sync::servers::TAG_OBSTACLE;
+use corediscover_model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::{ALIVE, Status, assess};
-use crate::cli::doctor::reason_of;
-use crate::cli::reboot::REBOOT_LOCK;
-use crate::cli::{explain, operator};
-use crate::client::{Client, ClientError, Member};
-use crate::model::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
-use crate::model::doctor::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
-use crate::model::doctor::cluster::{Disagreement, IGNORED_PROTECTION, WAITS_FOR_ACLS};
-use crate::model::doctor::coverage::{Gap, Reason};
-use crate::model::doctor::gossip_port::CutOff;
-use crate::model::federation;
-use crate::model::membership::OtherCluster;
-use crate::model::protection::{self, Protection};
-use crate::model::protocol;
-use crate::model::scheduler::detail::expanded;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::{STATE_DIRECTORY, STATE_PATH};
-use crate::model::sync::servers::TAG_OBSTACLE;
-use crate::model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
+use super::{ALIVE, Status, assess, datacenters, instances, servers};
+use crate::gaps::reason_of;
+use crate::model::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
+use crate::model::cluster::{Disagreement, IGNORED_PROTECTION, WAITS_FOR_ACLS};
+use crate::model::coverage::{Gap, Reason};
+use crate::model::gossip_port::CutOff;
 
+/// API path of the reboot lock.
+pub const REBOOT_LOCK: &str = "/v1/operator/reboot-lock";
 /// Milliseconds without contact to the leader after which a voter counts as unavailable. A healthy voter
 /// responds several times a second.
 const CONTACT_MILLIS_MAX: u64 = 10_000;
 
 /// Reads the whole status from one agent, using stale reads so that it works without a leader.
-pub(in crate::cli) async fn read(client: &Client) -> Result<Status, ClientError> {
+pub async fn read(client: &Client) -> Result<Status, ClientError> {
     // This request comes first because it fails without a token, whereas lists are silently empty.
     read_with(client, &read_self(client).await?).await
 }
 
 /// Reads `/v1/agent/self`, including the report on listeners and certificates.
-pub(in crate::cli) async fn read_self(client: &Client) -> Result<Value, ClientError> {
+pub(crate) async fn read_self(client: &Client) -> Result<Value, ClientError> {
     client.get_json("/v1/agent/self", &[(protection::PARAMETER, "")]).await
 }
 
 /// Extracts the report from the result of [`read_self`].
-pub(in crate::cli) fn protection_of(own: &Value) -> Result<Protection, Gap> {
+pub(crate) fn protection_of(own: &Value) -> Result<Protection, Gap> {
     let report = own["DebugConfig"].get(protection::KEY);
     let report = report
         .ok_or_else(|| Reason::OldRelease.gap("the agent does not report its certificates and listeners"))?;
@@ -51,7 +51,7 @@ pub(in crate::cli) fn protection_of(own: &Value) -> Result<Protection, Gap> {
 }
 
 /// Like [`read`], given the result of [`read_self`].
-pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<Status, ClientError> {
+pub(crate) async fn read_with(client: &Client, own: &Value) -> Result<Status, ClientError> {
     let mut gaps = Vec::new();
     let leader = client.status_leader().await?.unwrap_or_default();
     let voters = voters(client, &mut gaps).await?;
@@ -74,10 +74,11 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
         status.disagreements.retain(|found| !matches!(found, Disagreement::Voter { name: None, .. }));
         status.disagreements.push(Disagreement::Hidden);
     }
-    let (hidden, more) = optional(explain::hidden(client).await, "instances that are not in DNS", &mut gaps)?
-        .unwrap_or_default();
+    let (hidden, more) =
+        optional(instances::hidden(client).await, "instances that are not in DNS", &mut gaps)?
+            .unwrap_or_default();
     status.not_in_dns =
-        hidden.iter().filter(|chain| chain.missing().is_some()).map(explain::in_short).collect();
+        hidden.iter().filter(|chain| chain.missing().is_some()).map(instances::in_short).collect();
     status.not_in_dns_more = more;
     // Names of servers that do not count towards the fault tolerance.
     let mut unable = Vec::new();
@@ -92,17 +93,17 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
         // Only the leader has this report. If the request fails, the rest is still worth showing.
         match client.get_json::<Value>("/v1/operator/servers", &[]).await {
             Ok(report) => {
-                status.servers = operator::server_lines(&report);
+                status.servers = servers::lines(&report);
                 status.no_replacement =
                     report["NoReplacement"].as_str().filter(|_| report["Mode"] != "off").map(str::to_owned);
                 status.advise_more_servers(&report, &members);
                 status.recognize_running_voters(&report);
-                unable.extend(unheard(&report, true));
+                unable.extend(out_of_contact(&report, true));
                 let is_alive =
                     |name: &String| members.iter().any(|one| one.name == *name && one.status == ALIVE);
                 status
                     .disagreements
-                    .extend(unheard(&report, false).filter(is_alive).map(Disagreement::StuckLearner));
+                    .extend(out_of_contact(&report, false).filter(is_alive).map(Disagreement::StuckLearner));
                 status
                     .disagreements
                     .extend(rejected_servers(&report, &members).map(Disagreement::StuckLearner));
@@ -141,9 +142,9 @@ pub(in crate::cli) async fn read_with(client: &Client, own: &Value) -> Result<St
     if own["DebugConfig"][federation::IS_FEDERATED] == true {
         status.federation =
             optional(client.get_json(federation::PATH, &[]).await, "the other datacenters", &mut gaps)?;
-        status.warnings.extend(
-            status.federation.iter().flat_map(|report| &report.problems).map(operator::federation::describe),
-        );
+        status
+            .warnings
+            .extend(status.federation.iter().flat_map(|report| &report.problems).map(datacenters::describe));
     }
     status.enforced = security(client, own).await?;
     status.security = status.enforced.mode;
@@ -171,7 +172,7 @@ fn rejected_servers(report: &Value, members: &[Member]) -> impl Iterator<Item = 
 
 /// Reads the scheduler's state; `None` if the cluster does not use it. A refusal is an error only on a machine that
 /// has the scheduler, because elsewhere nothing suggests that there are units.
-pub(in crate::cli) async fn read_scheduler(client: &Client) -> Result<Option<Overview>, ClientError> {
+pub async fn read_scheduler(client: &Client) -> Result<Option<Overview>, ClientError> {
     match client.get_json::<Overview>(STATE_PATH, &[("stale", "")]).await {
         Err(ClientError::Status { code: 403 | 404, .. }) if !Path::new(STATE_DIRECTORY).exists() => Ok(None),
         found => Ok(Some(found?).filter(|overview| !overview.cluster.is_empty())),
@@ -287,9 +288,9 @@ fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
 /// directly, because a full disk can prevent catalog writes.
 async fn full_disks(client: &Client, own: &Value) -> Result<BTreeMap<String, String>, ClientError> {
     let checks: Vec<Value> = client.get_json("/v1/health/state/warning", &[("stale", "")]).await?;
-    let said = checks.iter().filter(|check| check["CheckID"] == STORAGE_CHECK);
-    let said = said.map(|check| (&check["Node"], &check["Output"]));
-    let texts = said.chain([(&own["Config"]["NodeName"], &own["Stats"]["raft"]["storage"])]);
+    let warnings = checks.iter().filter(|check| check["CheckID"] == STORAGE_CHECK);
+    let warnings = warnings.map(|check| (&check["Node"], &check["Output"]));
+    let texts = warnings.chain([(&own["Config"]["NodeName"], &own["Stats"]["raft"]["storage"])]);
     Ok(texts
         .filter_map(|(node, text)| Some((node.as_str()?.to_owned(), text.as_str()?.to_owned())))
         .collect())
@@ -311,12 +312,12 @@ async fn cut_off(client: &Client) -> Result<Vec<CutOff>, ClientError> {
 }
 
 /// Returns the names of the voters, or of the learners, that have had no recent contact with the leader.
-fn unheard(report: &Value, is_voter: bool) -> impl Iterator<Item = String> {
+fn out_of_contact(report: &Value, is_voter: bool) -> impl Iterator<Item = String> {
     let servers =
         report["Servers"].as_array().into_iter().flatten().filter(move |server| server["Voter"] == is_voter);
     let silent = servers.filter(|server| {
-        let heard = server["LastContactMs"].as_u64().is_some_and(|millis| millis <= CONTACT_MILLIS_MAX);
-        server["Leader"] != true && !heard
+        let has_contact = server["LastContactMs"].as_u64().is_some_and(|millis| millis <= CONTACT_MILLIS_MAX);
+        server["Leader"] != true && !has_contact
     });
     silent.filter_map(|server| server["Node"].as_str().map(str::to_owned))
 }

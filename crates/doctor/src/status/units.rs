@@ -2,14 +2,12 @@
 
 use std::fmt::Write as _;
 
-use super::indented;
-use crate::cli::table::{lay_out, visible};
-use crate::model::count::counted;
-use crate::model::fleet::scheduled::is_online;
-use crate::model::scheduler::detail::expanded;
-use crate::model::scheduler::messages::Health;
-use crate::model::scheduler::overview::{Overview, UnitView};
-use crate::model::scheduler::rows::{Drain, Move, Phase, Presence, Role};
+use corediscover_model::count::counted;
+use corediscover_model::scheduler::detail::expanded;
+use corediscover_model::scheduler::messages::Health;
+use corediscover_model::scheduler::overview::{Overview, UnitView};
+use corediscover_model::scheduler::rows::{Drain, Move, Phase, Presence, Role};
+use corediscover_model::table::{indented, lay_out, visible};
 
 /// The node and the state of each copy, or one entry without a node.
 fn copies(overview: &Overview, unit: &UnitView) -> Vec<(String, String)> {
@@ -18,8 +16,10 @@ fn copies(overview: &Overview, unit: &UnitView) -> Vec<(String, String)> {
         return vec![("-".to_owned(), state.to_owned())];
     }
     let each = unit.copies.iter().map(|(node, copy)| {
+        let is_online =
+            overview.machines.get(node).is_some_and(|machine| machine.presence == Presence::Online);
         let state = match (copy.role, copy.state.health) {
-            _ if !is_online(overview, node) => "unknown",
+            _ if !is_online => "unknown",
             (Role::Released, _) => "stopping",
             (Role::Outgoing, _) => "moving away",
             (_, Health::Refused) => "refused",
@@ -45,7 +45,7 @@ fn dated(entry: &Move) -> String {
 }
 
 /// The line that announces the scheduler's problems above the tables; empty if there are none.
-pub(in crate::cli) fn headline(overview: &Overview) -> String {
+pub fn headline(overview: &Overview) -> String {
     if overview.alarms.is_empty() {
         return String::new();
     }
@@ -53,7 +53,7 @@ pub(in crate::cli) fn headline(overview: &Overview) -> String {
 }
 
 /// The table of units, and the machines that receive none.
-pub(in crate::cli) fn table(overview: &Overview) -> Result<String, std::fmt::Error> {
+pub fn table(overview: &Overview) -> Result<String, std::fmt::Error> {
     let mut rows = vec![["Unit", "Machine", "State", "Last move"].map(str::to_owned)];
     for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive) {
         let moved = unit.moves.last().map_or_else(|| "-".to_owned(), dated);
@@ -80,7 +80,7 @@ pub(in crate::cli) fn table(overview: &Overview) -> Result<String, std::fmt::Err
 }
 
 /// Everything that is known about one unit.
-pub(in crate::cli) fn details(overview: &Overview, name: &str, unit: &UnitView) -> String {
+pub fn details(overview: &Overview, name: &str, unit: &UnitView) -> String {
     let mut lines = vec![format!("Unit {name} (desired state: {})", unit.desired.word())];
     lines.extend(overview.pins.get(name).map(|pin| format!("  pinned to {}", pin.node)));
     for ((node, state), copy) in copies(overview, unit).into_iter().zip(unit.copies.values()) {

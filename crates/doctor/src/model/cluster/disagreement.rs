@@ -6,8 +6,8 @@ use std::fmt;
 use corediscover_model::count::counted;
 use corediscover_model::membership::OtherCluster;
 
-use crate::doctor::gossip_port::CutOff;
-use crate::doctor::{acl_policy, other_cluster};
+use crate::model::gossip_port::CutOff;
+use crate::model::{acl_policy, other_cluster};
 
 /// A gossip member.
 #[derive(Debug, Clone, PartialEq, Eq)]

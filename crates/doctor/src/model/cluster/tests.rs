@@ -5,8 +5,8 @@ use corediscover_model::sync::Blocked;
 use super::{
     AgentUnavailable, AgentView, Disagreement, Facts, LocalMachine, Peer, Place, disagreements, judge,
 };
-use crate::doctor::Level;
-use crate::doctor::gossip_port::CutOff;
+use crate::model::Level;
+use crate::model::gossip_port::CutOff;
 
 fn peer(name: &str, rpc: &str, alive: bool, cluster: &str) -> Peer {
     Peer { name: name.to_owned(), rpc: rpc.to_owned(), alive, cluster: Some(cluster.to_owned()) }

@@ -1,0 +1,37 @@
+//! `corediscover status`: prints an overview of the cluster's leader, members, services and problems.
+
+use corediscover_doctor::model::coverage::Reason;
+use corediscover_doctor::reason_of;
+use corediscover_doctor::status::read;
+
+use super::connection::{self, ConnectionArgs};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
+use crate::hint::fault;
+
+/// Arguments of `status`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Prints the status. Exits with status 1 if there is no leader.
+pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
+    let client = args.connection.local_client()?;
+    let status = block_on(async { Ok(read(&client).await) })?;
+    let needs_token = |cause: &str| {
+        let skip = Reason::Token.skip("status", cause);
+        fault(format!("cannot read the cluster's state: {}: {cause}", skip.reason), skip.fix)
+    };
+    let status = match status {
+        Err(error) if reason_of(&error) == Reason::Token => return Err(needs_token(&error.to_string())),
+        Ok(status) if status.needs_token => return Err(needs_token("ACLs hide all members")),
+        status => connection::explain(status, "cannot read the cluster's state")?,
+    };
+    let text = if args.json { serde_json::to_string_pretty(&status)? + "\n" } else { status.text()? };
+    output.data(&text)?;
+    Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS })
+}
