@@ -11,8 +11,8 @@ use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::versioned::Format;
 use corediscover_model::election::{INCARNATION_FILE, Incarnation, LocalState};
 
-pub(super) const BIRTH_FILE: &str = "birth.json";
-pub(super) const BIRTH_FORMAT: Format = Format::new(1);
+pub(super) const STATE_FILE: &str = "birth.json";
+pub(super) const STATE_FORMAT: Format = Format::new(1);
 const LOCK_FILE: &str = "bootstrap.lock";
 
 /// The data directory, locked for this process.
@@ -49,9 +49,9 @@ impl Disk {
             return Ok((incarnation, local));
         }
         if local.record.is_some() {
-            let birth = self.data_dir.join(BIRTH_FILE);
+            let state_path = self.data_dir.join(STATE_FILE);
             return Err(fault(
-                format!("{} exists, but {} is missing", birth.display(), path.display()),
+                format!("{} exists, but {} is missing", state_path.display(), path.display()),
                 advice,
             ));
         }
@@ -61,19 +61,19 @@ impl Disk {
     }
 
     fn load_state(&self) -> anyhow::Result<LocalState> {
-        let path = self.data_dir.join(BIRTH_FILE);
+        let path = self.data_dir.join(STATE_FILE);
         let Some(bytes) = files::read_if_there(&path)? else { return Ok(LocalState::default()) };
         let advice = format!(
             "restore the file, or remove {} to let this machine join as a new machine",
             self.data_dir.display()
         );
-        BIRTH_FORMAT.decode(&bytes).map_err(|error| error.about(&path, &advice))
+        STATE_FORMAT.decode(&bytes).map_err(|error| error.about(&path, &advice))
     }
 
     /// Writes the bootstrap record durably.
     pub(super) fn save(&self, local: &LocalState) -> anyhow::Result<()> {
-        let bytes = BIRTH_FORMAT.encode(local).context("cannot encode the bootstrap record")?;
-        files::write_atomic(&self.data_dir.join(BIRTH_FILE), &bytes, MODE_PRIVATE)
+        let bytes = STATE_FORMAT.encode(local).context("cannot encode the bootstrap record")?;
+        files::write_atomic(&self.data_dir.join(STATE_FILE), &bytes, MODE_PRIVATE)
     }
 
     /// Writes the incarnation durably.

@@ -26,17 +26,9 @@ use super::endpoints::Endpoints;
 use super::etcd_v2::{EtcdV2, Http};
 use super::etcd_v3::EtcdV3;
 use super::keys::Keys;
+pub use super::tls::Tls;
 use super::user::User;
 use super::version::{Space, Version};
-
-/// TLS settings for etcd, in PEM format.
-#[derive(Debug, Clone, Default)]
-pub struct Tls {
-    /// The CA that signed etcd's certificate.
-    pub authority: Vec<u8>,
-    /// Our client certificate and its key, if etcd requires one.
-    pub identity: Option<(Vec<u8>, Vec<u8>)>,
-}
 
 /// The user's choice of the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -196,7 +188,7 @@ impl Etcd {
     }
 
     /// Checks the other key space before a certificate is written for a cluster that has not formed yet.
-    async fn refuse_two_births(&self, certificate: &Certificate) -> Result<()> {
+    async fn refuse_second_cluster(&self, certificate: &Certificate) -> Result<()> {
         let chosen = *self.chosen.lock();
         match chosen {
             Some(chosen) if !certificate.formed => self.refuse_two_spaces(chosen).await,
@@ -267,7 +259,7 @@ impl ClaimStore for Etcd {
 
     async fn write_certificate(&self, certificate: &Certificate, replaces: Option<Revision>) -> Result<bool> {
         let store = self.chosen().await?;
-        self.refuse_two_births(certificate).await?;
+        self.refuse_second_cluster(certificate).await?;
         store.write_certificate(certificate, replaces).await
     }
 

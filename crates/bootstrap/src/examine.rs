@@ -66,10 +66,10 @@ impl Etcd {
 
 /// Queries all endpoints concurrently for their version and time.
 pub async fn ask_each(urls: &[String], tls: Option<&Tls>) -> Vec<EndpointStatus> {
-    join_all(urls.iter().map(|url| ask(url, tls))).await
+    join_all(urls.iter().map(|url| query_endpoint(url, tls))).await
 }
 
-async fn ask(url: &str, tls: Option<&Tls>) -> EndpointStatus {
+async fn query_endpoint(url: &str, tls: Option<&Tls>) -> EndpointStatus {
     let failed = |error: &anyhow::Error| EndpointStatus {
         url: url.to_owned(),
         version: Err(causes(error)),
@@ -108,10 +108,10 @@ fn ahead_seconds(own_millis: i64, date: &str) -> Option<i64> {
 pub fn remembered(data_dir: &Path) -> Result<(Option<Incarnation>, LocalState)> {
     let incarnation = read_if_there(&data_dir.join(INCARNATION_FILE))?;
     let incarnation = incarnation.and_then(|bytes| String::from_utf8_lossy(&bytes).trim().parse().ok());
-    let path = data_dir.join(disk::BIRTH_FILE);
+    let path = data_dir.join(disk::STATE_FILE);
     let local = match read_if_there(&path)? {
         Some(bytes) => {
-            disk::BIRTH_FORMAT.decode(&bytes).map_err(|error| error.about(&path, "restore the file"))?
+            disk::STATE_FORMAT.decode(&bytes).map_err(|error| error.about(&path, "restore the file"))?
         }
         None => LocalState::default(),
     };

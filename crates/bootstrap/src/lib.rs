@@ -1,7 +1,13 @@
-//! Forms or joins a cluster through a store such as etcd: writes a claim, watches the other claims, and runs
-//! the agent.
+//! Elects the initial servers of a cluster through etcd or a shared file.
 //!
-//! `model::election` makes all decisions. The caller of [`run`] provides the agent as an [`AgentRunner`].
+//! A machine writes a claim, watches the other claims, and runs the agent in the resulting role. The pure state
+//! machine [`Birth`] makes all decisions. The caller of [`run`] provides the agent as an [`AgentRunner`].
+//!
+//! The flow is: [`run`] → store events → [`Birth::step`] → one compare-and-swap for each of claim, freeze, bind and
+//! form → `Plan` → [`AgentRunner::start`].
+//!
+//! A [`ClaimStore`] is etcd v3, etcd v2 or a file. Only this crate uses etcd-client, and the registrator uses the
+//! same clients through [`PlainKeys`]. `key_guard.rs` decides whether the store may hold the key of a secured cluster.
 
 pub mod claims;
 mod disk;
@@ -16,6 +22,7 @@ pub mod keys;
 mod plain_keys;
 pub mod runner;
 mod status;
+mod tls;
 mod user;
 pub mod version;
 mod worker;
@@ -102,7 +109,7 @@ pub async fn run(
         expect: settings.expect,
         key: Some(settings.key.map_or_else(new_key, Ok)?),
     };
-    let birth = Birth::new(machine, settings.patience, local, runner.has_raft_state()?);
+    let election = Birth::new(machine, settings.patience, local, runner.has_raft_state()?);
     let (commands, commands_waiting) = mpsc::channel(STORE_COMMANDS_MAX);
     let (events_sender, events) = mpsc::channel(STORE_EVENTS_MAX);
     let guard = Arc::new(KeyGuard::new(Arc::clone(&runner)));
@@ -119,7 +126,7 @@ pub async fn run(
     );
     let status = Status::new(store.describe());
     let mut life = Driver {
-        birth,
+        election,
         guard,
         disk,
         runner,
@@ -144,7 +151,7 @@ pub async fn run(
 }
 
 struct Driver {
-    birth: Birth,
+    election: Birth,
     guard: Arc<KeyGuard>,
     disk: disk::Disk,
     runner: Arc<dyn AgentRunner>,
@@ -167,8 +174,8 @@ impl Driver {
         let mut next = Some(Event::Started);
         loop {
             if let Some(event) = next.take().or_else(|| self.later.pop_front()) {
-                self.birth.withhold_keys(self.guard.withholds_keys());
-                for action in self.birth.step(self.began.elapsed(), rand::random(), event) {
+                self.election.withhold_keys(self.guard.withholds_keys());
+                for action in self.election.step(self.began.elapsed(), rand::random(), event) {
                     if let Some(follow_up) = self.act(action, spawner, &probe_sender).await? {
                         next = Some(follow_up);
                     }
@@ -182,7 +189,7 @@ impl Driver {
                     // The worker only exits at shutdown.
                     None => return Ok(()),
                 },
-                answer = probes.recv() => answer,
+                probed = probes.recv() => probed,
                 status = agent_status(&mut self.agent) => match status? {
                     Some(status) => {
                         let AgentStatus { formed, leader, predecessors, ring } = status;
@@ -234,13 +241,13 @@ impl Driver {
     ) -> anyhow::Result<Option<Event>> {
         match action {
             Action::PutClaim { details, replaces } => {
-                tell_store(&self.commands, StoreCommand::PutClaim { details, replaces }).await;
+                send_to_store(&self.commands, StoreCommand::PutClaim { details, replaces }).await;
             }
             Action::CreateCertificate(certificate) => {
-                tell_store(&self.commands, StoreCommand::CreateCertificate(certificate)).await;
+                send_to_store(&self.commands, StoreCommand::CreateCertificate(certificate)).await;
             }
             Action::SwapCertificate { revision, certificate } => {
-                tell_store(&self.commands, StoreCommand::SwapCertificate { revision, certificate }).await;
+                send_to_store(&self.commands, StoreCommand::SwapCertificate { revision, certificate }).await;
             }
             Action::Persist(local) => self.persist(local)?,
             Action::BecomeIncarnation(incarnation) => {
@@ -251,7 +258,7 @@ impl Driver {
                 let cluster = plan.cluster_id.as_ref().map_or("any cluster", ClusterId::as_str);
                 let text = format!("starting the agent as {} of {cluster}", runner::role_name(&plan.role));
                 info!(join = plan.join.join(" "), "{text}");
-                self.status.say(&text);
+                self.status.publish(&text);
                 self.agent = Some(self.runner.start(plan).await.context("cannot start the agent")?);
             }
             Action::OfferKeys(ring) => {
@@ -302,7 +309,7 @@ impl Driver {
 }
 
 /// Sends a command to the store worker, which only exits at shutdown or with an error that its task reports.
-async fn tell_store(commands: &mpsc::Sender<StoreCommand>, command: StoreCommand) {
+async fn send_to_store(commands: &mpsc::Sender<StoreCommand>, command: StoreCommand) {
     if commands.send(command).await.is_err() {
         info!("not writing to the store: the process is shutting down");
     }

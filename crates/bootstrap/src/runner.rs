@@ -93,7 +93,7 @@ impl AgentHandle {
         }
     }
 
-    /// The next status; `None` when the agent was told to leave the cluster and has stopped.
+    /// The next status; `None` when the agent was requested to leave the cluster and has stopped.
     pub(super) async fn changed(&mut self) -> anyhow::Result<Option<AgentStatus>> {
         loop {
             tokio::select! {

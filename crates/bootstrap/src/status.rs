@@ -38,12 +38,13 @@ impl Status {
         let since =
             self.waiting.as_ref().filter(|before| same_kind(before)).map_or(now, |(_, since, _)| *since);
         // A store that is down fails in many different ways; log only one message for them.
-        let said = self.waiting.as_ref().filter(|_| matches!(waiting, Waiting::Store { .. }) && since != now);
-        let said = said.map(|(_, _, said)| *said);
+        let reported =
+            self.waiting.as_ref().filter(|_| matches!(waiting, Waiting::Store { .. }) && since != now);
+        let reported = reported.map(|(_, _, reported)| *reported);
         self.running = running;
-        self.waiting = Some((waiting, since, said.unwrap_or(now)));
-        if said.is_none() {
-            self.speak();
+        self.waiting = Some((waiting, since, reported.unwrap_or(now)));
+        if reported.is_none() {
+            self.log();
         }
     }
 
@@ -55,16 +56,16 @@ impl Status {
     /// Repeats the message if it is due.
     pub(super) fn remind(&mut self) {
         let interval = if self.running { REMIND_INTERVAL_RUNNING } else { REMIND_INTERVAL };
-        if let Some((_, _, said)) = &mut self.waiting
-            && said.elapsed() >= interval
+        if let Some((_, _, reported)) = &mut self.waiting
+            && reported.elapsed() >= interval
         {
-            *said = Instant::now();
-            self.speak();
+            *reported = Instant::now();
+            self.log();
         }
     }
 
     /// Sets the status line in systemd.
-    pub(super) fn say(&self, text: &str) {
+    pub(super) fn publish(&self, text: &str) {
         self.notify(&[NotifyState::Status(text)]);
     }
 
@@ -75,7 +76,7 @@ impl Status {
         }
     }
 
-    fn speak(&self) {
+    fn log(&self) {
         let Some((waiting, since, _)) = &self.waiting else { return };
         let seconds = since.elapsed().as_secs();
         let text = match waiting {

@@ -48,11 +48,11 @@ impl User {
 
 /// Converts an etcd error message about authentication or permissions into an error with a hint; `None` for
 /// other messages.
-pub(super) fn explained(said: &str, user: Option<&User>, prefix: &str) -> Option<anyhow::Error> {
-    let denied = said.contains("permission denied");
+pub(super) fn explained(message: &str, user: Option<&User>, prefix: &str) -> Option<anyhow::Error> {
+    let denied = message.contains("permission denied");
     let Some(user) = user else {
         // Some etcd versions accept an anonymous connection and then deny every request.
-        return (denied || said.contains("user name is empty")).then(|| {
+        return (denied || message.contains("user name is empty")).then(|| {
             fault(
                 "etcd has authentication enabled, but no user was specified",
                 "write USER:PASSWORD into a file that only root can read, and add --etcd-user-file FILE",
@@ -60,7 +60,7 @@ pub(super) fn explained(said: &str, user: Option<&User>, prefix: &str) -> Option
         });
     };
     let name = &user.name;
-    if said.contains("authentication failed") || said.contains("invalid user ID or password") {
+    if message.contains("authentication failed") || message.contains("invalid user ID or password") {
         return Some(fault(
             format!("etcd rejected the credentials of the user {name}"),
             format!("`etcdctl user passwd {name}` sets a new password"),
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn authentication_errors_name_the_cause() {
         let known = user("cd", "x");
-        for (said, user, wanted) in [
+        for (message, user, wanted) in [
             ("etcdserver: user name is empty", None, Some("authentication enabled")),
             ("etcdserver: permission denied", None, Some("authentication enabled")),
             ("etcdserver: permission denied", Some(&known), Some("cd may not read and write below /p")),
@@ -124,9 +124,9 @@ mod tests {
             ),
             ("etcdserver: mvcc: database space exceeded", Some(&known), None),
         ] {
-            let found = explained(said, user, "/p").map(|error| corediscover_host::hint::report(&error));
-            assert_eq!(found.is_some(), wanted.is_some(), "{said}");
-            assert!(found.unwrap_or_default().contains(wanted.unwrap_or_default()), "{said}");
+            let found = explained(message, user, "/p").map(|error| corediscover_host::hint::report(&error));
+            assert_eq!(found.is_some(), wanted.is_some(), "{message}");
+            assert!(found.unwrap_or_default().contains(wanted.unwrap_or_default()), "{message}");
         }
     }
 }

@@ -45,7 +45,7 @@ pub struct Version {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct Response {
     etcdcluster: Option<String>,
     etcdserver: Option<String>,
     #[serde(rename = "releaseVersion")]
@@ -65,8 +65,8 @@ impl Version {
     /// See [`VersionError`].
     pub fn read(body: &[u8]) -> Result<Self, VersionError> {
         let body = String::from_utf8_lossy(body);
-        let text = match serde_json::from_str::<Answer>(&body) {
-            Ok(answer) => answer.etcdcluster.or(answer.etcdserver).or(answer.release),
+        let text = match serde_json::from_str::<Response>(&body) {
+            Ok(response) => response.etcdcluster.or(response.etcdserver).or(response.release),
             Err(_) => body.trim().strip_prefix("etcd ").map(str::to_owned),
         };
         let not_etcd = || VersionError::NotEtcd(body.chars().take(QUOTED_BYTES_MAX).collect());
@@ -106,9 +106,9 @@ mod tests {
     use super::{Space, Version, VersionError};
 
     #[track_caller]
-    fn check(answer: &str, space: Space, can_refresh: bool) {
-        let version = Version::read(answer.as_bytes()).unwrap();
-        assert_eq!((version.space(), version.can_refresh()), (space, can_refresh), "{answer}");
+    fn check(response: &str, space: Space, can_refresh: bool) {
+        let version = Version::read(response.as_bytes()).unwrap();
+        assert_eq!((version.space(), version.can_refresh()), (space, can_refresh), "{response}");
     }
 
     #[test]

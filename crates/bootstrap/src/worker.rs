@@ -102,15 +102,15 @@ impl StoreWorker {
                 },
                 _ = renewal.tick(), if self.lease_held && connected => self.renew(events).await,
                 changed = next_change(&mut self.changes) => match changed {
-                    Ok(()) => self.look(events, false).await,
+                    Ok(()) => self.read_view(events, false).await,
                     Err(error) => Ok(Err(error)),
                 },
                 () = tokio::time::sleep_until(retry_at), if !connected => self.connect(events).await,
-                () = tokio::time::sleep_until(rescan_at), if connected => self.look(events, false).await,
+                () = tokio::time::sleep_until(rescan_at), if connected => self.read_view(events, false).await,
             };
             rescan_at = Instant::now() + RESCAN_INTERVAL;
             match outcome {
-                Err(unheard) => return unheard,
+                Err(closed) => return closed,
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
                     self.changes = None;
@@ -137,16 +137,16 @@ impl StoreWorker {
         {
             return Ok(Err(error));
         }
-        let looked = self.look(events, true).await?;
-        if looked.is_ok() {
+        let outcome = self.read_view(events, true).await?;
+        if outcome.is_ok() {
             self.pause = RETRY_PAUSE_MIN;
             info!("connected to {}", self.store.describe());
         }
-        Ok(looked)
+        Ok(outcome)
     }
 
     /// Reads the store, and sends its content as an event if it has changed or if `wanted` is set.
-    async fn look(
+    async fn read_view(
         &mut self,
         events: &mpsc::Sender<Event>,
         wanted: bool,
@@ -171,7 +171,7 @@ impl StoreWorker {
             Ok(false) => {
                 self.lease_held = false;
                 events.send(Event::LeaseLost).await.map_err(|_| ReceiverClosed)?;
-                self.look(events, true).await
+                self.read_view(events, true).await
             }
             Err(error) => Ok(Err(error)),
         }
@@ -201,7 +201,7 @@ impl StoreWorker {
         let event = if is_claim { Event::ClaimWritten { won } } else { Event::CertificateWritten { won } };
         events.send(event).await.map_err(|_| ReceiverClosed)?;
         match written {
-            Ok(_) => self.look(events, true).await,
+            Ok(_) => self.read_view(events, true).await,
             Err(error) => Ok(Err(error)),
         }
     }

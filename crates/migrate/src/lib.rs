@@ -1,6 +1,14 @@
 //! Copies a running Consul cluster into ours, and keeps names resolving on both sides while machines move.
 //!
-//! Stored data is read as a snapshot, because a snapshot is consistent and ACLs cannot hide a part of it.
+//! [`model`] is pure. It has the three-way merge of stored data (`plan.rs`), and computes the copies of each
+//! cluster's machines in the other one (`mirror.rs`). The other modules read both clusters and apply the results.
+//!
+//! # Design decisions
+//!
+//! - Stored data is read as a snapshot, because Consul's listings are not consistent with each other, and ACLs
+//!   filter them silently.
+//! - Only an operator can distinguish a move from a failure, so holding a machine's services ([`hold`]) is an
+//!   explicit step.
 
 mod cluster;
 mod copy;

@@ -16,7 +16,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::endpoints::{Endpoints, NO_QUORUM};
-use crate::etcd::Tls;
+use crate::tls::Tls;
 use crate::user::User;
 use crate::version::Version;
 
@@ -32,7 +32,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Unanswered probes after which the connection is closed.
 const KEEP_ALIVE_RETRIES: u32 = 3;
 /// Maximum response size in bytes: four times the size for a thousand machines with a kilobyte each.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The URL path of the key space.
 const KEYS: &str = "/v2/keys";
 /// Header with etcd's index.
@@ -92,17 +92,17 @@ impl Http {
     /// repeated on another endpoint. That is safe for claims and the certificate, whose writes are
     /// conditional. `put_plain` and `delete_plain` are unconditional: they are idempotent, but a repeat can
     /// undo a concurrent write to the same key.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
         method: Method,
         path: &str,
         form: &[(&str, &str)],
     ) -> Result<Reply, NoResponse> {
-        self.ask_with_limit(method, path, form, ANSWER_BYTES_MAX).await
+        self.request_with_limit(method, path, form, RESPONSE_BYTES_MAX).await
     }
 
-    /// Like [`Http::ask`], but accepts a response of up to `bytes_max` bytes.
-    pub(super) async fn ask_with_limit(
+    /// Like [`Http::request`], but accepts a response of up to `bytes_max` bytes.
+    pub(super) async fn request_with_limit(
         &self,
         method: Method,
         path: &str,
@@ -110,7 +110,7 @@ impl Http {
         bytes_max: usize,
     ) -> Result<Reply, NoResponse> {
         let mut failed = NoResponse { reasons: String::new(), no_http: false };
-        let asked = tokio::time::timeout(CALL_DEADLINE, async {
+        let attempts = tokio::time::timeout(CALL_DEADLINE, async {
             let (first, count) = (self.endpoints.preferred(), self.urls().len());
             for position in 0..count {
                 let position = (first + position) % count;
@@ -126,7 +126,7 @@ impl Http {
             }
             None
         });
-        match asked.await {
+        match attempts.await {
             Ok(Some(reply)) => return Ok(reply),
             Ok(None) => {}
             Err(_) => failed
@@ -149,24 +149,24 @@ impl Http {
         let request = self.client.get(format!("{endpoint}/health")).timeout(HEALTH_DEADLINE);
         let (mut response, mut body) = (request.send().await.ok()?, Vec::new());
         while let Some(chunk) = response.chunk().await.ok()? {
-            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+            if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
                 return None;
             }
             body.extend_from_slice(&chunk);
         }
-        let answer: serde_json::Value = serde_json::from_slice(&body).ok()?;
+        let document: serde_json::Value = serde_json::from_slice(&body).ok()?;
         // Most versions return a string rather than a boolean.
-        let health = answer.get("health")?;
+        let health = document.get("health")?;
         Some(health != "false" && *health != false)
     }
 
     /// Like [`Http::version`], but also returns the endpoint's `Date` header.
     pub(crate) async fn version_and_date(&self) -> Result<(Option<Version>, Option<String>)> {
-        match self.ask(Method::GET, "/version", &[]).await {
+        match self.request(Method::GET, "/version", &[]).await {
             Ok(reply) if reply.status == 404 => Ok((None, reply.date)),
             Ok(reply) => Ok((Some(Version::read(&reply.body)?), reply.date)),
             Err(NoResponse { no_http: true, .. }) => Ok((None, None)),
-            Err(unanswered) => Err(unanswered).context("cannot query etcd's version"),
+            Err(no_response) => Err(no_response).context("cannot query etcd's version"),
         }
     }
 
@@ -177,20 +177,21 @@ impl Http {
 
     /// The client URLs of etcd 2's members; empty if etcd does not list them.
     pub(crate) async fn member_urls(&self) -> Result<Vec<String>> {
-        let reply = self.ask(Method::GET, "/v2/members", &[]).await.context("cannot list etcd's members")?;
+        let reply =
+            self.request(Method::GET, "/v2/members", &[]).await.context("cannot list etcd's members")?;
         if reply.status == 404 {
             return Ok(Vec::new());
         }
-        let answer: serde_json::Value =
+        let document: serde_json::Value =
             serde_json::from_slice(&reply.body).context("cannot parse etcd's member list")?;
-        let members = answer["members"].as_array().into_iter().flatten();
+        let members = document["members"].as_array().into_iter().flatten();
         let urls = members.filter_map(|member| member["clientURLs"].as_array()).flatten();
         Ok(urls.filter_map(|url| Some(url.as_str()?.to_owned())).collect())
     }
 
     /// Sends a long-poll request, without a timeout, to the endpoint that responded last.
     pub(super) async fn wait(&self, path: &str) -> Result<Reply, NoResponse> {
-        self.attempt(self.endpoints.preferred(), Method::GET, path, &[], None, ANSWER_BYTES_MAX).await
+        self.attempt(self.endpoints.preferred(), Method::GET, path, &[], None, RESPONSE_BYTES_MAX).await
     }
 
     async fn attempt(
@@ -230,8 +231,8 @@ impl Http {
             body.extend_from_slice(&chunk);
         }
         if status >= 500 {
-            let said = String::from_utf8_lossy(&body);
-            let reasons = format!("{endpoint}: status {status}: {}", said.trim());
+            let message = String::from_utf8_lossy(&body);
+            let reasons = format!("{endpoint}: status {status}: {}", message.trim());
             return Err(NoResponse { reasons, no_http: false });
         }
         Ok(Reply { status, index, date, body })
@@ -316,7 +317,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::{Endpoints, Http, encoded, path_of};
-    use crate::etcd::Tls;
+    use crate::tls::Tls;
 
     #[test]
     fn values_and_keys_are_percent_encoded() {

@@ -6,9 +6,9 @@
 //! never combine the keys of two different writers. The certificate is a single key without a TTL, and is
 //! only updated with `prevIndex`.
 
-mod answer;
 mod http;
 mod plain;
+mod response;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,15 +22,15 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use reqwest::Method;
 
-#[cfg(any(test, feature = "testing"))]
-pub use self::answer::fuzz_event;
-pub use self::answer::view_of_answer;
-use self::answer::{COMPARE_FAILED, INDEX_CLEARED, KEY_EXISTS, KEY_NOT_FOUND, ParsedResponse, Tree};
 pub(super) use self::http::Http;
+#[cfg(any(test, feature = "testing"))]
+pub use self::response::fuzz_event;
+pub use self::response::view_of_answer;
+use self::response::{COMPARE_FAILED, INDEX_CLEARED, KEY_EXISTS, KEY_NOT_FOUND, ParsedResponse, Tree};
 use super::claims::{Changes, ClaimStore, NewClaim};
 use super::endpoints::Endpoints;
-use super::etcd::Tls;
 use super::keys::{Keys, StoredDetails};
+use super::tls::Tls;
 
 /// Delay before restarting a watch that the server has closed, as etcd does when its leader changes.
 const WATCH_PAUSE: Duration = Duration::from_millis(200);
@@ -94,8 +94,8 @@ impl EtcdV2 {
     async fn tree(&self) -> Result<Option<(Tree, Revision)>> {
         let path = format!("{}?recursive=true&quorum=true", http::path_of(self.keys.prefix()));
         let what = "cannot read the claims";
-        let reply = self.http.ask(Method::GET, &path, &[]).await.context(what)?;
-        let tree = answer::tree_of(self.keys.prefix(), reply.status, &reply.body).context(what)?;
+        let reply = self.http.request(Method::GET, &path, &[]).await.context(what)?;
+        let tree = response::tree_of(self.keys.prefix(), reply.status, &reply.body).context(what)?;
         let Some(tree) = tree else { return Ok(None) };
         let index = reply.index.context("etcd's response has no index").context(what)?;
         Ok(Some((tree, index)))
@@ -151,8 +151,8 @@ impl EtcdV2 {
             path = format!("{path}?{}", http::encoded(form));
         }
         let body = if in_body { form } else { &[] };
-        let reply = self.http.ask(method, &path, body).await.with_context(what)?;
-        match answer::read(reply.status, &reply.body).with_context(what)? {
+        let reply = self.http.request(method, &path, body).await.with_context(what)?;
+        match response::read(reply.status, &reply.body).with_context(what)? {
             ParsedResponse::Done(_) => Ok(true),
             ParsedResponse::Refused(fault)
                 if [KEY_NOT_FOUND, COMPARE_FAILED, KEY_EXISTS].contains(&fault.code) =>
@@ -218,7 +218,7 @@ impl ClaimStore for EtcdV2 {
         tree.refuse_directory(&ours.details_key)?;
         let machine = tree.value_at(&ours.machine_key);
         let other_half = tree.value_at(&ours.details_key);
-        let there = machine.map(|machine| other_half.map(|half| answer::claim_revision(machine, half)));
+        let there = machine.map(|machine| other_half.map(|half| response::claim_revision(machine, half)));
         if there != replaces.map(Some) {
             return Ok(false);
         }
@@ -297,7 +297,7 @@ impl Changes for V2Changes {
             let reply = waiting.await;
             self.waiting = None;
             let reply = reply.context("the watch failed")?;
-            match answer::read(reply.status, &reply.body).context("the watch failed")? {
+            match response::read(reply.status, &reply.body).context("the watch failed")? {
                 ParsedResponse::Done(event) => {
                     self.seen = self.seen.max(event.node.modified);
                     if event.is_news() {

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use corediscover_host::hint::WithHint as _;
 use reqwest::Method;
 
-use super::{Condition, EtcdV2, answer, http};
+use super::{Condition, EtcdV2, http, response};
 use crate::keys::Pair;
 
 /// Maximum size of a listing in bytes, enough for about 300,000 services. The v2 API cannot read in pages.
@@ -17,8 +17,8 @@ impl EtcdV2 {
         let path = format!("{}?recursive=true&quorum=true", http::path_of(dir));
         let what = "cannot read the keys";
         let reply =
-            self.http.ask_with_limit(Method::GET, &path, &[], LISTING_BYTES_MAX).await.context(what)?;
-        let tree = answer::tree_of(dir, reply.status, &reply.body).context(what)?;
+            self.http.request_with_limit(Method::GET, &path, &[], LISTING_BYTES_MAX).await.context(what)?;
+        let tree = response::tree_of(dir, reply.status, &reply.body).context(what)?;
         let tree = tree.with_context(|| format!("etcd at {} does not serve the v2 API", self.endpoints));
         Ok(tree.hint("use --etcd-api v3")?.pairs)
     }

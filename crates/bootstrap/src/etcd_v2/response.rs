@@ -41,13 +41,13 @@ pub(super) struct Node {
 
 /// The response to a successful request, or an event.
 #[derive(Debug, Deserialize)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) node: Node,
     #[serde(rename = "prevNode")]
     previous: Option<Node>,
 }
 
-impl Answer {
+impl Response {
     /// Whether the event changed anything. Before etcd 2.3, every renewal of a claim is an event without a change.
     pub(super) fn is_news(&self) -> bool {
         self.node.dir || self.previous.as_ref().is_none_or(|previous| previous.value != self.node.value)
@@ -71,7 +71,7 @@ pub(super) struct Fault {
 /// A parsed response.
 #[derive(Debug)]
 pub(super) enum ParsedResponse {
-    Done(Answer),
+    Done(Response),
     Refused(Fault),
     /// The server closed a long poll without sending an event.
     Empty,
@@ -163,7 +163,7 @@ impl Tree {
 /// If etcd reports an error, or the prefix cannot be used.
 pub(super) fn tree_of(prefix: &str, status: u16, body: &[u8]) -> Result<Option<Tree>> {
     match read(status, body)? {
-        ParsedResponse::Done(Answer { node, .. }) if node.dir => Ok(Some(Tree::of(node))),
+        ParsedResponse::Done(Response { node, .. }) if node.dir => Ok(Some(Tree::of(node))),
         ParsedResponse::Done(_) => {
             Err(fault(format!("{prefix} is a value in this etcd"), "choose another --prefix"))
         }
@@ -219,7 +219,7 @@ mod tests {
 
     fn is_news(event: &str) -> bool {
         match read(200, event.as_bytes()).unwrap() {
-            ParsedResponse::Done(answer) => answer.is_news(),
+            ParsedResponse::Done(response) => response.is_news(),
             other => panic!("{other:?}"),
         }
     }

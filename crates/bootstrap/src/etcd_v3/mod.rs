@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::claims::{Changes, ClaimStore, NewClaim};
 use super::endpoints::{Endpoints, NO_QUORUM, host};
-use super::etcd::Tls;
 use super::keys::{Keys, Pair, view_of};
+use super::tls::Tls;
 use super::user::{User, explained};
 
 /// Timeout of a call to one endpoint. During an election, etcd responds within two of its election timeouts,
@@ -71,21 +71,21 @@ impl Failure {
                 _ => Self::Refused(error.to_string()),
             };
         };
-        let said = status.message();
-        if lacks_leader(said) {
+        let description = status.message();
+        if lacks_leader(description) {
             Self::NoLeader
-        } else if said.starts_with("etcdserver: ") {
-            Self::Refused(said.to_owned())
+        } else if description.starts_with("etcdserver: ") {
+            Self::Refused(description.to_owned())
         } else {
             // The error comes from the client or from a proxy, not from etcd.
-            Self::Unanswered(said.to_owned())
+            Self::Unanswered(description.to_owned())
         }
     }
 }
 
 /// Whether this etcd error message indicates a loss of quorum.
-fn lacks_leader(said: &str) -> bool {
-    said.contains("etcdserver: no leader") || said.contains("etcdserver: request timed out")
+fn lacks_leader(description: &str) -> bool {
+    description.contains("etcdserver: no leader") || description.contains("etcdserver: request timed out")
 }
 
 impl EtcdV3 {
@@ -175,16 +175,16 @@ impl EtcdV3 {
         let end = Instant::now() + CALL_DEADLINE;
         let mut failures = Vec::new();
         let error = loop {
-            let asked = async { run(self.client().await?).await };
-            let failure = match tokio::time::timeout(CALL_DEADLINE, asked).await {
-                Ok(Ok(answer)) => return Ok(answer),
+            let attempt = async { run(self.client().await?).await };
+            let failure = match tokio::time::timeout(CALL_DEADLINE, attempt).await {
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => Failure::of(&error),
                 Err(_) => Failure::Unanswered(format!("no response within {CALL_DEADLINE:?}")),
             };
             self.leave();
-            if let Failure::Refused(said) = failure {
-                let explained = explained(&said, self.user.as_ref(), self.keys.prefix());
-                break explained.unwrap_or_else(|| anyhow!(said));
+            if let Failure::Refused(description) = failure {
+                let explained = explained(&description, self.user.as_ref(), self.keys.prefix());
+                break explained.unwrap_or_else(|| anyhow!(description));
             }
             failures.push(failure);
             if failures.len() < self.endpoints.urls().len() {
@@ -215,8 +215,8 @@ impl EtcdV3 {
             ""
         };
         match failures.into_iter().next_back() {
-            Some(Failure::Unanswered(said) | Failure::Refused(said)) => {
-                anyhow!("{}: {said}{advice}", self.endpoints.urls().join(", "))
+            Some(Failure::Unanswered(description) | Failure::Refused(description)) => {
+                anyhow!("{}: {description}{advice}", self.endpoints.urls().join(", "))
             }
             _ => no_quorum(),
         }
@@ -385,11 +385,11 @@ fn is_revision(key: &str, revision: Option<Revision>) -> Compare {
     }
 }
 
-fn not_found_is_none<T>(answer: Result<Option<T>, Error>) -> Result<Option<T>, Error> {
-    match answer {
+fn not_found_is_none<T>(response: Result<Option<T>, Error>) -> Result<Option<T>, Error> {
+    match response {
         Err(Error::LeaseKeepAliveError(_)) => Ok(None),
         Err(Error::GRpcStatus(status)) if status.message().contains("requested lease not found") => Ok(None),
-        answer => answer,
+        response => response,
     }
 }
 
