@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use corediscover_doctor::installation::CONFIG_DIR_VARIABLE;
 use clap::ArgAction;
+use corediscover_doctor::installation::CONFIG_DIR_VARIABLE;
 
 use super::arguments::path_or_nothing;
 use super::consul_flags::ConsulFlags;

@@ -47,7 +47,7 @@ const COMMANDS: &[&str] = &[
 ];
 
 /// Handles a clap error, which is either a help request or a usage error. Returns the exit code.
-pub(super) fn answer(error: &clap::Error, args: &[String], output: &mut Output) -> anyhow::Result<u8> {
+pub(super) fn report_usage(error: &clap::Error, args: &[String], output: &mut Output) -> anyhow::Result<u8> {
     // Consul has no `help` command.
     let command = args.get(1).filter(|word| *word != "help").and_then(|_| command_of(args));
     let help = command.map(|mut command| command.render_help().to_string());

@@ -187,7 +187,7 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
         let stop_request = signals::stop_request(move || source.ask())?;
         let tasks = Tasks::default();
         let group = tasks.spawner().child();
-        let (asked, stop) = (group.stop_token(), tasks.stop_token());
+        let (stop_agent, stop) = (group.stop_token(), tasks.stop_token());
         tasks.start("bootstrap", async move {
             let ended = bootstrap::run(settings, store, Arc::new(runner), &group).await;
             if ended.is_ok() {
@@ -199,7 +199,7 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
         let stopped = async move {
             let request = stop_request.await;
             signal.get_or_init(|| request);
-            asked.cancel();
+            stop_agent.cancel();
             tokio::time::sleep(LEAVE_WAIT).await;
         };
         tasks.run_until(stopped).await

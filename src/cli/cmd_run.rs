@@ -78,7 +78,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 /// Gets the bridge address from Docker, falling back to the kernel because Docker is rarely reachable from
 /// inside a container.
 async fn bridge_address() -> anyhow::Result<IpAddr> {
-    let asked = match crate::registrator::bridge_address().await {
+    let docker_error = match crate::registrator::bridge_address().await {
         Ok(Some(address)) => return Ok(address),
         Ok(None) => anyhow::anyhow!("Docker's default bridge has no address"),
         // The user selected this engine explicitly, so do not fall back.
@@ -87,9 +87,8 @@ async fn bridge_address() -> anyhow::Result<IpAddr> {
     };
     match docker_bridge::address()? {
         Some(address) => Ok(IpAddr::V4(address)),
-        None => {
-            Err(asked.context("cannot choose an address for DNS: found neither docker0 nor a default route"))
-                .hint(BRIDGE_HINT)
-        }
+        None => Err(docker_error
+            .context("cannot choose an address for DNS: found neither docker0 nor a default route"))
+        .hint(BRIDGE_HINT),
     }
 }

@@ -103,8 +103,8 @@ impl ConnectionArgs {
     /// Sends a PUT request to the agent; `what` is the prefix of the error message.
     pub(super) fn order(&self, path: &str, what: &str) -> anyhow::Result<()> {
         let client = self.local_client()?;
-        let answer = block_on(async { Ok(client.put(path, &[], "").await.and_then(Reply::accepted)) })?;
-        explain(answer, what).map(drop)
+        let response = block_on(async { Ok(client.put(path, &[], "").await.and_then(Reply::accepted)) })?;
+        explain(response, what).map(drop)
     }
 
     /// Returns the query parameters common to all reads.
@@ -123,11 +123,11 @@ impl ConnectionArgs {
 /// Returns the response if the request succeeded. If the agent rejected it, prints the error prefixed with
 /// `what`, exactly as Consul does, and returns `None`.
 pub(super) fn accepted(
-    answer: Result<Reply, ClientError>,
+    response: Result<Reply, ClientError>,
     what: &str,
     output: &mut Output,
 ) -> anyhow::Result<Option<Reply>> {
-    match answer.and_then(Reply::accepted) {
+    match response.and_then(Reply::accepted) {
         Err(ClientError::Status { code, body }) => {
             let (text, advice) = refusal(what, code, &body);
             output.note(&text);
@@ -136,7 +136,7 @@ pub(super) fn accepted(
             }
             Ok(None)
         }
-        answer => explain(answer, what).map(Some),
+        response => explain(response, what).map(Some),
     }
 }
 

@@ -77,12 +77,12 @@ impl Args for ConsulFlags {
 
 impl FromArgMatches for ConsulFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let asks = |flag: &str| {
+        let is_requested = |flag: &str| {
             let mut values = matches.get_many::<String>(flag).into_iter().flatten();
             values.any(|value| !NOTHING.contains(&value.as_str()))
         };
         let all = VALUES.iter().chain(SWITCHES).copied();
-        Ok(Self(all.filter(|(flag, _)| asks(flag)).collect()))
+        Ok(Self(all.filter(|(flag, _)| is_requested(flag)).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

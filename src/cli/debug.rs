@@ -88,7 +88,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let version = own["Config"]["Version"].as_str().unwrap_or_default();
         create_private_folder(dir).hint("choose another path with -output")?;
         output.data(&collection.announced(version, &result))?;
-        collection.ask_once(&client, output).await?;
+        collection.collect_once(&client, output).await?;
         if collection.takes(METRICS) || collection.takes(LOGS) {
             collection.follow(&client, &mut signals, output).await?;
         }
@@ -151,7 +151,7 @@ impl CapturePlan {
     }
 
     /// Captures the static targets. A target whose request fails is skipped with a note.
-    async fn ask_once(&self, client: &Client, output: &mut Output) -> anyhow::Result<()> {
+    async fn collect_once(&self, client: &Client, output: &mut Output) -> anyhow::Result<()> {
         if self.takes(PROFILES) {
             output.note("==> Skipping pprof: the agent is not a Go program");
         }
@@ -191,8 +191,8 @@ impl CapturePlan {
                 _ = signals.next() => return Ok(()),
                 () = &mut end => return Ok(()),
                 _ = reading.tick() => if let Some(file) = &mut metrics {
-                    let answer = client.get("/v1/agent/metrics", &[]).await.and_then(Reply::accepted);
-                    match explain(answer, METRICS) {
+                    let response = client.get("/v1/agent/metrics", &[]).await.and_then(Reply::accepted);
+                    match explain(response, METRICS) {
                         Ok(reply) => file.write_all(&[&reply.body[..], b"\n"].concat())?,
                         Err(error) => output.note(&format!("==> Capture failed: {}", causes(&error))),
                     }

@@ -73,8 +73,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.client()?;
     let payload = args.payload.first().cloned().unwrap_or_default();
     let path = format!("/v1/event/fire/{}", escape(&args.name));
-    let answer = block_on(async { Ok(client.put(&path, &query, payload).await) })?;
-    let Some(reply) = accepted(answer, "Error firing event", output)? else {
+    let response = block_on(async { Ok(client.put(&path, &query, payload).await) })?;
+    let Some(reply) = accepted(response, "Error firing event", output)? else {
         return Ok(EXIT_FAILED);
     };
     let fired: FiredEvent =

@@ -30,7 +30,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = format!("/v1/agent/force-leave/{}", escape(node));
     let query: Vec<_> =
         args.prune.then_some(("prune", "")).into_iter().chain(args.wan.then_some(("wan", "1"))).collect();
-    let answer = block_on(async { Ok(client.put(&path, &query, "").await.and_then(Reply::accepted)) })?;
-    explain(answer, "Error force leaving")?;
+    let response = block_on(async { Ok(client.put(&path, &query, "").await.and_then(Reply::accepted)) })?;
+    explain(response, "Error force leaving")?;
     Ok(EXIT_SUCCESS)
 }

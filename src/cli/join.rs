@@ -28,16 +28,16 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let mut advice = None;
     for address in &args.addresses {
         let path = format!("/v1/agent/join/{}", escape(address));
-        let answer = block_on(async {
+        let response = block_on(async {
             Ok(client.put(&path, query, "").await.and_then(crate::client::Reply::accepted))
         })?;
-        match answer {
+        match response {
             Ok(_) => joined += 1,
             Err(mut error) => {
                 if let ClientError::Status { body, .. } = &mut error {
-                    let (said, hint) = split_answer(body);
+                    let (message, hint) = split_answer(body);
                     advice = advice.or(hint.map(str::to_owned));
-                    *body = said.to_owned();
+                    *body = message.to_owned();
                 }
                 let error = format!("{:#}", anyhow::Error::new(error));
                 output.note(&format!("Error joining address '{address}': {error}"));

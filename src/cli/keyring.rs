@@ -118,8 +118,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     output.data(&format!("==> {text}\n"))?;
     let client = args.connection.local_client()?;
     let query: &[(&str, &str)] = if args.force { &[("force", "")] } else { &[] };
-    let answer = block_on(async { Ok(client.change_key(change, &key, query).await) })?;
-    Ok(if accepted(answer, "error", output)?.is_some() { EXIT_SUCCESS } else { EXIT_FAILED })
+    let response = block_on(async { Ok(client.change_key(change, &key, query).await) })?;
+    Ok(if accepted(response, "error", output)?.is_some() { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 fn list(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -145,8 +145,8 @@ fn list(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 
 fn print(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let client = args.connection.local_client()?;
-    let answer = block_on(async { Ok(client.get(PATH, &[("local-only", "true")]).await) })?;
-    let Some(reply) = accepted(answer, "error", output)? else { return Ok(EXIT_FAILED) };
+    let response = block_on(async { Ok(client.get(PATH, &[("local-only", "true")]).await) })?;
+    let Some(reply) = accepted(response, "error", output)? else { return Ok(EXIT_FAILED) };
     let pools = serde_json::from_slice::<Vec<Pool>>(&reply.body)?;
     // During a key rotation, pick the key that most members use. Every member has both keys at that point.
     let in_use = pools.into_iter().flat_map(|pool| pool.primary_keys);
@@ -166,8 +166,8 @@ fn set_plain_text(args: &Args, choice: PlainText, output: &mut Output) -> anyhow
     };
     let client = args.connection.local_client()?;
     let path = format!("{PATH}/plain-text/{word}");
-    let answer = block_on(async { Ok(client.put(&path, &[], "").await.and_then(Reply::accepted)) })?;
-    explain(answer, "Error changing the keyring")?;
+    let response = block_on(async { Ok(client.put(&path, &[], "").await.and_then(Reply::accepted)) })?;
+    explain(response, "Error changing the keyring")?;
     output.data(text)?;
     Ok(EXIT_SUCCESS)
 }

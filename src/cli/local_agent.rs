@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::{agent, logging};
 use crate::agent::acl::Acl;
 use crate::agent::config::{Fragment, Settings, Source};
-use crate::agent::consensus::FOLDER as RAFT_FOLDER;
+use crate::agent::consensus::FOLDER as RAFT_DIRECTORY;
 use crate::agent::{Agent, Birth, KEY_RING_FILE, probe};
 use crate::bootstrap::{AgentHandle, AgentRunner, AgentStatus};
 use crate::hint::fault;
@@ -84,16 +84,16 @@ impl LocalAgent {
         self.source.clone()
     }
 
-    fn raft_folder(&self) -> anyhow::Result<std::path::PathBuf> {
+    fn raft_directory(&self) -> anyhow::Result<std::path::PathBuf> {
         let data_dir = self.settings.data_dir.as_ref().context("bootstrap needs a data directory")?;
-        Ok(data_dir.join(RAFT_FOLDER))
+        Ok(data_dir.join(RAFT_DIRECTORY))
     }
 }
 
 #[async_trait]
 impl AgentRunner for LocalAgent {
     fn has_raft_state(&self) -> anyhow::Result<bool> {
-        let dir = self.raft_folder()?;
+        let dir = self.raft_directory()?;
         let there = dir.try_exists().with_context(|| format!("cannot access {}", dir.display()))?;
         // A server that was replaced has deliberately moved its Raft log aside. It still counts as having
         // Raft state, because it has not lost any data.
@@ -120,8 +120,8 @@ impl AgentRunner for LocalAgent {
             Role::Client => None,
         };
         settings.retry_join.extend(plan.join);
-        let birth = Birth::Decided { cluster: plan.cluster_id, initial, keys: plan.keys };
-        let agent = Box::pin(Agent::start(settings, birth, self.source())).await?;
+        let formation = Birth::Decided { cluster: plan.cluster_id, initial, keys: plan.keys };
+        let agent = Box::pin(Agent::start(settings, formation, self.source())).await?;
         self.acl.send_replace(Some(agent.acl()));
         let keys = agent.keys();
         let (status_sender, status) = watch::channel(AgentStatus::default());
@@ -133,7 +133,7 @@ impl AgentRunner for LocalAgent {
                 stopped.cancelled().await;
                 signal.get().copied().unwrap_or(StopRequest::Terminate)
             });
-            let telling = async {
+            let reporting = async {
                 loop {
                     let now = state.borrow_and_update().clone();
                     status_sender.send_replace(AgentStatus {
@@ -149,7 +149,7 @@ impl AgentRunner for LocalAgent {
             };
             tokio::select! {
                 ended = running => ended,
-                () = telling => Ok(()),
+                () = reporting => Ok(()),
             }
         };
         Ok(AgentHandle::new(status, stop, Box::pin(ended)).taking_keys(move |ring| keys.offer(ring)))
@@ -158,8 +158,8 @@ impl AgentRunner for LocalAgent {
     async fn archive(&self, cluster_id: &ClusterId) -> anyhow::Result<()> {
         self.acl.send_replace(None);
         // Move the keyring aside too, because it belongs to the abandoned cluster.
-        for name in [RAFT_FOLDER, KEY_RING_FILE] {
-            let path = self.raft_folder()?.with_file_name(name);
+        for name in [RAFT_DIRECTORY, KEY_RING_FILE] {
+            let path = self.raft_directory()?.with_file_name(name);
             let away = path.with_file_name(format!("{name}.closed-{cluster_id}"));
             match tokio::fs::rename(&path, &away).await {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -265,7 +265,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         Ok(line) => run(line.command, &mut output),
         Err(error) => match missing::reason(&error, &args) {
             Some(reason) => Err(reason),
-            None if is_consul => as_consul::answer(&error, &args, &mut output),
+            None if is_consul => as_consul::report_usage(&error, &args, &mut output),
             None => return output.usage(&error),
         },
     };

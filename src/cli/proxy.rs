@@ -96,7 +96,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
     logging::start("info")?;
     let (dir, is_temporary) = match args.run_dir {
         Some(dir) => (dir, false),
-        None => (temporary_folder()?, true),
+        None => (temporary_directory()?, true),
     };
     let launcher = corediscover_lock::ending_with_us();
     let settings = Settings { site, image: args.image, folder: dir.clone(), launcher, options };
@@ -132,7 +132,7 @@ fn absolute(path: &Path) -> anyhow::Result<String> {
 }
 
 /// Creates a directory that only this user can read.
-fn temporary_folder() -> anyhow::Result<PathBuf> {
+fn temporary_directory() -> anyhow::Result<PathBuf> {
     let name = uuid::Uuid::new_v4().simple().to_string();
     let path = std::env::temp_dir().join(format!("corediscover-proxy-{}", &name[..NAME_DIGITS]));
     // It must not exist yet, so that no other user can have prepared it.

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corediscover_doctor::status::REBOOT_LOCK;
 use clap::Subcommand;
+use corediscover_doctor::status::REBOOT_LOCK;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use serde_json::Value;
 use tokio::time::sleep;
@@ -90,14 +90,14 @@ async fn watch(client: &Client, file: &Path, command: &[String]) -> anyhow::Resu
         if command.is_empty() { SYSTEMCTL.to_vec() } else { command.iter().map(String::as_str).collect() };
     loop {
         // If this process restarts while a reboot is pending, the machine must keep the lock.
-        let goes_down = is_asked(file) && ask(client, PRE_REBOOT).await.is_ok();
+        let goes_down = is_requested(file) && send_request(client, PRE_REBOOT).await.is_ok();
         if !goes_down {
             // This also releases the lock after a reboot.
             is_granted(client, STEADY_STATE, || true).await;
-            while !is_asked(file) {
+            while !is_requested(file) {
                 sleep(PAUSE).await;
             }
-            if !is_granted(client, PRE_REBOOT, || is_asked(file)).await {
+            if !is_granted(client, PRE_REBOOT, || is_requested(file)).await {
                 continue;
             }
         }
@@ -114,7 +114,7 @@ async fn watch(client: &Client, file: &Path, command: &[String]) -> anyhow::Resu
 
 /// Whether an update has requested a reboot and has finished. The file can appear while packages are still
 /// being installed.
-fn is_asked(file: &Path) -> bool {
+fn is_requested(file: &Path) -> bool {
     file.exists() && !PACKAGE_LOCKS.iter().any(|path| is_locked(Path::new(path)))
 }
 
@@ -129,7 +129,7 @@ fn is_locked(path: &Path) -> bool {
 async fn is_granted(client: &Client, path: &str, is_wanted: impl Fn() -> bool) -> bool {
     let mut logged = String::new();
     while is_wanted() {
-        let Err(error) = ask(client, path).await else { return true };
+        let Err(error) = send_request(client, path).await else { return true };
         let reason = reason(error);
         if reason != logged {
             tracing::info!("{path}: {reason}");
@@ -140,7 +140,7 @@ async fn is_granted(client: &Client, path: &str, is_wanted: impl Fn() -> bool) -
     false
 }
 
-async fn ask(client: &Client, path: &str) -> Result<(), ClientError> {
+async fn send_request(client: &Client, path: &str) -> Result<(), ClientError> {
     let name = match client.agent_self().await {
         Ok(own) => own["Config"]["NodeName"].as_str().unwrap_or_default().to_owned(),
         // With ACLs, the reboot request itself needs no token, because the agent uses its own.
@@ -165,8 +165,8 @@ fn release(client: &Client, output: &mut Output) -> anyhow::Result<u8> {
     let freed = block_on(async {
         let held: Value = explain(client.get_json(REBOOT_LOCK, &[]).await, "Error reading the reboot lock")?;
         let (Some(id), Some(node)) = (held["ID"].as_str(), held["Node"].as_str()) else { return Ok(None) };
-        let answer = client.delete(REBOOT_LOCK, &[("id", id)]).await.and_then(Reply::accepted);
-        explain(answer, "Error releasing the reboot lock")?;
+        let response = client.delete(REBOOT_LOCK, &[("id", id)]).await.and_then(Reply::accepted);
+        explain(response, "Error releasing the reboot lock")?;
         Ok(Some(node.to_owned()))
     })?;
     match freed {

@@ -168,18 +168,18 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             });
             let wanted = DesiredSetup { mode: args.mode.into(), target: args.target.target()?, containers };
             let done = apply(&wanted)?;
-            tell(&done.changes, &done.notes, output)?;
+            print_changes(&done.changes, &done.notes, output)?;
             let Target { agent, domain } = &wanted.target;
             output
                 .note(&format!("the resolver forwards queries for {domain} to {agent} (mode {})", done.mode));
         }
         ResolvedCommand::Restore => {
             let (changes, notes) = restore()?;
-            tell(&changes, &notes, output)?;
+            print_changes(&changes, &notes, output)?;
         }
         ResolvedCommand::Remove(args) => {
             let (changes, notes) = remove(args.docker, !args.no_block)?;
-            tell(&changes, &notes, output)?;
+            print_changes(&changes, &notes, output)?;
         }
         ResolvedCommand::Status(args) => return print_status(args, output),
     }
@@ -216,7 +216,7 @@ fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if found.works() { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
-fn tell(changes: &[String], notes: &[String], output: &mut Output) -> anyhow::Result<()> {
+fn print_changes(changes: &[String], notes: &[String], output: &mut Output) -> anyhow::Result<()> {
     for change in changes {
         output.data(&format!("{change}\n"))?;
     }

@@ -54,7 +54,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         return Ok(EXIT_FAILED);
     }
     let client = args.connection.client()?;
-    let asked = block_on(async {
+    let response = block_on(async {
         let mut nodes = args.nodes.clone();
         if nodes.len() == 1 {
             let own = explain(client.agent_self().await, "Unable to look up agent info")?;
@@ -76,7 +76,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         };
         Ok((nodes, explain(rows, "Error getting coordinates")?))
     });
-    let (nodes, rows) = asked?;
+    let (nodes, rows) = response?;
     let find = |name: &String| {
         let found = rows.iter().find(|row| row.node.eq_ignore_ascii_case(name));
         found.ok_or_else(|| format!("Could not find a coordinate for node {name:?}"))

@@ -81,14 +81,14 @@ fn see(view: &View, local: LocalState) {
         key: None,
     };
     let raft_state = local.record.as_ref().is_some_and(|record| record.formed);
-    let mut birth = Birth::new(machine, BootstrapTimeouts::default(), local, raft_state);
-    birth.step(Duration::ZERO, 1, Event::Started);
+    let mut election = Birth::new(machine, BootstrapTimeouts::default(), local, raft_state);
+    election.step(Duration::ZERO, 1, Event::Started);
     for second in 0..60_u64 {
         let now = Duration::from_secs(second);
-        birth.step(now, u128::from(second), Event::StoreChanged(view.clone()));
-        birth.step(now, u128::from(second), Event::ClaimWritten { won: second % 2 == 0 });
-        birth.step(now, u128::from(second), Event::CertificateWritten { won: second % 3 == 0 });
-        birth.step(now, u128::from(second), Event::Probed { cluster: None });
+        election.step(now, u128::from(second), Event::StoreChanged(view.clone()));
+        election.step(now, u128::from(second), Event::ClaimWritten { won: second % 2 == 0 });
+        election.step(now, u128::from(second), Event::CertificateWritten { won: second % 3 == 0 });
+        election.step(now, u128::from(second), Event::Probed { cluster: None });
     }
 }
 
@@ -107,7 +107,7 @@ pub(super) fn etcd_v2(bytes: &[u8]) {
 }
 
 /// A sequence of RPC requests and replies for bootstrapping a cluster without etcd.
-pub(super) fn gossip_birth(bytes: &[u8]) {
+pub(super) fn gossip_bootstrap(bytes: &[u8]) {
     let server = |number: u8| SeenServer {
         node_id: u64::from(number),
         name: format!("m{number}"),
@@ -116,8 +116,8 @@ pub(super) fn gossip_birth(bytes: &[u8]) {
         expect: Some(3),
         cluster: None,
     };
-    let mut birth = GossipBirth::new(server(1), false, BirthRecord::default(), false);
-    birth.step(Duration::ZERO, 0, GossipEvent::Looked);
+    let mut election = GossipBirth::new(server(1), false, BirthRecord::default(), false);
+    election.step(Duration::ZERO, 0, GossipEvent::Looked);
     let seen = vec![server(2), server(3)];
     let mut rest = bytes;
     for number in 0.. {
@@ -128,7 +128,7 @@ pub(super) fn gossip_birth(bytes: &[u8]) {
             _ => GossipEvent::Seen(seen.clone()),
         };
         let now = Duration::from_millis(number * 200);
-        birth.step(now, u128::from(number), event);
-        birth.step(now, u128::from(number), GossipEvent::Timer);
+        election.step(now, u128::from(number), event);
+        election.step(now, u128::from(number), GossipEvent::Timer);
     }
 }

@@ -34,7 +34,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("etcd_v2", machines::etcd_v2),
     ("fleet", texts::fleet),
     ("gossip", machines::gossip),
-    ("gossip_birth", machines::gossip_birth),
+    ("gossip_birth", machines::gossip_bootstrap),
     ("gossip_encrypted", crate::model::membership::fuzz::encrypted),
     ("gossip_format_2", crate::model::membership::fuzz::format_2),
     ("http_body", texts::http_body),

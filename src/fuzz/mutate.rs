@@ -24,30 +24,30 @@ impl Rng {
 }
 
 /// A copy of a random seed with one to eight changes.
-pub(super) fn mutated(seeds: &[Vec<u8>], chance: &mut Rng) -> Vec<u8> {
-    let mut bytes = seeds[chance.below(seeds.len())].clone();
-    for _ in 0..=chance.below(8) {
-        damage(&mut bytes, seeds, chance);
+pub(super) fn mutated(seeds: &[Vec<u8>], rng: &mut Rng) -> Vec<u8> {
+    let mut bytes = seeds[rng.below(seeds.len())].clone();
+    for _ in 0..=rng.below(8) {
+        damage(&mut bytes, seeds, rng);
     }
     bytes.truncate(INPUT_BYTES_MAX);
     bytes
 }
 
-fn damage(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Rng) {
-    let at = chance.below(bytes.len() + 1);
+fn damage(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
+    let at = rng.below(bytes.len() + 1);
     let byte = bytes.get(at).copied().unwrap_or_default();
-    let replacement = match chance.below(8) {
-        0 => vec![byte ^ (1 << chance.below(8))],
-        1 => vec![INTERESTING[chance.below(INTERESTING.len())]],
+    let replacement = match rng.below(8) {
+        0 => vec![byte ^ (1 << rng.below(8))],
+        1 => vec![INTERESTING[rng.below(INTERESTING.len())]],
         2 => vec![byte.wrapping_add(1)],
         3 => Vec::new(),
-        4 => vec![INTERESTING[chance.below(INTERESTING.len())], byte],
-        5 => vec![byte; 1 + chance.below(64)],
+        4 => vec![INTERESTING[rng.below(INTERESTING.len())], byte],
+        5 => vec![byte; 1 + rng.below(64)],
         6 => {
             // Insert a part of any seed.
-            let other = &seeds[chance.below(seeds.len())];
-            let from = chance.below(other.len() + 1);
-            other[from..(from + chance.below(64)).min(other.len())].to_vec()
+            let other = &seeds[rng.below(seeds.len())];
+            let from = rng.below(other.len() + 1);
+            other[from..(from + rng.below(64)).min(other.len())].to_vec()
         }
         _ => {
             bytes.truncate(at);

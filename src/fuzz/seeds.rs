@@ -52,7 +52,7 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
             r#"{"bip": "172.18.0.1/16", "dns": ["1.1.1.1", "172.17.0.1"], "log-opts": {"max-size": "10m", "tags": [1, {}]}}"#,
             r#"{ "debug" : true, "a\"}": -1.5e3 }"#,
         ]),
-        "etcd_v2" => etcd_answers(),
+        "etcd_v2" => etcd_responses(),
         "fleet" => texts(&[
             "\n\x1emachine-id\n0123\n\x1euser\n0\n\x1ehostname\na\n\x1earchitecture\nx86_64\
              \n\x1econnection\n10.0.0.9 5 10.0.0.1 22\n\x1esystemd\n\
@@ -69,7 +69,7 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
             "1700000090\n",
         ]),
         "gossip" => gossip(),
-        "gossip_birth" => births(),
+        "gossip_birth" => bootstrap_messages(),
         "gossip_encrypted" => crate::model::membership::fuzz::encrypted_seeds(),
         "gossip_format_2" => crate::model::membership::fuzz::format_2_seeds(),
         "http_body" => texts(&[
@@ -247,7 +247,7 @@ fn claims() -> Vec<Vec<u8>> {
     ]
 }
 
-fn births() -> Vec<Vec<u8>> {
+fn bootstrap_messages() -> Vec<Vec<u8>> {
     let (certificate, to) = (certificate(), Incarnation::from_random(1));
     let accept = BirthRequest::Accept {
         certificate: certificate.clone(),
@@ -294,7 +294,7 @@ fn recursors_answers() -> Vec<Vec<u8>> {
     vec![found.to_vec(), missing.to_vec()]
 }
 
-fn etcd_answers() -> Vec<Vec<u8>> {
+fn etcd_responses() -> Vec<Vec<u8>> {
     let value = |key: &str, value: &str, index: u64| {
         serde_json::json!({"key": key, "value": value, "modifiedIndex": index, "createdIndex": index,
             "expiration": "2026-01-01T00:00:00Z", "ttl": 59})
@@ -344,8 +344,8 @@ fn gossip() -> Vec<Vec<u8>> {
     };
     note(other.step(Duration::ZERO, Input::Join { request: 1, to: here }));
     let mut me = Swim::new(Config::default(), "me".to_owned(), here, Tags::default(), 1);
-    let mut asked = me.step(Duration::ZERO, Input::Join { request: 1, to: there });
-    if let Some(Output::Exchange { bytes, .. }) = asked.pop() {
+    let mut joining = me.step(Duration::ZERO, Input::Join { request: 1, to: there });
+    if let Some(Output::Exchange { bytes, .. }) = joining.pop() {
         note(other.step(Duration::ZERO, Input::StreamRequest { stream: 1, bytes }));
     }
     for tenths in 1..40 {

@@ -62,9 +62,9 @@ fn no_target_panics_on_seeds_earlier_findings_or_mutated_inputs() {
                     }
                 }
                 for &start in starts {
-                    let mut chance = Rng(start);
+                    let mut rng = Rng(start);
                     for number in 0..inputs {
-                        let input = mutated(&seeds, &mut chance);
+                        let input = mutated(&seeds, &mut rng);
                         survive(name, *target, &input, &format!("mutation {number} of RNG seed {start}"));
                     }
                 }

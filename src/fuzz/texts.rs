@@ -203,8 +203,8 @@ pub(super) fn watch(bytes: &[u8]) {
         };
         let mut follower = Follower::new(Watch::new(parameters).expect("the parameters are complete"));
         for index in [2, 1] {
-            let answer = Answer { status: 200, index: Some(index), body: bytes };
-            if let Ok(Some(change)) = follower.answered(answer) {
+            let response = Answer { status: 200, index: Some(index), body: bytes };
+            if let Ok(Some(change)) = follower.answered(response) {
                 assert!(serde_json::from_slice::<serde_json::Value>(&change.json).is_ok());
             }
         }
@@ -249,7 +249,8 @@ pub(super) fn fleet(bytes: &[u8]) {
             drop(unit.hash());
         }
     }
-    let clocks = [text, "1700000000"].map(|answer| ("web".to_owned(), Clock::read(answer, 1_700_000_000)));
+    let clocks =
+        [text, "1700000000"].map(|response| ("web".to_owned(), Clock::read(response, 1_700_000_000)));
     black_box(together(&[], &clocks));
     let mut facts = Facts::default();
     facts.read(text);
@@ -258,8 +259,8 @@ pub(super) fn fleet(bytes: &[u8]) {
     black_box(key_file::is_encrypted(text));
     drop(machines::parse_file(text));
     let lines = [ssh_config::parse("config", text)];
-    let asked = ssh_config::MatchContext { host: "web", user: None, local_user: "root" };
-    black_box(ssh_config::options(&lines, &asked).lines().count());
+    let context = ssh_config::MatchContext { host: "web", user: None, local_user: "root" };
+    black_box(ssh_config::options(&lines, &context).lines().count());
     drop(Requirements::read("web@1.service", text));
     drop(validation::parse_unit("web@1.service", text));
     drop(validation::warnings(text));

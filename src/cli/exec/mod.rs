@@ -3,7 +3,7 @@
 //! The job, its announcement event and the responses use Consul's formats ([`crate::model::remote_exec`]).
 //! The messages also match Consul's.
 
-mod answers;
+mod responses;
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use corediscover_lock::{Keys, Session};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use self::answers::Responses;
+use self::responses::Responses;
 use super::connection::{ConnectionArgs, explain};
 use super::event::Filters;
 use super::signals::ForwardedSignals;
@@ -53,8 +53,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let (job, pause) = match asked(&args) {
-        Ok(asked) => asked,
+    let (job, pause) = match requested_job(&args) {
+        Ok(requested) => requested,
         Err(text) => return Ok(output.refuse(&text)),
     };
     let client = args.connection.client()?;
@@ -95,7 +95,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 /// Builds the job and the delay before it is announced. The error messages match Consul's.
-fn asked(args: &Args) -> Result<(Job, Duration), String> {
+fn requested_job(args: &Args) -> Result<(Job, Duration), String> {
     let time = |flag: &str, text: &str| {
         duration::parse_positive(text)
             .map_err(|error| format!("invalid value {text:?} for flag {flag}: {error}"))
@@ -112,9 +112,9 @@ fn asked(args: &Args) -> Result<(Job, Duration), String> {
         _ if reads_script => job.script = source::standard_input()?,
         _ => job.command = args.words.join(" "),
     }
-    let says_nothing =
+    let is_blank =
         job.command.is_empty() && job.script.is_empty() && job.args.as_ref().is_none_or(Vec::is_empty);
-    if says_nothing {
+    if is_blank {
         return Err(format!("Must specify a command to execute\n\n{}", usage_of("exec")));
     }
     Ok((job, pause))

@@ -61,15 +61,15 @@ impl<'a> Responses<'a> {
     /// Prints responses until none arrives within the timeout. Returns the exit code.
     pub(super) async fn print(mut self, output: &mut Output) -> anyhow::Result<u8> {
         let begin = Instant::now();
-        let mut heard = begin;
+        let mut last_response = begin;
         loop {
             let is_working = self.acknowledged > self.ended;
-            let patience = if is_working { self.wait.saturating_mul(2) } else { self.wait };
-            let Ok(news) = timeout_at(heard + patience, self.news()).await else { break };
-            for (node, answer, key) in news? {
-                self.print_one(&node, answer, &key, output).await?;
+            let idle_timeout = if is_working { self.wait.saturating_mul(2) } else { self.wait };
+            let Ok(news) = timeout_at(last_response + idle_timeout, self.news()).await else { break };
+            for (node, response, key) in news? {
+                self.print_one(&node, response, &key, output).await?;
                 self.printed.insert(key);
-                heard = Instant::now();
+                last_response = Instant::now();
             }
         }
         let (ended, acknowledged) = (self.ended, self.acknowledged);
@@ -99,8 +99,8 @@ impl<'a> Responses<'a> {
         let new = keys.into_iter().filter(|key| !self.printed.contains(key));
         let mut news: Vec<_> = new
             .filter_map(|key| {
-                let (node, answer) = self.announced.answer(&key)?;
-                Some((node.to_owned(), answer, key))
+                let (node, response) = self.announced.answer(&key)?;
+                Some((node.to_owned(), response, key))
             })
             .collect();
         news.sort();
@@ -110,12 +110,12 @@ impl<'a> Responses<'a> {
     async fn print_one(
         &mut self,
         node: &str,
-        answer: Answer,
+        response: Answer,
         key: &str,
         output: &mut Output,
     ) -> anyhow::Result<()> {
         let value = self.value(key).await?;
-        match answer {
+        match response {
             Answer::Acknowledged => {
                 self.acknowledged += 1;
                 if self.is_verbose {

@@ -17,7 +17,7 @@ use crate::model::explain::{Explanation, Kind};
 use crate::registrator::{Consul, DockerEngine, RegistryUri, SOCKET_DEFAULT, Settings, survey, with_units};
 
 /// Total timeout for all requests to Docker and the agent.
-const ANSWER_WAIT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Process name of the Docker daemon.
 const ENGINE: &str = "dockerd";
 
@@ -43,9 +43,9 @@ pub(super) async fn add(
         let engine = with_units(Arc::new(DockerEngine::connect(host).await?));
         survey(&settings, &*engine, &Consul::new(client.clone())).await
     };
-    let survey = tokio::time::timeout(ANSWER_WAIT, looking)
+    let survey = tokio::time::timeout(RESPONSE_TIMEOUT, looking)
         .await
-        .with_context(|| format!("Docker did not respond within {ANSWER_WAIT:?}"))??;
+        .with_context(|| format!("Docker did not respond within {RESPONSE_TIMEOUT:?}"))??;
     containers::add(
         explanation,
         &Machine { node: node.unwrap_or_default(), survey: &survey, has_registrator },

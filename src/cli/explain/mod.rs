@@ -58,7 +58,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
             || name.split('.').skip(2).any(|label| label.eq_ignore_ascii_case(other))
     });
     let (explanation, unseen) = block_on(async {
-        let mut explanation = ask(&client, name, &args.connection).await?;
+        let mut explanation = fetch(&client, name, &args.connection).await?;
         // Older agents do not allow for ACLs, and no agent considers rules that hide single nodes.
         let may_hide = client.may_be_filtered();
         explanation.allow_for_acls(may_hide && explanation.kind == Kind::Nothing, |_| may_hide);
@@ -116,11 +116,11 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 /// Fetches the agent's explanation.
-async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Result<Explanation> {
+async fn fetch(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Result<Explanation> {
     let path = format!("{EXPLAIN_PATH}{}", escape(name.trim()));
-    let answer = client.get_json::<Explanation>(&path, &args.query()).await;
-    let is_old = matches!(&answer, Err(ClientError::Status { code: 404, .. }));
-    connection::explain(answer, "cannot explain the name").map_err(|error| {
+    let response = client.get_json::<Explanation>(&path, &args.query()).await;
+    let is_old = matches!(&response, Err(ClientError::Status { code: 404, .. }));
+    connection::explain(response, "cannot explain the name").map_err(|error| {
         if is_old {
             advise(error, "the agent is too old for `explain`: upgrade it, or query another agent")
         } else {
@@ -128,4 +128,3 @@ async fn ask(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Resu
         }
     })
 }
-

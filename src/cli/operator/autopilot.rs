@@ -100,8 +100,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             let index = config["ModifyIndex"].as_u64().unwrap_or(0).to_string();
             let written = block_on(async {
-                let answer = client.put(PATH, &[("cas", &index)], config.to_string()).await;
-                Ok(answer.and_then(Reply::accepted))
+                let response = client.put(PATH, &[("cas", &index)], config.to_string()).await;
+                Ok(response.and_then(Reply::accepted))
             })?;
             let written = explain(written, "Error setting Autopilot configuration")?;
             if written.text().trim() != "true" {
@@ -128,8 +128,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 fn get(client: &Client, path: &str, what: &str) -> anyhow::Result<Value> {
-    let answer: Result<Value, ClientError> = block_on(async { Ok(client.get_json(path, &[]).await) })?;
-    explain(answer, what)
+    let response: Result<Value, ClientError> = block_on(async { Ok(client.get_json(path, &[]).await) })?;
+    explain(response, what)
 }
 
 /// Formats the settings one per line, in Consul's order.

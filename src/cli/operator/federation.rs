@@ -59,4 +59,3 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     Ok(if report.problems.iter().any(|problem| problem.is_error) { EXIT_FAILED } else { EXIT_SUCCESS })
 }
-

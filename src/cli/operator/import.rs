@@ -68,9 +68,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
                 continue;
             }
             for registration in &node.registrations {
-                let answer = client.put("/v1/catalog/register", &options, registration.to_string()).await;
+                let response = client.put("/v1/catalog/register", &options, registration.to_string()).await;
                 explain(
-                    answer.and_then(Reply::accepted),
+                    response.and_then(Reply::accepted),
                     &format!("cannot register {}", visible(&node.name)),
                 )?;
             }

@@ -93,8 +93,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let client = connection.client()?;
             let query: Vec<(&str, &str)> = id.iter().map(|id| ("id", id.as_str())).collect();
             let moved = block_on(async {
-                let answer = client.put("/v1/operator/raft/transfer-leader", &query, "").await;
-                Ok(answer.and_then(Reply::accepted))
+                let response = client.put("/v1/operator/raft/transfer-leader", &query, "").await;
+                Ok(response.and_then(Reply::accepted))
             })?;
             explain(moved, "Error transferring leadership")?;
             output.data("Success\n")?;
@@ -105,9 +105,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 
 fn configuration(client: &Client, connection: &ConnectionArgs) -> anyhow::Result<Value> {
     let query = connection.query();
-    let answer =
+    let response =
         block_on(async { Ok(client.get_json::<Value>("/v1/operator/raft/configuration", &query).await) })?;
-    explain(answer, "Error getting peers: Failed to retrieve raft configuration")
+    explain(response, "Error getting peers: Failed to retrieve raft configuration")
 }
 
 fn peers(client: &Client, connection: &ConnectionArgs) -> anyhow::Result<String> {

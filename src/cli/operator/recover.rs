@@ -36,14 +36,14 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         return Err(what_it_does(has_keys, tags["cluster"].as_str().unwrap_or("CLUSTER-ID"))
             .context(Usage("operator recover needs -cluster")));
     };
-    let answer = block_on(async {
+    let response = block_on(async {
         let mut query = vec![("cluster", cluster.as_str())];
         query.extend(args.force.then_some(("force", "")));
-        let answer = client.put("/v1/operator/recover", &query, "").await;
-        Ok(answer.and_then(Reply::accepted))
+        let response = client.put("/v1/operator/recover", &query, "").await;
+        Ok(response.and_then(Reply::accepted))
     })?;
-    let answer = explain_refusal(answer, "Error recovering the cluster")?;
-    let successor = answer.text();
+    let response = explain_refusal(response, "Error recovering the cluster")?;
+    let successor = response.text();
     let successor = successor.trim().trim_matches('"');
     output.data(&format!(
         "The cluster continues as {successor} with this server; clients become servers as needed\n"

@@ -80,8 +80,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 fn put(client: &Client, path: &str, query: &[(&str, &str)], what: &str) -> anyhow::Result<()> {
-    let answer = block_on(async { Ok(client.put(path, query, "").await.and_then(Reply::accepted)) })?;
-    explain(answer, what).map(drop)
+    let response = block_on(async { Ok(client.put(path, query, "").await.and_then(Reply::accepted)) })?;
+    explain(response, what).map(drop)
 }
 
 /// Fetches the leader's report on the servers.
@@ -92,4 +92,3 @@ pub(super) fn read(client: &Client) -> anyhow::Result<Value> {
 async fn fetch(client: &Client) -> Result<Value, ClientError> {
     client.get_json("/v1/operator/servers", &[]).await
 }
-

@@ -74,8 +74,10 @@ fn save(
     };
     let client = connection.client()?;
     let query = connection.query();
-    let answer = block_on(async { Ok(client.snapshot(&query).await) })?;
-    let Some(reply) = accepted(answer, "Error saving snapshot", output)? else { return Ok(Ok(EXIT_FAILED)) };
+    let response = block_on(async { Ok(client.snapshot(&query).await) })?;
+    let Some(reply) = accepted(response, "Error saving snapshot", output)? else {
+        return Ok(Ok(EXIT_FAILED));
+    };
     // Verify the snapshot before it replaces an older file.
     let saved = match snapshot_file::read(&reply.body) {
         Ok(saved) => saved,
