@@ -17,7 +17,6 @@
 mod access;
 pub mod cluster_key;
 mod customisation;
-pub mod doctor;
 mod down;
 mod files;
 pub mod model;

@@ -10,7 +10,6 @@ pub mod networks;
 pub mod overview;
 pub mod placement;
 mod probe;
-pub mod proxy_exposure;
 pub mod purge;
 pub mod schedule;
 pub mod scheduled;
