@@ -56,7 +56,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             output.data(&peers(&client, &args.connection)?)?;
             output.data("\n")?;
             let report = servers::read(&client)?;
-            output.data(&(servers::lines(&report).join("\n") + "\n"))?;
+            output.data(&(corediscover_doctor::status::servers::lines(&report).join("\n") + "\n"))?;
         }
         Some(RaftCommand::ListPeers { connection, json }) => {
             let client = connection.client()?;
