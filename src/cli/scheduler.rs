@@ -3,18 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use serde::{Deserialize, Serialize};
+use corediscover_host::console::EXIT_SUCCESS;
+use corediscover_host::files::read_text;
+use corediscover_host::hint::{causes, fault};
+use corediscover_model::scheduler::WATCHDOG;
+use corediscover_model::scheduler::signer::{Signer, SignerError};
+use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_scheduler::operations::transport::{AgentTransport, Request, Transport as _};
 
 use super::arguments::path_or_nothing;
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_SUCCESS, Output, block_on, logging, settings_file, source};
-use crate::client::{Client, Reply};
-use crate::hint::{causes, fault};
-use crate::host::files::read_text;
-use crate::model::provision::in_force::VARIABLE;
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::signer::{Signer, SignerError};
-use crate::model::scheduler::{CHANGES_PATH, STATE_PATH, UNITS_PATH, WATCHDOG};
+use super::{Output, block_on, logging, settings_file, source};
 
 /// Arguments of `scheduler`.
 #[derive(clap::Args)]
@@ -44,35 +43,6 @@ enum Command {
     StopExclusive,
 }
 
-/// A request to the scheduler's API. Its JSON form is exchanged with the binaries of other releases.
-#[derive(Serialize, Deserialize)]
-pub(super) enum Request {
-    State,
-    Units(Vec<String>),
-    Changes(Vec<Change>),
-}
-
-impl Request {
-    /// Returns the body of the response.
-    pub(super) fn send(&self, client: &Client) -> anyhow::Result<String> {
-        let response = block_on(async {
-            Ok(match self {
-                Self::State => client.get(STATE_PATH, &[]).await,
-                Self::Units(names) => {
-                    client
-                        .get(
-                            UNITS_PATH,
-                            &names.iter().map(|name| ("name", name.as_str())).collect::<Vec<_>>(),
-                        )
-                        .await
-                }
-                Self::Changes(changes) => client.put(CHANGES_PATH, &[], serde_json::to_vec(changes)?).await,
-            })
-        })?;
-        Ok(explain(response.and_then(Reply::accepted), "the request to the scheduler failed")?.text())
-    }
-}
-
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         Command::Run { mut connection, first_signer, settings } => {
@@ -88,13 +58,16 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             connection.http_addr = settings_file::at_agent(connection.http_addr, settings.as_deref())?;
             let client = connection.local_client()?;
             logging::start("info")?;
-            match block_on(crate::scheduler::run(&client, &first_signer))? {}
+            match block_on(corediscover_scheduler::run(&client, &first_signer))? {}
         }
-        Command::StopExclusive => block_on(crate::scheduler::stop_exclusive_units()).map(|()| EXIT_SUCCESS),
+        Command::StopExclusive => {
+            block_on(corediscover_scheduler::stop_exclusive_units()).map(|()| EXIT_SUCCESS)
+        }
         Command::Request(connection) => {
             let request: Request =
                 serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;
-            output.data(&request.send(&connection.local_client()?)?)?;
+            let agent = AgentTransport { client: connection.local_client()?, explain };
+            output.data(&agent.send(&request)?)?;
             Ok(EXIT_SUCCESS)
         }
     }

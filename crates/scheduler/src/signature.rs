@@ -55,7 +55,7 @@ fn verify_security_key(key: &KeyData, signature: &Signature, message: &[u8]) -> 
 }
 
 /// Whether `key` made the signature; `None` if either is malformed or of an unsupported type.
-pub(super) fn verify(key: &KeyData, signature: &Signature, message: &[u8]) -> Option<bool> {
+fn verify(key: &KeyData, signature: &Signature, message: &[u8]) -> Option<bool> {
     let made = signature.as_bytes();
     let verify = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8], made: &[u8]| {
         UnparsedPublicKey::new(algorithm, key).verify(message, made).is_ok()

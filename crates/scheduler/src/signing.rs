@@ -1,4 +1,6 @@
-//! Signs units with `ssh-keygen -Y sign`, which can use an SSH agent or a security key, and prompt for a passphrase.
+//! Signs units, and verifies their signatures.
+//!
+//! Signing runs `ssh-keygen -Y sign`, which can use an SSH agent or a security key, and prompt for a passphrase.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -9,8 +11,10 @@ use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_model::scheduler::rows::SignedUnit;
 use corediscover_model::scheduler::signer::{NAMESPACE, Signer, SignerError};
+use corediscover_model::scheduler::validation::check_name;
+use corediscover_model::unit_file::template_of;
 
-pub use crate::trust::signing_keys;
+use crate::signature::signer_of;
 
 /// A key that this user can sign with.
 #[derive(Debug, Clone)]
@@ -81,6 +85,27 @@ impl SigningKey {
         }
         Ok(())
     }
+}
+
+/// Verifies a unit's signatures, and returns the keys that must all be allowed signers.
+///
+/// # Errors
+/// Returns the reason why no machine accepts the unit.
+pub fn signing_keys(unit: &SignedUnit, cluster: &str) -> Result<Vec<Vec<u8>>, String> {
+    check_name(&unit.name).map_err(|error| error.to_string())?;
+    let original = unit.original();
+    if original
+        .as_ref()
+        .is_some_and(|from| from.name != unit.name && template_of(&unit.name).as_ref() != Some(&from.name))
+    {
+        return Err("its text was signed for another unit".to_owned());
+    }
+    let verify = |unit: &SignedUnit| match signer_of(&unit.signature, &unit.message(cluster)) {
+        Some(key) => Ok(key),
+        None if unit.signature.is_empty() => Err("it is not signed".to_owned()),
+        None => Err("its signature is invalid: it was altered, or signed for another cluster".to_owned()),
+    };
+    std::iter::once(unit).chain(&original).map(verify).collect()
 }
 
 fn ssh_keygen(words: &[&OsStr]) -> anyhow::Result<String> {

@@ -1,45 +1,32 @@
 //! `fleet apply`: changes the settings of running machines, one machine at a time.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::machines::{MachineArgs, time};
-use super::{Fleet, report_failure};
-use crate::cli::spec_args::read_spec_file;
-use crate::cli::{EXIT_SUCCESS, Output, Usage};
-use crate::fleet::on_all;
-use crate::fleet::up::{JOURNAL_LINES, LOOK_INTERVAL};
-use crate::hint::fault;
-use crate::model::fleet::formation::{Expected, outsiders};
-use crate::model::fleet::settings::State;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::in_force::{FILE, InForce, only_at_setup};
-use crate::model::provision::spec_file;
-use crate::model::provision::units::AGENT;
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::{FILE, InForce};
+use corediscover_provision::model::units::AGENT;
+use corediscover_scheduler::operations::report::report_failure;
+
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+use crate::model::formation::{Expected, outsiders};
+use crate::model::settings::State;
+use crate::on_all;
+use crate::up::{JOURNAL_LINES, LOOK_INTERVAL};
 
 /// The agents' HTTP port.
 const HTTP_PORT: u16 = 8500;
 
-/// Arguments of `apply`.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Machines as [user@]host[:port]; an alternative to --machines or --vagrant.
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
-    /// Spec file with the new settings. Settings that it omits are left unchanged.
-    #[arg(long, short = 'f', value_name = "FILE")]
-    spec_file: Option<PathBuf>,
-    /// Set `domain`, `dns-port` or `client`, overriding the spec file; may be repeated.
-    #[arg(long, value_name = "NAME=VALUE")]
-    set: Vec<String>,
-    /// Only show what would change.
-    #[arg(long)]
-    dry_run: bool,
-    /// How long to wait for each machine to rejoin the cluster.
-    #[arg(long, value_name = "DURATION", default_value = "2m")]
-    wait: String,
+/// Options of `fleet apply`. The command's help describes the flags with the same names.
+pub struct Options {
+    pub hosts: Vec<String>,
+    /// The settings of `--spec-file` and `--set`.
+    pub settings: Draft,
+    pub dry_run: bool,
+    pub wait: Duration,
 }
 
 /// A machine's agent, with its current and new settings.
@@ -53,16 +40,17 @@ struct Agent {
     new: Option<InForce>,
 }
 
-pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
-    let wait = time("--wait", &args.wait, "invalid value of --wait")?;
-    let given = given(args, output)?;
-    let mut fleet = Fleet::reach_these(&machines.or_hosts("apply", &args.hosts)?, machines, output)?;
+pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let wait = options.wait;
+
+    let mut fleet = Fleet::reach_these(&machines.or_hosts("apply", &options.hosts)?, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let read = fleet.on(
         &all,
         |_, machine| {
             let state = machine.settings()?;
-            let new = state.changed(&given).map_err(|refusal| fault(refusal, "nothing was changed"))?;
+            let new =
+                state.changed(&options.settings).map_err(|refusal| fault(refusal, "nothing was changed"))?;
             // Each restart is followed by a check that the agent has rejoined.
             if new.is_some() {
                 machine.check_access()?;
@@ -89,56 +77,12 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     if agents.iter().all(|agent| agent.new.is_none()) {
         output.note("nothing to change: all machines already have these settings");
     }
-    if args.dry_run {
+    if options.dry_run {
         return Ok(EXIT_SUCCESS);
     }
     take_over(&mut fleet, &agents, output);
     roll_out(&mut fleet, &mut agents, wait, output)?;
     Ok(fleet.code())
-}
-
-/// Merges the settings from the spec file and `--set`.
-fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
-    const USAGE: Usage = Usage("no settings to apply");
-    let mut flags = Draft::default();
-    for text in &args.set {
-        let one = spec_file::read_one(text)
-            .map_err(|reason| {
-                fault(format!("--set {text}: {reason}"), "see `corediscover fleet apply --help`")
-            })
-            .map_err(|error| error.context(Usage("invalid value of --set")))?;
-        if let Some(name) = only_at_setup(&one).first() {
-            let advice = match *name {
-                "servers" => "run `corediscover operator servers set N` on one of the machines instead",
-                "secure" => "run `corediscover fleet secure` instead, with --undo to turn secure mode off",
-                "retry_join_wan" | "advertise_wan" | "translate_wan_addrs" | "primary_datacenter" => {
-                    "pass it as a flag to `corediscover fleet up`, or change it in the machines' user-data"
-                }
-                "datacenter" => "a different datacenter needs a separate cluster on other machines",
-                _ => "it only applies at provisioning time: change it in the user-data of new machines",
-            };
-            let error = fault(format!("`{name}` cannot be changed on running machines"), advice);
-            return Err(error.context(Usage("invalid value of --set")));
-        }
-        flags = one.over(flags);
-    }
-    let file = args.spec_file.as_deref().map(read_spec_file).transpose()?.unwrap_or_default();
-    // `secure` is not skipped: a machine whose setting differs is rejected.
-    let unused = only_at_setup(&Draft { secure: None, ..file.clone() });
-    if !unused.is_empty() {
-        output.note(&format!(
-            "note: these settings only apply at provisioning time and were skipped: {}",
-            unused.join(", ")
-        ));
-    }
-    let given = flags.over(file);
-    if given.domain.is_none() && given.dns_port.is_none() && given.client.is_empty() && given.secure.is_none()
-    {
-        let advice =
-            "pass a spec file that sets `domain`, `dns_port` or `client` with -f, or use --set dns-port=53";
-        return Err(fault("there is nothing to apply", advice).context(USAGE));
-    }
-    Ok(given)
 }
 
 fn api(settings: &InForce) -> String {
@@ -147,7 +91,7 @@ fn api(settings: &InForce) -> String {
 
 /// Creates the settings file on machines that need no change but still keep their settings only in their
 /// units. This needs no restart.
-fn take_over(fleet: &mut Fleet, agents: &[Agent], output: &mut Output) {
+fn take_over(fleet: &mut Fleet, agents: &[Agent], output: &mut dyn Console) {
     let is_old = |number: &usize| agents[*number].new.is_none() && !agents[*number].state.has_file;
     let old: Vec<usize> = (0..agents.len()).filter(is_old).collect();
     fleet.on(
@@ -163,7 +107,7 @@ fn roll_out(
     fleet: &mut Fleet,
     agents: &mut [Agent],
     wait: Duration,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let all: Vec<usize> = (0..agents.len()).collect();
     let mut order: Vec<usize> = all.iter().copied().filter(|number| agents[*number].new.is_some()).collect();
@@ -231,8 +175,8 @@ fn outside(fleet: &Fleet, agents: &[Agent], awaited: &[usize], wait: Duration) -
     let status = |number: &usize| -> serde_json::Value {
         let Agent { state, api, .. } = &agents[*number];
         let words = [state.program.as_str(), "status", "--json", "--http-addr", api];
-        let answer = fleet.machines[*number].run_api_client(&words, &[]).ok();
-        answer.and_then(|answer| serde_json::from_slice(&answer.stdout).ok()).unwrap_or_default()
+        let response = fleet.machines[*number].run_api_client(&words, &[]).ok();
+        response.and_then(|response| serde_json::from_slice(&response.stdout).ok()).unwrap_or_default()
     };
     loop {
         let outside = outsiders(&on_all(awaited, status, |_, _| {}), &expected);

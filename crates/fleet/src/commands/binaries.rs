@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::bounded;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::architecture::Architecture;
+use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_provision::model::tokens::TOKENS;
+use corediscover_provision::model::wan;
 
-use crate::cli::Output;
-use crate::fleet::Machine;
-use crate::hint::{WithHint as _, fault};
-use crate::host::bounded;
-use crate::model::architecture::Architecture;
-use crate::model::provision::in_force::VARIABLE;
-use crate::model::provision::tokens::TOKENS;
-use crate::model::provision::wan;
+use crate::Machine;
 
 /// A setting name that is searched for in a binary to detect whether it supports cluster keys.
 const KEY_SETTING: &str = "encrypt_file";
@@ -109,7 +109,7 @@ impl Binaries {
 
     /// Reports the files of `--binary` that fit no machine. It is an error if no file fits, because the running
     /// binary would then be installed in place of the one that the user meant.
-    pub(super) fn check_used(&self, machines: &[Machine], output: &mut Output) -> anyhow::Result<()> {
+    pub(super) fn check_used(&self, machines: &[Machine], output: &mut dyn Console) -> anyhow::Result<()> {
         let (mut unused, mut is_any_used) = (Vec::new(), false);
         for (architecture, binary) in &self.0 {
             let Some(path) = &binary.named else { continue };

@@ -1,32 +1,24 @@
 //! `fleet doctor`: runs `doctor` on all machines, and merges their reports.
 
+use corediscover_host::console::{Console, EXIT_FAILED};
 use serde_json::json;
 
-use super::Fleet;
-use super::machines::MachineArgs;
-use crate::cli::{EXIT_FAILED, Output};
-use crate::model::fleet::coverage::Coverage;
-use crate::model::fleet::examination::{duplicates, has_error, text, together};
-use crate::model::fleet::failed_units;
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+use crate::model::coverage::Coverage;
+use crate::model::examination::{duplicates, has_error, text, together};
+use crate::model::failed_units;
 
-/// Arguments of `doctor`.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Machines as [user@]host[:port]. An alternative to --machines or --vagrant.
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
-    /// Print the findings as a JSON array.
-    #[arg(long)]
-    json: bool,
-    /// Also list each machine's open ports. With --json, print an object that includes the skipped checks.
-    #[arg(long)]
-    full: bool,
+/// Options of `fleet doctor`. The command's help describes the flags with the same names.
+pub struct Options {
+    pub hosts: Vec<String>,
+    pub json: bool,
+    pub full: bool,
 }
 
 /// Exits with status 1 if there is an error or a machine could not be checked.
-pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
-    let mut fleet = Fleet::reach_these(&machines.or_hosts("doctor", &args.hosts)?, machines, output)?;
+pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let mut fleet = Fleet::reach_these(&machines.or_hosts("doctor", &options.hosts)?, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let examined = fleet.on(&all, |_, machine| machine.examine(), |_| None, output);
     let name = |number: usize| fleet.machines[number].target.name.clone();
@@ -42,18 +34,18 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     } else {
         coverage.summary(&findings)
     };
-    if args.json && args.full {
+    if options.json && options.full {
         let mut document = json!(coverage);
         document["findings"] = json!(findings);
         document["summary"] = json!(summary);
         output.data(&format!("{document:#}\n"))?;
-    } else if args.json {
+    } else if options.json {
         output.data(&(serde_json::to_string_pretty(&findings)? + "\n"))?;
         if !coverage.is_complete() {
             output.note(&summary);
         }
     } else {
-        let open = if args.full { coverage.open_text() } else { String::new() };
+        let open = if options.full { coverage.open_text() } else { String::new() };
         output.data(&format!("{open}{}{}{summary}\n", text(&findings), coverage.skipped_text()))?;
     }
     Ok(if has_error(&findings) { EXIT_FAILED } else { fleet.code() })

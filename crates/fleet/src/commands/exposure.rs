@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corediscover_doctor::model::proxy_exposure::{NOTICE_START, ProxyCommand};
+use corediscover_doctor::proxy;
+use corediscover_host::console::Console;
+use corediscover_model::unit_file::template_of;
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_scheduler::operations::deploy::RequestedUnit;
 use serde_json::Value;
 
-use super::Fleet;
-use super::scheduled::{Backend, Mode};
-use super::units::RequestedUnit;
-use crate::cli::{Output, doctor};
-use crate::fleet::{Machine, on_all};
-use crate::model::fleet::proxy_exposure::{NOTICE_START, ProxyCommand};
-use crate::model::provision::proxy::PROXY;
-use crate::model::unit_file::template_of;
+use super::backend::{Backend, Mode};
+use super::connected::Fleet;
+use crate::{Machine, on_all};
 
 /// For `fleet up`. `has_proxy` selects machines by their index.
-pub(super) fn note_proxies(fleet: &Fleet, has_proxy: impl Fn(usize) -> bool, output: &mut Output) {
+pub(super) fn note_proxies(fleet: &Fleet, has_proxy: impl Fn(usize) -> bool, output: &mut dyn Console) {
     let proxies = read_proxies(fleet, has_proxy, output);
     print(proxies.iter().filter_map(ProxyCommand::general_notice), output);
 }
@@ -23,11 +24,11 @@ pub(super) fn note_proxies(fleet: &Fleet, has_proxy: impl Fn(usize) -> bool, out
 pub(super) fn note_units(
     backend: &mut Backend,
     units: &[RequestedUnit],
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let proxies = match &*backend {
-        Backend::Agent(client) => {
-            Vec::from_iter(doctor::proxy::running().filter(|_| client.address().is_here()))
+        Backend::Agent(agent) => {
+            Vec::from_iter(proxy::running().filter(|_| agent.client.address().is_here()))
         }
         Backend::Ssh { fleet, .. } => {
             let runs = |number: usize| {
@@ -69,7 +70,7 @@ pub(super) fn note_units(
 }
 
 /// For `fleet doctor`, from each machine's output of `doctor --json`.
-pub(super) fn note_reports(reports: &[(String, Value)], output: &mut Output) {
+pub(super) fn note_reports(reports: &[(String, Value)], output: &mut dyn Console) {
     let notes = reports.iter().filter_map(|(_, report)| report["notes"].as_array()).flatten();
     print(
         notes.filter_map(Value::as_str).filter(|note| note.starts_with(NOTICE_START)).map(str::to_owned),
@@ -81,7 +82,7 @@ pub(super) fn note_reports(reports: &[(String, Value)], output: &mut Output) {
 fn read_proxies(
     fleet: &Fleet,
     is_selected: impl Fn(usize) -> bool,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> Vec<ProxyCommand> {
     let numbers = (0..fleet.machines.len()).filter(|number| is_selected(*number));
     let machines: Vec<&Machine> = numbers.map(|number| &fleet.machines[number]).collect();
@@ -101,7 +102,7 @@ fn read_proxies(
     proxies
 }
 
-fn print(notices: impl Iterator<Item = String>, output: &mut Output) {
+fn print(notices: impl Iterator<Item = String>, output: &mut dyn Console) {
     for notice in notices.collect::<BTreeSet<_>>() {
         output.note(&format!("note: {notice}"));
     }

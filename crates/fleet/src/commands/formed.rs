@@ -2,17 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_model::acl::SecurityMode;
+use corediscover_model::table::indented;
+use corediscover_provision::model::units::AGENT;
+use corediscover_scheduler::operations::report::report_failure;
 use serde_json::Value;
 
-use super::{Fleet, report_failure};
-use crate::cli::Output;
-use crate::fleet::up::{JOURNAL_LINES, LOOK_INTERVAL};
-use crate::fleet::{Machine, on_all};
-use crate::hint::fault;
-use crate::model::acl::SecurityMode;
-use crate::model::fleet::formation::{Expected, Facts, outsiders};
-use crate::model::provision::units::AGENT;
-use crate::model::table::indented;
+use super::connected::Fleet;
+use crate::model::formation::{Expected, Facts, outsiders};
+use crate::up::{JOURNAL_LINES, LOOK_INTERVAL};
+use crate::{Machine, on_all};
 
 /// How long units may take to start after the cluster has formed. Some restart systemd-resolved first.
 const UNITS_WAIT: Duration = Duration::from_secs(20);
@@ -23,7 +24,7 @@ pub(super) fn until_formed(
     fleet: &Fleet,
     expected: &[Expected<'_>],
     wait: Duration,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> bool {
     let end = Instant::now() + wait;
     let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
@@ -68,7 +69,7 @@ fn lacks_token(machine: &Machine) -> bool {
 }
 
 /// Waits until the units of all machines have their tokens. A machine without them is marked as failed.
-pub(super) fn until_units_have_tokens(fleet: &mut Fleet, wait: Duration, output: &mut Output) {
+pub(super) fn until_units_have_tokens(fleet: &mut Fleet, wait: Duration, output: &mut dyn Console) {
     let end = Instant::now() + wait;
     let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
     let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
@@ -87,7 +88,7 @@ pub(super) fn retry_until(end: Instant, check: impl Fn() -> anyhow::Result<()>) 
 
 /// Waits until our units are running on all machines. A machine with a unit that is down is marked as failed.
 /// Warns about machines whose containers do not use the resolver yet.
-pub(super) fn until_units_run(fleet: &mut Fleet, output: &mut Output) {
+pub(super) fn until_units_run(fleet: &mut Fleet, output: &mut dyn Console) {
     let end = Instant::now() + UNITS_WAIT;
     let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
     let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
@@ -120,7 +121,11 @@ pub(super) fn until_units_run(fleet: &mut Fleet, output: &mut Output) {
 }
 
 /// Prints the member list from one of the machines, followed by next steps.
-pub(super) fn tell_members(fleet: &Fleet, status_command: &str, output: &mut Output) -> anyhow::Result<()> {
+pub(super) fn print_members(
+    fleet: &Fleet,
+    status_command: &str,
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
     for machine in &fleet.machines {
         if let Some(table) = machine.ask_agent(&["members"])? {
             output.data(&table)?;

@@ -1,50 +1,43 @@
 //! `fleet list-machines`, `list-units` and `list-unit-files`: the same tables as fleetctl prints.
 
-use std::io::IsTerminal as _;
-
-use super::Fleet;
-use super::machines::MachineArgs;
-use super::scheduled::{Backend, Mode, note_alarms};
-use crate::cli::{EXIT_SUCCESS, Output, Usage};
-use crate::fleet::Machine;
-use crate::model::fleet::requirements::Requirements;
-use crate::model::fleet::schedule::text_of;
-use crate::model::fleet::scheduled::{machine_rows, unit_file_rows, unit_rows};
-use crate::model::fleet::survey::{Desired, UnitRecord};
-use crate::model::fleet::tables::{
+use corediscover_host::console::{Console, EXIT_SUCCESS, Usage};
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::requirements::Requirements;
+use corediscover_model::unit_file::unit_options;
+use corediscover_scheduler::fleetctl::scheduled::{machine_rows, unit_file_rows, unit_rows};
+use corediscover_scheduler::fleetctl::tables::{
     self, DescribedFileRow, MachineRow, NamedUnitRow, NoColumn, UnitFileRow, UnitRow, View,
 };
-use crate::model::scheduler::overview::Overview;
-use crate::model::unit_file::unit_options;
+use corediscover_scheduler::operations::report::note_alarms;
 
-/// Arguments of the list commands.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Print IDs and hashes in full.
-    #[arg(long, short = 'l', alias = "l")]
-    full: bool,
-    /// Omit the column headers.
-    #[arg(long)]
-    no_legend: bool,
-    /// Print only these columns.
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
-    fields: Vec<String>,
-    /// Print JSON.
-    #[arg(long, conflicts_with_all = ["full", "no_legend", "fields"])]
-    json: bool,
+use super::backend::{Backend, Mode};
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+use crate::Machine;
+use crate::model::schedule::text_of;
+use crate::model::survey::{Desired, UnitRecord};
+
+/// Options of the list commands. The command's help describes the flags with the same names.
+pub struct Options {
+    pub full: bool,
+    pub no_legend: bool,
+    pub fields: Vec<String>,
+    pub json: bool,
+    /// Whether standard output is a terminal.
+    pub is_terminal: bool,
 }
 
-impl Args {
+impl Options {
     /// Whether a person reads the table. Scripts rely on fleetctl's columns and on its order of rows.
     fn is_interactive(&self) -> bool {
-        !self.json && !self.no_legend && self.fields.is_empty() && std::io::stdout().is_terminal()
+        !self.json && !self.no_legend && self.fields.is_empty() && self.is_terminal
     }
 
     fn print<Row: serde::Serialize>(
         self,
         rows: &[Row],
         table: fn(&[Row], &View) -> Result<String, NoColumn>,
-        output: &mut Output,
+        output: &mut dyn Console,
     ) -> anyhow::Result<()> {
         if self.json {
             return output.data(&(serde_json::to_string_pretty(rows)? + "\n"));
@@ -60,7 +53,7 @@ fn collect<Row>(
     backend: &mut Backend,
     scheduled: fn(&Overview) -> Vec<Row>,
     over_ssh: impl Fn(&Fleet) -> Vec<Row>,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<(Vec<Row>, u8)> {
     match backend.mode() {
         Mode::Scheduler(cluster) => {
@@ -72,7 +65,11 @@ fn collect<Row>(
     }
 }
 
-pub(super) fn machines(machines: &MachineArgs, mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
+pub fn machines(
+    machines: &MachineOptions,
+    mut options: Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<u8> {
     let row = |machine: &Machine| MachineRow {
         place: machine.place(),
         hostname: machine.survey.hostname.clone(),
@@ -85,10 +82,10 @@ pub(super) fn machines(machines: &MachineArgs, mut args: Args, output: &mut Outp
         output,
     )?;
     rows.sort_by(|one, other| (&one.place.id, &one.place.name).cmp(&(&other.place.id, &other.place.name)));
-    if args.is_interactive() {
-        args.fields = ["machine", "ip", "metadata", "hostname"].map(str::to_owned).into();
+    if options.is_interactive() {
+        options.fields = ["machine", "ip", "metadata", "hostname"].map(str::to_owned).into();
     }
-    args.print(&rows, tables::machines, output)?;
+    options.print(&rows, tables::machines, output)?;
     Ok(code)
 }
 
@@ -104,8 +101,12 @@ fn sorted<'a, Units: Iterator<Item = &'a UnitRecord>>(
     units
 }
 
-pub(super) fn units(machines: &MachineArgs, mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let is_interactive = args.is_interactive();
+pub fn units(
+    machines: &MachineOptions,
+    mut options: Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    let is_interactive = options.is_interactive();
     let (rows, code) = collect(
         &mut Backend::open(machines, output)?,
         unit_rows,
@@ -113,9 +114,9 @@ pub(super) fn units(machines: &MachineArgs, mut args: Args, output: &mut Output)
         output,
     )?;
     if is_interactive {
-        args.fields = ["unit", "machine", "active", "sub", "hostname"].map(str::to_owned).into();
+        options.fields = ["unit", "machine", "active", "sub", "hostname"].map(str::to_owned).into();
     }
-    args.print(&rows, tables::named_units, output)?;
+    options.print(&rows, tables::named_units, output)?;
     Ok(code)
 }
 
@@ -144,15 +145,19 @@ fn units_over_ssh(fleet: &Fleet, is_interactive: bool) -> Vec<NamedUnitRow> {
         .collect()
 }
 
-pub(super) fn unit_files(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
+pub fn unit_files(
+    machines: &MachineOptions,
+    options: Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<u8> {
     let mut backend = Backend::open(machines, output)?;
     let (files, code) = collect(&mut backend, unit_file_rows, unit_files_over_ssh, output)?;
     let mut rows: Vec<_> =
         files.into_iter().map(|file| DescribedFileRow { file, description: String::new() }).collect();
-    if args.fields.iter().any(|field| field == "desc") {
+    if options.fields.iter().any(|field| field == "desc") {
         describe(&mut backend, &mut rows)?;
     }
-    args.print(&rows, tables::described_unit_files, output)?;
+    options.print(&rows, tables::described_unit_files, output)?;
     Ok(code)
 }
 
@@ -178,7 +183,7 @@ fn describe(backend: &mut Backend, rows: &mut [DescribedFileRow]) -> anyhow::Res
 fn unit_files_over_ssh(fleet: &Fleet) -> Vec<UnitFileRow> {
     let mut rows: Vec<UnitFileRow> = Vec::new();
     for (unit, machine) in sorted(fleet, |machine| machine.survey.units.iter()) {
-        let global = Requirements::read(&unit.name, &unit.text).is_ok_and(|asks| asks.global);
+        let global = Requirements::read(&unit.name, &unit.text).is_ok_and(|rules| rules.global);
         // A global unit gets one line, however many machines have it.
         if global && rows.last().is_some_and(|last| last.unit == unit.name && last.hash == unit.hash()) {
             continue;

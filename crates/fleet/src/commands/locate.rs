@@ -4,14 +4,15 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::Fleet;
-use super::machines::{MachineArgs, SelectedMachines};
-use super::scheduled::Cluster;
-use crate::cli::Output;
-use crate::fleet::Machine;
-use crate::model::fleet::machines::{Metadata, Target};
-use crate::model::fleet::schedule::{holders, whole_name};
-use crate::model::scheduler::overview::Overview;
+use corediscover_host::console::Console;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_ssh::model::machines::{Metadata, Target};
+
+use super::connected::Fleet;
+use super::machines::{MachineOptions, SelectedMachines};
+use crate::Machine;
+use crate::model::schedule::{holders, whole_name};
 
 /// Whether `name` is a name or an address of the machine.
 pub(super) fn is_called(machine: &Machine, name: &str) -> bool {
@@ -29,32 +30,32 @@ pub(super) fn is_id_prefix(id: &str, name: &str) -> bool {
 
 /// Connects to the listed machines, and to the machines of those scheduled units that none of them has.
 pub(super) fn reach_holders(
-    args: &MachineArgs,
+    options: &MachineOptions,
     units: &[String],
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<Fleet> {
-    let mut fleet = if args.uses_agent() { Fleet::default() } else { Fleet::reach(args, output)? };
-    extend(&mut fleet, args, units, &[], output)?;
+    let mut fleet = if options.uses_agent() { Fleet::default() } else { Fleet::reach(options, output)? };
+    extend(&mut fleet, options, units, &[], output)?;
     Ok(fleet)
 }
 
 /// Adds the scheduler's machines that have one of `units`, or whose name, address or ID is in `hosts`.
 pub(super) fn extend(
     fleet: &mut Fleet,
-    args: &MachineArgs,
+    options: &MachineOptions,
     units: &[String],
     hosts: &[String],
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let names = units.iter().map(|unit| whole_name(unit));
     let missing: Vec<String> = names.filter(|name| holders(&fleet.known(), name).is_empty()).collect();
-    let has_scheduler = !args.no_scheduler && (args.uses_agent() || fleet.has_scheduler());
+    let has_scheduler = !options.no_scheduler && (options.uses_agent() || fleet.has_scheduler());
     if !has_scheduler || (missing.is_empty() && hosts.is_empty()) {
         return Ok(());
     }
-    let overview = match args.agent()? {
-        Some(client) => Cluster::Agent(&client).overview()?,
-        None => Cluster::through(fleet).overview()?,
+    let overview = match options.agent()? {
+        Some(agent) => Cluster::new(agent).overview()?,
+        None => fleet.cluster().overview()?,
     };
     let user = fleet.machines.first().map(|machine| machine.connection.user.clone());
     let targets = nodes(&overview, &missing, hosts)
@@ -67,12 +68,12 @@ pub(super) fn extend(
             name: view.address.clone(),
             user: user.clone(),
             host: view.address.clone(),
-            port: args.fleetctl.ssh_port,
+            port: options.ssh_port,
             vagrant: None,
             metadata: Metadata::new(),
         })
         .collect();
-    let more = Fleet::reach_these(&SelectedMachines { targets, failed: Vec::new() }, args, output)?;
+    let more = Fleet::reach_these(&SelectedMachines { targets, failed: Vec::new() }, options, output)?;
     for (node, view) in overview.machines.iter().filter(|(_, view)| more.failed.contains(&view.address)) {
         output.note(&format!(
             "note: {} is the cluster address of {node}. Name that machine with --machines, pass a jump host with \

@@ -1,23 +1,23 @@
-//! The flags that all `fleet` commands share: which machines to use, and how to log in.
+//! The options that all `fleet` commands share: which machines to use, and how to log in.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::console::Usage;
+use corediscover_host::files::read_text;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::acl::Secret;
+use corediscover_model::duration;
+use corediscover_model::scheduler::STATE_DIRECTORY;
+use corediscover_model::shell::command_line;
+use corediscover_scheduler::operations::signers::KeyFiles;
+use corediscover_scheduler::operations::transport::AgentTransport;
+use corediscover_ssh::model::machines::{Target, parse_file, parse_list};
+use corediscover_ssh::{Config, Keys, Settings};
 
-use super::fleetctl::{FleetctlArgs, TUNNEL_VARIABLE};
-use crate::cli::arguments::path_or_nothing;
-use crate::cli::connection::{ConnectionArgs, USUAL_ADDRESS};
-use crate::cli::{Usage, token, uninstall};
-use crate::client::Client;
-use crate::fleet::{Config, Keys, Settings};
-use crate::hint::{WithHint as _, advise, fault};
-use crate::host::files::read_text;
-use crate::model::duration;
-use crate::model::fleet::machines::{Target, parse_file, parse_list, vagrant_names};
-use crate::model::fleet::shell::command_line;
-use crate::model::scheduler::STATE_DIRECTORY;
+use super::vagrant::vagrant;
 
 /// OpenSSH's default private keys, tried in this order when no key is named.
 const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
@@ -26,104 +26,56 @@ const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
 const USERS: &str = "/etc/passwd";
 
 /// Environment variable that provides the default for `--machines`.
-const MACHINES_VARIABLE: &str = "COREDISCOVER_MACHINES";
+pub const MACHINES_VARIABLE: &str = "COREDISCOVER_MACHINES";
 
 /// Environment variable that provides the default for `--token-file`.
-const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN_FILE";
+pub const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN_FILE";
 
-const ENDPOINT_VARIABLE: &str = "FLEETCTL_ENDPOINT";
+/// Options of all `fleet` commands. The command's help describes the flags with the same names.
+#[derive(Clone)]
+pub struct MachineOptions {
+    pub machines: Option<String>,
+    pub vagrant: bool,
+    pub user: Option<String>,
+    pub identity: Vec<PathBuf>,
+    pub known_hosts: Option<PathBuf>,
+    pub accept_new: bool,
+    /// The timeout is parsed only when a command uses SSH.
+    pub timeout: String,
+    pub token_file: Option<PathBuf>,
+    /// Whether `--endpoint` names an agent.
+    pub has_endpoint: bool,
+    pub signing_key: Option<PathBuf>,
+    pub no_scheduler: bool,
+    pub verbose: bool,
+    /// A jump host.
+    pub tunnel: Option<String>,
+    /// The SSH port of the machines whose addresses come from the scheduler.
+    pub ssh_port: Option<u16>,
+    pub credentials: Rc<dyn Credentials>,
+}
 
-const DEFAULT_TIMEOUT: &str = "10s";
+/// Provides access to agents on demand, so that a command reads only the token and certificate files that it needs.
+pub trait Credentials {
+    /// The ACL token for the agents of the machines that are reached over SSH.
+    fn token(&self) -> anyhow::Result<Secret>;
 
-/// Which machines to use, and how to log in.
-#[derive(Clone, clap::Args)]
-pub(super) struct MachineArgs {
-    /// Comma-separated machines as [user@]host[:port], where a host may be an alias from your SSH
-    /// configuration. Alternatively, a file with one machine per line, optionally followed by metadata for
-    /// `MachineMetadata=`, such as `role=web,disk=ssd`.
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(long, value_name = "HOSTS|FILE", global = true, env = MACHINES_VARIABLE)]
-    machines: Option<String>,
-    /// Use the machines of the Vagrantfile in the current directory.
-    #[arg(long, global = true)]
-    vagrant: bool,
-    /// User to log in as, unless the machine's entry names one [default: from your SSH configuration, or your
-    /// local user name].
-    #[arg(long, value_name = "USER", global = true)]
-    user: Option<String>,
-    /// Private key file; may be repeated [default: the SSH agent's keys, then those from your SSH
-    /// configuration or ~/.ssh].
-    #[arg(long, short, value_name = "FILE", global = true)]
-    identity: Vec<PathBuf>,
-    /// Known hosts file to use in addition to the system-wide one [default: `~/.ssh/known_hosts`].
-    #[arg(long, value_name = "FILE", global = true)]
-    known_hosts: Option<PathBuf>,
-    /// Add the keys of unknown hosts to the `known_hosts` file; a changed key is still rejected.
-    #[arg(long, global = true)]
-    accept_new: bool,
-    /// Timeout that applies separately to connecting, the handshake and the login.
-    #[arg(long, value_name = "DURATION", global = true, default_value = DEFAULT_TIMEOUT)]
-    timeout: String,
-    /// File that contains the ACL token for the machines' agents; alternatively, set `CONSUL_HTTP_TOKEN`.
-    #[arg(long, value_name = "FILE", global = true, env = TOKEN_VARIABLE, value_parser = path_or_nothing())]
-    token_file: Option<PathBuf>,
-    /// SSH key that signs the scheduler's units [default: the first allowed one of --identity, ~/.ssh/id_* and
-    /// the SSH agent's keys].
-    #[arg(long, value_name = "FILE", global = true, env = "COREDISCOVER_SIGNING_KEY", value_parser = path_or_nothing())]
-    pub(super) signing_key: Option<PathBuf>,
-    /// Use the scheduler through the HTTP API of this agent instead of SSH [default without machines: the local
-    /// agent].
-    #[arg(long, value_name = "URL", global = true, env = ENDPOINT_VARIABLE)]
-    endpoint: Option<String>,
-    /// Work on the units that were started over SSH, even if the cluster has the scheduler.
-    #[arg(long, global = true)]
-    pub(super) no_scheduler: bool,
-    /// Also report routine steps, such as each connection.
-    #[arg(long, global = true)]
-    pub(super) verbose: bool,
-    #[command(flatten)]
-    pub(super) fleetctl: FleetctlArgs,
+    /// A client for the agent at `--endpoint`, or else for the local agent.
+    fn agent(&self) -> anyhow::Result<AgentTransport>;
 }
 
 /// The machines that the flags select.
-pub(super) struct SelectedMachines {
+pub struct SelectedMachines {
     /// Machines to connect to.
-    pub(super) targets: Vec<Target>,
+    pub targets: Vec<Target>,
     /// Machines whose SSH address could not be determined, with the reasons.
-    pub(super) failed: Vec<(String, anyhow::Error)>,
+    pub failed: Vec<(String, anyhow::Error)>,
 }
 
-impl MachineArgs {
-    /// Translates fleetctl's flags. A list of machines takes precedence over an endpoint or a tunnel in the
-    /// environment, which may be meant for the original fleetctl.
-    pub(super) fn with_fleetctl_flags(mut self) -> anyhow::Result<Self> {
-        let is_given = |value: &String| !value.is_empty();
-        let is_overridden = self.has_list() && self.endpoint == std::env::var(ENDPOINT_VARIABLE).ok();
-        self.endpoint = self.endpoint.filter(|endpoint| is_given(endpoint) && !is_overridden);
-        let is_overridden = self.has_list() && self.fleetctl.tunnel == std::env::var(TUNNEL_VARIABLE).ok();
-        self.fleetctl.tunnel =
-            self.fleetctl.tunnel.take().filter(|tunnel| is_given(tunnel) && !is_overridden);
-        self.user = self.user.or(self.fleetctl.ssh_username.take().filter(is_given));
-        if !self.has_list() && self.fleetctl.tunnel.is_some() {
-            self.machines.clone_from(&self.fleetctl.tunnel);
-            self.user.get_or_insert_with(|| "core".to_owned());
-        }
-        let known_hosts = self.fleetctl.known_hosts_file.take().filter(|path| !path.as_os_str().is_empty());
-        self.known_hosts = self.known_hosts.or(known_hosts);
-        if let Some(seconds) = self.fleetctl.ssh_timeout.take().filter(is_given)
-            && self.timeout == DEFAULT_TIMEOUT
-        {
-            self.timeout = if seconds.parse::<f64>().is_ok() { format!("{seconds}s") } else { seconds };
-            time("--ssh-timeout", &self.timeout, "invalid value of --ssh-timeout")?;
-        }
-        self.accept_new |= !self.fleetctl.is_strict()?;
-        self.verbose |= self.fleetctl.debug;
-        Ok(self)
-    }
-
+impl MachineOptions {
     /// The jump host. A value with several machines is only a list, as in release 0.3.
     fn tunnel(&self) -> anyhow::Result<Option<Target>> {
-        let mut targets = self.fleetctl.tunnel.as_deref().map(Self::read).transpose()?.unwrap_or_default();
+        let mut targets = self.tunnel.as_deref().map(Self::read).transpose()?.unwrap_or_default();
         Ok(targets.pop().filter(|_| targets.is_empty()))
     }
 
@@ -134,22 +86,16 @@ impl MachineArgs {
     /// Whether the scheduler is reached without SSH.
     pub(super) fn uses_agent(&self) -> bool {
         let is_default = !self.has_list() && Path::new(STATE_DIRECTORY).exists();
-        let is_given = self.endpoint.is_some() && !self.are_named();
+        let is_given = self.has_endpoint && !self.are_named();
         (is_given || is_default) && !self.no_scheduler
     }
 
     /// A client for the agent at `--endpoint`, or for the local one if it has the scheduler and no machines are given.
-    pub(super) fn agent(&self) -> anyhow::Result<Option<Client>> {
+    pub(super) fn agent(&self) -> anyhow::Result<Option<AgentTransport>> {
         if !self.uses_agent() {
             return Ok(None);
         }
-        let mut connection =
-            ConnectionArgs::of_environment(self.endpoint.as_deref(), self.token_file.clone())?;
-        if connection.http_addr == USUAL_ADDRESS {
-            connection.http_addr = uninstall::agent_address().unwrap_or(connection.http_addr);
-        }
-        connection.tls = self.fleetctl.tls(connection.tls);
-        connection.client().map(Some)
+        self.credentials.agent().map(Some)
     }
 
     /// Selects `hosts` if there is no other way to reach the cluster.
@@ -160,12 +106,14 @@ impl MachineArgs {
     }
 
     /// The existing files of the operator's SSH keys, the given ones first.
-    pub(super) fn key_files(&self) -> Vec<PathBuf> {
-        self.identity.iter().cloned().chain(usual_keys()).filter(|path| path.is_file()).collect()
+    pub(super) fn key_files(&self) -> KeyFiles {
+        let candidates =
+            self.identity.iter().cloned().chain(usual_keys()).filter(|path| path.is_file()).collect();
+        KeyFiles { given: self.signing_key.clone(), candidates }
     }
 
     /// Returns the machines that the flags select.
-    pub(super) fn targets(&self) -> anyhow::Result<SelectedMachines> {
+    pub fn targets(&self) -> anyhow::Result<SelectedMachines> {
         if self.vagrant && self.listed() {
             let error = fault("--machines and --vagrant cannot be combined", "use only one of them");
             return Err(error.context(Usage("conflicting lists of machines")));
@@ -190,7 +138,7 @@ impl MachineArgs {
         if let Some(machines) = self.list().filter(|_| self.listed()) {
             add("--machines", machines);
         }
-        if let Some(tunnel) = self.fleetctl.tunnel.as_ref().filter(|_| self.has_list()) {
+        if let Some(tunnel) = self.tunnel.as_ref().filter(|_| self.has_list()) {
             add("--tunnel", tunnel);
         }
         if let Some(user) = &self.user {
@@ -243,7 +191,7 @@ impl MachineArgs {
 
     /// Looks up each name among the machines that the flags select. A name that is not found is parsed as a
     /// host.
-    pub(super) fn named(&self, hosts: &[String]) -> anyhow::Result<SelectedMachines> {
+    pub fn named(&self, hosts: &[String]) -> anyhow::Result<SelectedMachines> {
         let parsed = parse_list(&hosts.join(",")).map_err(anyhow::Error::from);
         let written = parsed.map_err(|error| error.context(Usage("invalid list of machines")))?;
         if !self.vagrant && self.list().is_none() {
@@ -307,10 +255,10 @@ impl MachineArgs {
             keys: Keys::new(self.identity.clone(), usual_keys(), has_agent),
             known_hosts: self.known_hosts.clone(),
             accept_new: self.accept_new,
-            timeout: time("--timeout", &self.timeout, "invalid value of --timeout")?,
+            timeout: parse_duration("--timeout", &self.timeout, "invalid value of --timeout")?,
             config: Config::read(home.as_deref(), &local_user(user.as_deref()))?.with_tunnel(self.tunnel()?),
             user,
-            token: token::of_file(self.token_file.as_deref())?,
+            token: self.credentials.token()?,
         })
     }
 }
@@ -322,7 +270,7 @@ fn usual_keys() -> Vec<PathBuf> {
 
 /// Returns the local user name, which is the default login. Returns an empty string if neither the
 /// environment, the user database nor `--user` provides one; each machine must then specify its own user.
-fn local_user(said: Option<&str>) -> String {
+fn local_user(given: Option<&str>) -> String {
     let id = rustix::process::getuid();
     let listed = || {
         let users = read_text(Path::new(USERS)).ok()?;
@@ -335,70 +283,15 @@ fn local_user(said: Option<&str>) -> String {
     };
     let named = std::env::var("USER").ok().filter(|user| !user.is_empty());
     let is_root = || id.is_root().then(|| "root".to_owned());
-    named.or_else(is_root).or_else(listed).or_else(|| said.map(str::to_owned)).unwrap_or_default()
+    named.or_else(is_root).or_else(listed).or_else(|| given.map(str::to_owned)).unwrap_or_default()
 }
 
 /// Parses the duration that was given with `flag`.
-pub(super) fn time(flag: &str, text: &str, usage: &'static str) -> anyhow::Result<Duration> {
+pub fn parse_duration(flag: &str, text: &str, usage: &'static str) -> anyhow::Result<Duration> {
     let why = match duration::parse_positive(text) {
-        Ok(time) if time.is_zero() => "it must be longer than zero".to_owned(),
-        Ok(time) => return Ok(time),
+        Ok(value) if value.is_zero() => "it must be longer than zero".to_owned(),
+        Ok(value) => return Ok(value),
         Err(error) => error.to_string(),
     };
     Err(fault(format!("{flag}: {why}"), "use a duration such as 10s or 1m30s").context(Usage(usage)))
-}
-
-/// Reads the SSH settings of Vagrant's machines. Each is queried by name, because `vagrant ssh-config` stops
-/// at the first machine that is powered off.
-fn vagrant() -> anyhow::Result<SelectedMachines> {
-    const ADVICE: &str = "run this in the directory of the Vagrantfile, after `vagrant up`";
-    let status = ask_vagrant(&["status", "--machine-readable"]).hint(ADVICE)?;
-    let mut chosen = SelectedMachines { targets: Vec::new(), failed: Vec::new() };
-    for name in vagrant_names(&status) {
-        match ask_vagrant(&["ssh-config", &name]) {
-            Ok(config) => chosen.targets.push(Target::of_vagrant(&name, config)),
-            Err(error) => {
-                chosen.failed.push((name, advise(error, "if the machine is off, `vagrant up` starts it")));
-            }
-        }
-    }
-    if chosen.targets.is_empty() && chosen.failed.is_empty() {
-        return Err(fault("`vagrant status` lists no machine", ADVICE));
-    }
-    Ok(chosen)
-}
-
-/// Runs vagrant and returns its standard output.
-fn ask_vagrant(words: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new("vagrant")
-        .args(words)
-        .output()
-        .context("cannot run vagrant")
-        .hint("install it, or name the machines with --machines")?;
-    if !output.status.success() {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        anyhow::bail!("`vagrant {}` failed: {}", words.join(" "), errors.trim());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser as _;
-
-    use super::MachineArgs;
-
-    #[derive(clap::Parser)]
-    struct Line {
-        #[command(flatten)]
-        machines: MachineArgs,
-    }
-
-    #[test]
-    fn empty_machines_flag_counts_as_unset() {
-        let machines = Line::try_parse_from(["fleet", "--machines="]).unwrap().machines;
-        assert_eq!(machines.named(&["db".to_owned()]).unwrap().targets[0].host, "db");
-        let error = format!("{:#}", machines.targets().err().unwrap());
-        assert!(error.contains("no machines were given"), "{error}");
-    }
 }

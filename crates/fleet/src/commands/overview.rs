@@ -2,32 +2,32 @@
 
 use std::fmt::Write as _;
 
+use corediscover_doctor::status::{problems, units};
+use corediscover_host::console::{Console, EXIT_FAILED};
+use corediscover_model::acl::Level;
+use corediscover_model::count::counted;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::table::lay_out;
 use serde_json::{Value, json};
 
-use super::Fleet;
-use crate::cli::status::{problems, units};
-use crate::cli::table::lay_out;
-use crate::cli::{EXIT_FAILED, Output};
-use crate::fleet::Machine;
-use crate::model::acl::Level;
-use crate::model::count::counted;
-use crate::model::fleet::failed_units;
-use crate::model::fleet::overview::Instance;
-use crate::model::scheduler::overview::Overview;
+use super::connected::Fleet;
+use crate::Machine;
+use crate::model::failed_units;
+use crate::model::overview::Instance;
 
 /// Runs `status` without a unit. A machine whose agent does not respond counts as failed.
-pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut Output) -> anyhow::Result<u8> {
+pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut dyn Console) -> anyhow::Result<u8> {
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
-    let ask = |_, machine: &Machine| -> anyhow::Result<(Value, Vec<Instance>)> {
+    let query = |_, machine: &Machine| -> anyhow::Result<(Value, Vec<Instance>)> {
         Ok((machine.permitted_status()?, machine.runs()?.instances(&machine.survey.hostname)))
     };
     let (statuses, instances): (Vec<Value>, Vec<Vec<Instance>>) =
-        fleet.on(&all, ask, |_| None, output).into_iter().map(|(_, answer)| answer).unzip();
+        fleet.on(&all, query, |_| None, output).into_iter().map(|(_, response)| response).unzip();
     let mut instances = instances.concat();
     instances.sort();
     // Prefer the status from an agent that has a leader.
-    let knows = |status: &&Value| status["leader"].as_str().is_some_and(|leader| !leader.is_empty());
-    let mut cluster = statuses.iter().find(knows).or(statuses.first()).cloned().unwrap_or_default();
+    let has_leader = |status: &&Value| status["leader"].as_str().is_some_and(|leader| !leader.is_empty());
+    let mut cluster = statuses.iter().find(has_leader).or(statuses.first()).cloned().unwrap_or_default();
     if let Some(warnings) = cluster.get_mut("warnings").and_then(Value::as_array_mut) {
         for failed in failed_units::of(&fleet.known()) {
             warnings.push(format!("{}: {}", failed.finding.symptom, failed.finding.cause).into());
@@ -59,7 +59,7 @@ pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut Output) -> a
             ));
         }
     }
-    Ok(if statuses.iter().any(|status| knows(&status)) { fleet.code() } else { EXIT_FAILED })
+    Ok(if statuses.iter().any(|status| has_leader(&status)) { fleet.code() } else { EXIT_FAILED })
 }
 
 fn members(cluster: &Value) -> impl Iterator<Item = &Value> {

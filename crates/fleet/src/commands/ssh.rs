@@ -2,62 +2,45 @@
 
 use std::os::fd::AsFd as _;
 
-use super::locate::{extend, is_called, is_id_prefix, reach_holders};
-use super::machines::{MachineArgs, SelectedMachines};
-use super::{Fleet, report_failure};
-use crate::cli::{EXIT_FAILED, Output, Usage};
-use crate::fleet::{Lost, Machine, Stream, has_unread_input};
-use crate::hint::fault;
-use crate::model::fleet::schedule::{holders, whole_name};
-use crate::model::fleet::shell::command_line;
+use corediscover_host::console::{Console, EXIT_FAILED};
+use corediscover_host::hint::fault;
+use corediscover_model::shell::command_line;
+use corediscover_scheduler::operations::report::report_failure;
+use corediscover_ssh::{Lost, Stream, has_unread_input};
 
-/// Arguments of `ssh`.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Use the machine that runs this unit, instead of MACHINE.
-    #[arg(long, value_name = "UNIT")]
-    unit: Option<String>,
-    /// Use this machine, even if a unit has the same name.
-    #[arg(long = "machine", value_name = "MACHINE", conflicts_with = "unit")]
-    only_machine: Option<String>,
-    /// fleetctl's flag for agent forwarding, which is not supported.
-    #[arg(long, short = 'A', hide = true)]
-    forward_agent: bool,
-    /// Forward standard input to the command, which otherwise reads an empty input.
-    #[arg(long)]
-    stdin: bool,
-    /// Name or address of a machine, a prefix of its ID, or a unit that runs on it.
-    #[arg(value_name = "MACHINE")]
-    machine: Option<String>,
-    /// Command to run [default: a shell]. A single argument, such as "ps | wc -l", is interpreted by the
-    /// remote shell. Several arguments are passed unchanged as a program and its arguments.
-    #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
-    command: Vec<String>,
-}
+use super::connected::Fleet;
+use super::locate::{extend, is_called, is_id_prefix, reach_holders};
+use super::machines::{MachineOptions, SelectedMachines};
+use crate::Machine;
+use crate::model::schedule::{holders, whole_name};
 
 /// Exit code when the remote command's status is unknown, as in ssh(1).
 const EXIT_UNKNOWN: u8 = 255;
 /// A shorter prefix of a machine-id, such as `db`, may be meant as the name of a unit.
 const UNAMBIGUOUS_DIGITS: usize = 8;
 
+/// The possible meanings of the name that selects the machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NameKind {
+    Machine,
+    Unit,
+    Either,
+}
+
+/// Options of `fleet ssh`.
+pub struct Options {
+    pub name: String,
+    pub kind: NameKind,
+    /// The command to run; empty for a shell.
+    pub command: Vec<String>,
+    /// Whether to forward standard input.
+    pub stdin: bool,
+}
+
 /// Runs the command and returns the remote command's exit code.
-pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    if args.forward_agent {
-        let error = fault(
-            "the built-in SSH client cannot forward an agent",
-            "omit the flag, or use OpenSSH's `ssh -A`",
-        );
-        return Err(error.context(Usage("--forward-agent is not supported")));
-    }
-    // If a flag selects the machine, clap's MACHINE is the command's first word.
-    let mut words = args.machine.into_iter().chain(args.command);
-    let (is_unit, may_be_unit) = (args.unit.is_some(), args.only_machine.is_none());
-    let Some(name) = args.unit.or(args.only_machine).or_else(|| words.next()) else {
-        let error =
-            fault("no machine was given", "name a machine or a unit, as in `corediscover fleet ssh host-1`");
-        return Err(error.context(Usage("fleet ssh needs a machine")));
-    };
-    let mut words: Vec<String> = words.collect();
+pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let Options { name, kind, command: mut words, stdin } = options;
+    let (is_unit, may_be_unit) = (kind == NameKind::Unit, kind != NameKind::Machine);
     let fleet = if is_unit {
         reach_holders(machines, std::slice::from_ref(&name), output)?
     } else {
@@ -85,7 +68,7 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
     if words.first().is_some_and(|word| word == "--") {
         words.remove(0);
     }
-    match run_there(machine, &words, args.stdin, output) {
+    match run_there(machine, &words, stdin, output) {
         Ok(code) => Ok(u8::try_from(code).unwrap_or(EXIT_FAILED)),
         Err(error) if error.is::<Lost>() => {
             report_failure(&machine.target.name, &error, output);
@@ -97,10 +80,15 @@ pub(super) fn run(machines: &MachineArgs, args: Args, output: &mut Output) -> an
 
 /// Connects to the machines that `name` may refer to. A listed machine is found without the scheduler, so that it is
 /// reachable while the cluster is down.
-fn reach(args: &MachineArgs, name: &str, may_be_unit: bool, output: &mut Output) -> anyhow::Result<Fleet> {
+fn reach(
+    options: &MachineOptions,
+    name: &str,
+    may_be_unit: bool,
+    output: &mut dyn Console,
+) -> anyhow::Result<Fleet> {
     let mut fleet = Fleet::default();
-    if args.has_list() || !args.uses_agent() {
-        let chosen = args.targets()?;
+    if options.has_list() || !options.uses_agent() {
+        let chosen = options.targets()?;
         let named: Vec<_> = chosen
             .targets
             .iter()
@@ -110,12 +98,12 @@ fn reach(args: &MachineArgs, name: &str, may_be_unit: bool, output: &mut Output)
         if named.len() == 1 {
             return Fleet::reach_these(
                 &SelectedMachines { targets: named, failed: Vec::new() },
-                args,
+                options,
                 output,
             );
         }
         // Machine IDs and units are known only after connecting to every machine.
-        fleet = Fleet::reach_these(&chosen, args, output)?;
+        fleet = Fleet::reach_these(&chosen, options, output)?;
     }
     let trusts_id = !may_be_unit || name.len() >= UNAMBIGUOUS_DIGITS;
     let is_meant = |machine: &Machine| {
@@ -123,7 +111,7 @@ fn reach(args: &MachineArgs, name: &str, may_be_unit: bool, output: &mut Output)
     };
     if !fleet.machines.iter().any(is_meant) {
         let unit = may_be_unit.then(|| name.to_owned());
-        extend(&mut fleet, args, unit.as_slice(), &[name.to_owned()], output)?;
+        extend(&mut fleet, options, unit.as_slice(), &[name.to_owned()], output)?;
     }
     Ok(fleet)
 }
@@ -133,7 +121,7 @@ fn run_there(
     machine: &Machine,
     words: &[String],
     forwards_input: bool,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<i32> {
     if words.is_empty() {
         let terminal = std::env::var("TERM").ok();

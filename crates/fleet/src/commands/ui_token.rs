@@ -1,36 +1,32 @@
 //! `fleet ui-token`: prints a short-lived token for the web UI on the operator's workstation.
 
-use super::machines::{MachineArgs, time};
-use super::{Fleet, report_failure};
-use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::model::duration;
+use std::time::Duration;
 
-/// Arguments of `ui-token`.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Members as [user@]host[:port]; one is enough. An alternative to --machines or --vagrant.
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
-    /// How long the token is valid, from 1m to 24h.
-    #[arg(long, value_name = "DURATION", default_value = "1h")]
-    ttl: String,
-    /// Allow reading everything, but no changes.
-    #[arg(long)]
-    read_only: bool,
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_model::duration;
+use corediscover_scheduler::operations::report::report_failure;
+
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+
+/// Options of `fleet ui-token`. The command's help describes the flags with the same names.
+pub struct Options {
+    pub hosts: Vec<String>,
+    pub ttl: Duration,
+    pub read_only: bool,
 }
 
 /// Creates the token on the first machine where that succeeds. Only the secret is printed on stdout.
-pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
-    let ttl = duration::format(time("--ttl", &args.ttl, "invalid value of --ttl")?);
-    let fleet = Fleet::reach_these(&machines.or_hosts("ui-token", &args.hosts)?, machines, output)?;
+pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let ttl = duration::format(options.ttl);
+    let fleet = Fleet::reach_these(&machines.or_hosts("ui-token", &options.hosts)?, machines, output)?;
     let mut words = vec!["ui-token", "--ttl", &ttl];
-    words.extend(args.read_only.then_some("--read-only"));
+    words.extend(options.read_only.then_some("--read-only"));
     for machine in &fleet.machines {
         match machine.agent_output(&words, &[]) {
             Ok(secret) => {
                 output.data(&secret)?;
-                let access = if args.read_only { "read" } else { "read and change" };
+                let access = if options.read_only { "read" } else { "read and change" };
                 output.note(&format!("note: this token can {access} everything for {ttl}"));
                 return Ok(EXIT_SUCCESS);
             }

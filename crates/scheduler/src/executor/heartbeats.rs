@@ -10,23 +10,23 @@ use corediscover_model::scheduler::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, LEASE
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::ErrorLog;
+use super::ErrorLog;
 
 /// The result of the last successful heartbeat. A lease is valid only together with its plan.
 #[derive(Clone, Default)]
-pub(crate) struct Contact {
-    pub(crate) plan: Option<Arc<Plan>>,
-    pub(crate) lease_end: Option<Instant>,
+pub(super) struct Contact {
+    pub(super) plan: Option<Arc<Plan>>,
+    pub(super) lease_end: Option<Instant>,
 }
 
 impl Contact {
     /// The end of the lease for this contact's plan, which `latest` may have renewed.
-    pub(crate) fn renewed_lease_end(&self, latest: &Self) -> Option<Instant> {
+    pub(super) fn renewed_lease_end(&self, latest: &Self) -> Option<Instant> {
         if self.plan == latest.plan { latest.lease_end } else { self.lease_end }
     }
 }
 
-pub(crate) async fn send(
+pub(super) async fn send(
     client: &Client,
     mut reports: watch::Receiver<Option<Report>>,
     contact: watch::Sender<Contact>,

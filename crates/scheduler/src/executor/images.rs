@@ -7,13 +7,13 @@ use corediscover_model::scheduler::HEARTBEAT_INTERVAL;
 use corediscover_model::scheduler::executor::{Image, ImageRequest};
 use tokio::time::{sleep, timeout};
 
-use crate::jobs::query;
+use super::jobs::query;
 
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);
 /// The wait has a limit, because a drop-in can make the unit use another image or engine.
 const WAIT_MAX: Duration = Duration::from_mins(1);
 
-pub(crate) async fn obtain(request: ImageRequest) -> anyhow::Result<()> {
+pub(super) async fn obtain(request: ImageRequest) -> anyhow::Result<()> {
     for image in &request.images {
         if request.must_pull {
             pull(image).await?;

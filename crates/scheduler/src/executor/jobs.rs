@@ -13,13 +13,13 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 static QUERIES: Semaphore = Semaphore::const_new(4);
 
 /// Runs a program that normally finishes at once.
-pub(crate) async fn query(name: &str, arguments: &[&str]) -> anyhow::Result<String> {
+pub(super) async fn query(name: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let _permit = QUERIES.acquire().await?;
     program::run(name, arguments, QUERY_TIMEOUT).await
 }
 
 /// One task for each key. Each task has its own set, which cancels it when it is dropped.
-pub(crate) struct Jobs<K, T>(BTreeMap<K, JoinSet<anyhow::Result<T>>>);
+pub(super) struct Jobs<K, T>(BTreeMap<K, JoinSet<anyhow::Result<T>>>);
 
 impl<K, T> Default for Jobs<K, T> {
     fn default() -> Self {
@@ -29,7 +29,7 @@ impl<K, T> Default for Jobs<K, T> {
 
 impl<K: Ord + Clone, T: Send + 'static> Jobs<K, T> {
     /// Starts the tasks that are missing for these keys, and cancels those of all other keys.
-    pub(crate) fn run_only<F>(&mut self, keys: Vec<K>, work: impl Fn(K) -> F)
+    pub(super) fn run_only<F>(&mut self, keys: Vec<K>, work: impl Fn(K) -> F)
     where
         F: Future<Output = anyhow::Result<T>> + Send + 'static,
     {
@@ -43,7 +43,7 @@ impl<K: Ord + Clone, T: Send + 'static> Jobs<K, T> {
     }
 
     /// Removes the finished tasks, and returns their results.
-    pub(crate) fn take_finished(&mut self) -> Vec<(K, Result<T, String>)> {
+    pub(super) fn take_finished(&mut self) -> Vec<(K, Result<T, String>)> {
         let mut results = Vec::new();
         self.0.retain(|key, task| {
             let Some(joined) = task.try_join_next() else { return true };

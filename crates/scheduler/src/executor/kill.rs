@@ -12,12 +12,12 @@ use corediscover_model::scheduler::services::containers;
 use corediscover_model::unit_file::unit_options;
 use tokio::time::{sleep, timeout};
 
-use crate::{BUSY_INTERVAL, systemd, unit_files};
+use super::{BUSY_INTERVAL, systemd, unit_files};
 
 /// Shorter than the watchdog's period, so that a hanging engine does not take the executor down.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn now(units: &[Arc<SignedUnit>]) {
+pub(super) async fn now(units: &[Arc<SignedUnit>]) {
     let in_engine = |engine| units.iter().flat_map(|unit| container_names(unit, engine)).collect();
     // The processes end first, so that none of them starts its container again.
     run("systemctl", units.iter().map(|unit| unit.name.clone()).collect()).await;
@@ -49,7 +49,7 @@ async fn run(program: &str, targets: Vec<String>) {
 }
 
 /// Stops units whose executor has exited, and kills what is left of them in time.
-pub(crate) async fn after_stop(units: Vec<Arc<SignedUnit>>) -> anyhow::Result<()> {
+pub(super) async fn after_stop(units: Vec<Arc<SignedUnit>>) -> anyhow::Result<()> {
     let names: Vec<String> = units.iter().map(|unit| unit.name.clone()).collect();
     // A unit whose lease has expired earlier may have used up its time already.
     let expired: Vec<_> = units.iter().filter(|unit| !unit_files::has_lease(&unit.name)).cloned().collect();

@@ -13,7 +13,7 @@ const REASON: &str = "the scheduler is stopping the unit";
 /// A hanging agent must not delay the stopping of exclusive units.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) async fn read(client: &Client) -> anyhow::Result<Vec<LocalService>> {
+pub(super) async fn read(client: &Client) -> anyhow::Result<Vec<LocalService>> {
     // In the other order, a new service could appear without its checks.
     let both = async { anyhow::Ok((client.agent_services().await?, client.agent_checks().await?)) };
     let (services, mut checks) = timeout(TIMEOUT, both).await??;
@@ -33,7 +33,7 @@ pub(crate) async fn read(client: &Client) -> anyhow::Result<Vec<LocalService>> {
 }
 
 /// Puts exactly the services with these ids into the executor's maintenance mode.
-pub(crate) async fn withdraw(
+pub(super) async fn withdraw(
     client: &Client,
     services: &[LocalService],
     ids: &BTreeSet<String>,

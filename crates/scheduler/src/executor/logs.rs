@@ -9,7 +9,7 @@ use corediscover_model::scheduler::detail::{self, PULL_FAILED};
 use corediscover_model::scheduler::messages::{Health, UnitState};
 use tokio::time::timeout;
 
-use crate::jobs::{Jobs, query};
+use super::jobs::{Jobs, query};
 
 /// Only the latest failures keep their logs, because a report over the size limit would end the machine's lease.
 const LOGS_MAX: usize = 16;
@@ -25,7 +25,7 @@ struct Failure {
 }
 
 #[derive(Default)]
-pub(crate) struct Logs {
+pub(super) struct Logs {
     reads: Jobs<Failure, String>,
     /// Each current failure with its complete detail, the oldest first.
     details: Vec<(Failure, String)>,
@@ -34,7 +34,7 @@ pub(crate) struct Logs {
 impl Logs {
     /// A unit keeps its `previous` state until its log has been read, because commands exit at the first failure
     /// that they see.
-    pub(crate) fn attach(
+    pub(super) fn attach(
         &mut self,
         states: &mut BTreeMap<String, UnitState>,
         previous: &BTreeMap<String, UnitState>,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use corediscover_client::Client;
-use corediscover_fleet::model::machines::parse_metadata;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::causes;
 use corediscover_host::machine_id;
@@ -18,13 +17,14 @@ use corediscover_model::unit_file::lines;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::heartbeats::Contact;
-use crate::jobs::Jobs;
-use crate::logs::Logs;
-use crate::observer::Observer;
-use crate::trust::{Trust, read_signers};
-use crate::unit_files::{self, UnitFiles};
-use crate::{ErrorLog, images, kill, local_services, markers, systemd};
+use super::heartbeats::Contact;
+use super::jobs::Jobs;
+use super::logs::Logs;
+use super::observer::Observer;
+use super::trust::{Trust, read_signers};
+use super::unit_files::{self, UnitFiles};
+use super::{ErrorLog, images, kill, local_services, markers, systemd};
+use crate::metadata::parse_pairs;
 
 /// Every heartbeat contains the metadata.
 const METADATA_BYTES_MAX: usize = 8 << 10;
@@ -37,7 +37,7 @@ struct CheckedPlan {
     refusals: BTreeMap<String, String>,
 }
 
-pub(crate) struct Machine<'a> {
+pub(super) struct Machine<'a> {
     client: &'a Client,
     /// The end of the lease or the time of the next kill, while an exclusive unit may be running.
     deadline: &'a watch::Sender<Option<Instant>>,
@@ -59,7 +59,7 @@ pub(crate) struct Machine<'a> {
 }
 
 impl<'a> Machine<'a> {
-    pub(crate) fn open(
+    pub(super) fn open(
         client: &'a Client,
         deadline: &'a watch::Sender<Option<Instant>>,
     ) -> anyhow::Result<Self> {
@@ -86,12 +86,12 @@ impl<'a> Machine<'a> {
         })
     }
 
-    pub(crate) fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.executor.is_busy() && self.report.problem.is_none()
     }
 
     /// No error keeps the later parts of a step from running, so that units can always be stopped.
-    pub(crate) async fn step(&mut self, contact: &Contact, latest: &watch::Receiver<Contact>) -> Report {
+    pub(super) async fn step(&mut self, contact: &Contact, latest: &watch::Receiver<Contact>) -> Report {
         let signers = read_signers(Path::new(SIGNERS_FILE));
         let allowed = signers.as_deref().unwrap_or_default();
         self.report.signers = allowed.iter().map(Signer::fingerprint).collect();
@@ -237,7 +237,7 @@ fn read_metadata() -> anyhow::Result<Metadata> {
     for (number, line) in
         (1..).zip(lines(&text).map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
     {
-        let pairs = parse_metadata(line).with_context(|| format!("{METADATA_FILE}: line {number}"))?;
+        let pairs = parse_pairs(line).with_context(|| format!("{METADATA_FILE}: line {number}"))?;
         metadata.extend(pairs.iter().map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())));
     }
     anyhow::ensure!(

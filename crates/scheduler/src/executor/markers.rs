@@ -14,7 +14,7 @@ const PODMAN_VOLUMES: &str = "/var/lib/containers/storage/volumes";
 const RANDOM_UUID: &str = "/proc/sys/kernel/random/uuid";
 
 /// Reads the markers again, because a disk can be mounted at any time. A marker that cannot be read keeps its value.
-pub(crate) fn update(markers: &mut Markers) -> anyhow::Result<()> {
+pub(super) fn update(markers: &mut Markers) -> anyhow::Result<()> {
     let places = [
         (STATE_DIRECTORY, &mut markers.system),
         (DOCKER_VOLUMES, &mut markers.docker),
@@ -42,8 +42,8 @@ fn read_or_create(directory: &Path) -> anyhow::Result<Option<Marker>> {
 }
 
 /// Removes the markers outside the executor's own directory.
-pub(crate) fn remove() -> anyhow::Result<()> {
+pub(super) fn remove() -> anyhow::Result<()> {
     [DOCKER_VOLUMES, PODMAN_VOLUMES]
         .iter()
-        .try_for_each(|directory| crate::unit_files::remove(&Path::new(directory).join(FILE)))
+        .try_for_each(|directory| super::unit_files::remove(&Path::new(directory).join(FILE)))
 }

@@ -1,7 +1,7 @@
-//! The executor, which runs as root on each machine and drives systemd, and the signing of units.
+//! The executor, which runs as root on each machine and drives systemd.
 //!
 //! The executor trusts neither its agent nor the leader with the content of a unit: `trust.rs` checks each one
-//! against files that only root can change. The decisions are in `corediscover_model::scheduler`.
+//! against files that only root can change. The decisions are in this crate's `model`.
 
 mod heartbeats;
 mod images;
@@ -12,7 +12,6 @@ mod logs;
 mod machine;
 mod markers;
 mod observer;
-pub mod signing;
 mod systemd;
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use corediscover_model::scheduler::executor::Observed;
 use tokio::time::Instant;
 
-use crate::systemd;
+use super::systemd;
 
 const INVOCATIONS: &str = "/run/systemd/units";
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(10);
 const SHORT_LISTING_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Observer {
+pub(super) struct Observer {
     states: BTreeMap<String, Observed>,
     /// The targets of the links, which were read before the states.
     invocations: BTreeMap<String, PathBuf>,
@@ -27,7 +27,7 @@ pub(crate) struct Observer {
 
 impl Observer {
     /// Returns the states of `names`. Those of `changing` never come from the cache.
-    pub(crate) async fn observe(
+    pub(super) async fn observe(
         &mut self,
         names: &[String],
         changing: &BTreeSet<String>,

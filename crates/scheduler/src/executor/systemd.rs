@@ -23,7 +23,7 @@ async fn systemctl(words: &[&str], units: &[String], timeout: Duration) -> anyho
     program::run("systemctl", &line, timeout).await
 }
 
-pub(crate) async fn observe(units: &[String]) -> anyhow::Result<BTreeMap<String, Observed>> {
+pub(super) async fn observe(units: &[String]) -> anyhow::Result<BTreeMap<String, Observed>> {
     let parse = |block: &str| {
         let fields: BTreeMap<&str, &str> = block.lines().filter_map(|line| line.split_once('=')).collect();
         let field = |name| fields.get(name).copied().unwrap_or_default().to_owned();
@@ -50,34 +50,34 @@ pub(crate) async fn observe(units: &[String]) -> anyhow::Result<BTreeMap<String,
 }
 
 /// Lists those of the units that are not inactive. Unlike [`observe`], it needs only one request to systemd.
-pub(crate) async fn list(units: &[String]) -> anyhow::Result<String> {
+pub(super) async fn list(units: &[String]) -> anyhow::Result<String> {
     systemctl(&["list-units", "--plain", "--full", "--no-legend"], units, TIMEOUT).await
 }
 
-pub(crate) async fn reload() -> anyhow::Result<()> {
+pub(super) async fn reload() -> anyhow::Result<()> {
     program::run("systemctl", &["daemon-reload"], TIMEOUT).await.map(drop)
 }
 
 /// Clears the failed state and the start rate limit.
-pub(crate) async fn reset(units: &[String]) {
+pub(super) async fn reset(units: &[String]) {
     // This fails for units that systemd does not have in memory, which need no reset.
     drop(systemctl(&["reset-failed"], units, TIMEOUT).await);
 }
 
-pub(crate) async fn start(units: &[String]) -> anyhow::Result<()> {
+pub(super) async fn start(units: &[String]) -> anyhow::Result<()> {
     systemctl(&["--no-block", "start"], units, TIMEOUT).await.map(drop)
 }
 
-pub(crate) async fn stop(units: &[String]) -> anyhow::Result<()> {
+pub(super) async fn stop(units: &[String]) -> anyhow::Result<()> {
     systemctl(&["--no-block", "stop"], units, TIMEOUT).await.map(drop)
 }
 
 /// Stops units without waiting for those that are ordered after them, which have no bound on their stop time.
-pub(crate) async fn stop_at_once(units: &[String]) -> anyhow::Result<()> {
+pub(super) async fn stop_at_once(units: &[String]) -> anyhow::Result<()> {
     systemctl(&["--no-block", "--job-mode=ignore-dependencies", "stop"], units, TIMEOUT).await.map(drop)
 }
 
-pub(crate) async fn stop_and_wait(units: &[String]) -> anyhow::Result<()> {
+pub(super) async fn stop_and_wait(units: &[String]) -> anyhow::Result<()> {
     let mut running = observe(units).await?;
     running.retain(|_, observed| !observed.is_down());
     systemctl(&["stop"], &running.into_keys().collect::<Vec<_>>(), STOP_TIMEOUT).await.map(drop)

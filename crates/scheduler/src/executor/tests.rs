@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use corediscover_fleet::model::signature::signer_of;
 use corediscover_model::scheduler::executor::Installed;
 use corediscover_model::scheduler::rows::SignedUnit;
 use corediscover_model::scheduler::signer::parse_file;
 
+use super::trust::Trust;
+use super::unit_files::RECORDS_FORMAT;
+use crate::signature::signer_of;
 use crate::signing::SigningKey;
-use crate::trust::Trust;
-use crate::unit_files::RECORDS_FORMAT;
 
 fn new_key(directory: &Path, kind: &str) -> SigningKey {
     let path = directory.join(kind);

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_fleet::model::survey::{LOADED, SYSTEM, TARGET, UNITS};
 use corediscover_host::files::{
     MODE_PRIVATE, MODE_PUBLIC, read_if_there, read_text, remove_if_there, write_atomic,
 };
@@ -20,7 +19,8 @@ use corediscover_model::scheduler::services::containers;
 use corediscover_model::unit_file::{hash, unit_options};
 use corediscover_provision::model::scheduler::SCHEDULER;
 
-use crate::{create_directory, systemd};
+use super::{create_directory, systemd};
+use crate::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
 const DIRECTORY: &str = "/run/systemd/system";
 /// Marks a unit as the scheduler's. It is written before the unit file, and removed after it.
@@ -30,9 +30,9 @@ const LAST_DROP_IN: &str = "~corediscover-scheduler.conf";
 /// Has one file for each exclusive unit that may run. systemd removes the directory when the executor exits.
 const LEASES: &str = "/run/corediscover-scheduler";
 const RECORDS: &str = "/run/corediscover-scheduler.json";
-pub(crate) const RECORDS_FORMAT: Format = Format::new(1);
+pub(super) const RECORDS_FORMAT: Format = Format::new(1);
 
-pub(crate) struct UnitFiles {
+pub(super) struct UnitFiles {
     /// The units that have files, each with its assignment if this process has written them.
     written: BTreeMap<String, Option<Assignment>>,
     needs_reload: bool,
@@ -46,12 +46,12 @@ fn names_in(directory: &str) -> std::io::Result<BTreeSet<String>> {
     std::fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
+pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
     remove_if_there(path).with_context(|| format!("cannot remove {}", path.display()))
 }
 
 impl UnitFiles {
-    pub(crate) fn open() -> anyhow::Result<Self> {
+    pub(super) fn open() -> anyhow::Result<Self> {
         let entries = names_in(DIRECTORY).with_context(|| format!("cannot read {DIRECTORY}"))?;
         let names = entries.iter().filter_map(|entry| entry.strip_suffix(".d"));
         let own = names.filter(|name| drop_ins(name).join(DROP_IN).exists());
@@ -59,12 +59,12 @@ impl UnitFiles {
         Ok(Self { needs_reload: !written.is_empty(), written })
     }
 
-    pub(crate) fn names(&self) -> Vec<String> {
+    pub(super) fn names(&self) -> Vec<String> {
         self.written.keys().cloned().collect()
     }
 
     /// The reason why a new unit cannot be installed. An equal unit that `fleet` installed over SSH is adopted.
-    pub(crate) fn obstacle(&self, unit: &SignedUnit) -> Option<String> {
+    pub(super) fn obstacle(&self, unit: &SignedUnit) -> Option<String> {
         if self.written.contains_key(&unit.name) {
             return None;
         }
@@ -77,7 +77,7 @@ impl UnitFiles {
     }
 
     /// Makes systemd have exactly these units.
-    pub(crate) async fn sync(&mut self, units: &[Installed]) -> anyhow::Result<()> {
+    pub(super) async fn sync(&mut self, units: &[Installed]) -> anyhow::Result<()> {
         let wanted: BTreeMap<&String, &Assignment> =
             units.iter().map(|unit| (&unit.assignment.unit.name, &unit.assignment)).collect();
         let surplus: Vec<String> =
@@ -128,7 +128,7 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) fn is_exclusive(unit: &SignedUnit) -> bool {
+pub(super) fn is_exclusive(unit: &SignedUnit) -> bool {
     Requirements::read(&unit.name, &unit.text).is_ok_and(|rules| rules.exclusive)
 }
 
@@ -156,7 +156,7 @@ fn drop_in(Assignment { unit, token, .. }: &Assignment) -> String {
 }
 
 /// Allows exactly these exclusive units to start.
-pub(crate) fn set_leases(names: &BTreeSet<String>) -> anyhow::Result<()> {
+pub(super) fn set_leases(names: &BTreeSet<String>) -> anyhow::Result<()> {
     let present = names_in(LEASES).with_context(|| format!("cannot read {LEASES}"))?;
     present.difference(names).try_for_each(|name| remove(&Path::new(LEASES).join(name)))?;
     names
@@ -164,23 +164,23 @@ pub(crate) fn set_leases(names: &BTreeSet<String>) -> anyhow::Result<()> {
         .try_for_each(|name| write_atomic(&Path::new(LEASES).join(name), &[], MODE_PRIVATE))
 }
 
-pub(crate) fn has_lease(name: &str) -> bool {
+pub(super) fn has_lease(name: &str) -> bool {
     Path::new(LEASES).join(name).exists()
 }
 
 /// The units that `fleet` has installed over SSH.
-pub(crate) fn unmanaged() -> BTreeSet<String> {
+pub(super) fn unmanaged() -> BTreeSet<String> {
     names_in(LOADED).unwrap_or_default()
 }
 
-pub(crate) fn read_records() -> anyhow::Result<Vec<Installed>> {
+pub(super) fn read_records() -> anyhow::Result<Vec<Installed>> {
     let Some(bytes) = read_if_there(Path::new(RECORDS))? else { return Ok(Vec::new()) };
     RECORDS_FORMAT
         .decode(&bytes)
         .map_err(|error| error.about_secrets(Path::new(RECORDS), "reboot this machine"))
 }
 
-pub(crate) fn save_records(units: &[Installed]) -> anyhow::Result<()> {
+pub(super) fn save_records(units: &[Installed]) -> anyhow::Result<()> {
     if units.is_empty() {
         return remove(Path::new(RECORDS));
     }

@@ -2,9 +2,9 @@
 
 use corediscover_model::scheduler::messages::Health;
 use corediscover_model::scheduler::overview::{Overview, UnitView};
+use corediscover_model::scheduler::requirements::HOSTNAME_KEY;
 use corediscover_model::scheduler::rows::{Phase, Presence};
 
-use super::requirements::HOSTNAME_KEY;
 use super::tables::{MachineRow, NamedUnitRow, Place, UnitFileRow, UnitRow};
 
 pub fn place(overview: &Overview, node: &str) -> Place {

@@ -1,6 +1,6 @@
 //! Formats the tables of fleetctl 1.0, with the same columns, headings and tabs.
 
-use corediscover_ssh::model::machines::Metadata;
+use corediscover_model::scheduler::Metadata;
 use serde::Serialize;
 
 /// Number of digits of a machine-id and of a hash that are shown without `--full`.
@@ -241,9 +241,8 @@ fn with_tabs(lines: &[Vec<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_ssh::model::machines::{Metadata, parse_metadata};
-
-    use super::{MachineRow, Place, UnitFileRow, UnitRow, View, machines, unit_files, units};
+    use super::{MachineRow, Metadata, Place, UnitFileRow, UnitRow, View, machines, unit_files, units};
+    use crate::metadata::parse_pairs;
 
     fn at(id: &str, ip: &str) -> Place {
         Place { name: ip.to_owned(), id: id.repeat(8), ip: ip.to_owned() }
@@ -266,7 +265,7 @@ mod tests {
             MachineRow {
                 place: at("148a18ff", "10.10.1.1"),
                 hostname: "a".into(),
-                metadata: parse_metadata("role=web,disk=ssd").unwrap(),
+                metadata: parse_pairs("role=web,disk=ssd").unwrap(),
             },
             MachineRow {
                 place: at("491586a6", "10.10.1.100"),

@@ -1,127 +1,40 @@
-//! The `fleet` commands for a cluster with the scheduler. They use an agent's API, directly or through SSH.
+//! Reads and changes the scheduler's table through a [`Transport`].
 
-pub(super) mod adopt;
-pub(super) mod control;
-pub(super) mod deploy;
-pub(super) mod drain;
-mod interruption;
-mod pins;
-mod progress;
-pub(super) mod refusal;
-mod rollout;
-pub(super) mod setup;
-pub(super) mod signers;
-pub(super) mod unpin;
-
-use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use corediscover_host::hint::fault;
+use corediscover_model::scheduler::change::Change;
+use corediscover_model::scheduler::overview::{MachineView, NAMES_MAX, Overview};
+use corediscover_model::scheduler::rows::SignedUnit;
 use serde::de::DeserializeOwned;
 
-use super::Fleet;
-use super::machines::MachineArgs;
-use crate::cli::Output;
-use crate::cli::scheduler::Request;
-use crate::client::Client;
-use crate::fleet::Machine;
-use crate::hint::fault;
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::detail::expanded;
-use crate::model::scheduler::overview::{NAMES_MAX, Overview};
-use crate::model::scheduler::rows::SignedUnit;
-use crate::model::table::indented;
+use super::transport::{Request, Transport};
 
 /// Half of the agent's default limit for a request.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
-/// The means by which a command reaches the units.
-pub(super) enum Backend {
-    Agent(Box<Client>),
-    Ssh { fleet: Fleet, has_scheduler: bool },
-}
-
-impl Backend {
-    pub(super) fn open(args: &MachineArgs, output: &mut Output) -> anyhow::Result<Self> {
-        if let Some(client) = args.agent()? {
-            return Ok(Self::Agent(Box::new(client)));
-        }
-        let fleet = Fleet::reach(args, output)?;
-        let has_scheduler = !args.no_scheduler && fleet.has_scheduler();
-        if has_scheduler && !fleet.failed.is_empty() {
-            output.note(&format!(
-                "note: continuing without {}, because the scheduler needs only one machine",
-                fleet.failed.join(", ")
-            ));
-        }
-        Ok(Self::Ssh { fleet, has_scheduler })
-    }
-
-    pub(super) fn mode(&mut self) -> Mode<'_> {
-        match self {
-            Self::Agent(client) => Mode::Scheduler(Cluster::Agent(client)),
-            Self::Ssh { fleet, has_scheduler: true } => Mode::Scheduler(Cluster::through(fleet)),
-            Self::Ssh { fleet, .. } => Mode::Ssh(fleet),
-        }
-    }
-
-    /// For the commands that exist only with the scheduler.
-    pub(super) fn cluster(&mut self) -> anyhow::Result<Cluster<'_>> {
-        match self.mode() {
-            Mode::Scheduler(cluster) => Ok(cluster),
-            Mode::Ssh(_) => Err(no_scheduler()),
-        }
-    }
-}
-
-pub(super) enum Mode<'a> {
-    Scheduler(Cluster<'a>),
-    Ssh(&'a mut Fleet),
-}
-
-pub(super) fn no_scheduler() -> anyhow::Error {
-    fault(
-        "this command needs the scheduler, and no reachable machine has it",
-        "turn it on with `corediscover fleet up --scheduler`",
-    )
-}
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// The length of a machine-id in `list-machines`. A shorter prefix could be a mistyped host name such as `db`.
+const ID_PREFIX_MIN: usize = 8;
 
 /// A client for the scheduler's API.
-pub(super) enum Cluster<'a> {
-    Agent(&'a Client),
-    /// The machines, and the index of the one that responded last.
-    Ssh(Vec<&'a Machine>, Cell<usize>),
+pub struct Cluster<'a> {
+    transport: Box<dyn Transport + 'a>,
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn through(fleet: &'a Fleet) -> Self {
-        Self::Ssh(
-            fleet.machines.iter().filter(|machine| machine.survey.has_scheduler).collect(),
-            Cell::new(0),
-        )
+    pub fn new(transport: impl Transport + 'a) -> Self {
+        Self { transport: Box::new(transport) }
     }
 
-    fn send<T: DeserializeOwned>(&self, request: &Request) -> anyhow::Result<T> {
-        let body = match self {
-            Self::Agent(client) => request.send(client)?,
-            Self::Ssh(machines, last) => {
-                // A write is not repeated, because it may have been applied.
-                let attempts = if matches!(request, Request::Changes(_)) { 1 } else { machines.len() };
-                let (input, mut result) = (serde_json::to_vec(request)?, Err(no_scheduler()));
-                for (number, machine) in machines.iter().enumerate().cycle().skip(last.get()).take(attempts) {
-                    result = machine.agent_output(&["scheduler", "request"], &input);
-                    if result.is_ok() {
-                        last.set(number);
-                        break;
-                    }
-                }
-                result?
-            }
-        };
+    pub(super) fn send<T: DeserializeOwned>(&self, request: &Request) -> anyhow::Result<T> {
+        let body = self.transport.send(request)?;
         serde_json::from_str(&body).context("cannot parse the scheduler's response")
     }
 
-    pub(super) fn overview(&self) -> anyhow::Result<Overview> {
+    pub fn overview(&self) -> anyhow::Result<Overview> {
         let overview: Overview = self.send(&Request::State)?;
         if overview.cluster.is_empty() {
             return Err(fault(
@@ -133,7 +46,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The signed files of those units that exist.
-    pub(super) fn files(&self, names: &[String]) -> anyhow::Result<BTreeMap<String, SignedUnit>> {
+    pub fn files(&self, names: &[String]) -> anyhow::Result<BTreeMap<String, SignedUnit>> {
         let mut files = BTreeMap::new();
         for names in names.chunks(NAMES_MAX) {
             let units: Vec<SignedUnit> = self.send(&Request::Units(names.to_vec()))?;
@@ -143,7 +56,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Applies the changes in order, in one atomic request unless they are too large for that.
-    fn change(&self, changes: Vec<Change>) -> anyhow::Result<()> {
+    pub fn change(&self, changes: Vec<Change>) -> anyhow::Result<()> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         let mut changes = changes.into_iter().peekable();
         while let Some(change) = changes.next() {
@@ -156,24 +69,35 @@ impl<'a> Cluster<'a> {
         }
         Ok(())
     }
-}
 
-/// Prints the problems that fleetctl's tables have no column for.
-pub(super) fn note_alarms(overview: &Overview, output: &mut Output) {
-    for alarm in &overview.alarms {
-        output.note(&format!("WARNING: {}: {}", alarm.message, indented(&expanded(&alarm.cause))));
+    /// Polls until `is_done` accepts an overview or the time is up, and returns the last one. Errors are retried,
+    /// because a leader election must not end a rolling update.
+    pub fn poll(&self, wait: Duration, is_done: impl FnMut(&Overview) -> bool) -> anyhow::Result<Overview> {
+        self.poll_unless(|| false, wait, is_done)
     }
-    for (node, machine) in overview.machines.iter().filter(|(_, machine)| !machine.unmanaged.is_empty()) {
-        let names: Vec<&str> = machine.unmanaged.iter().map(String::as_str).collect();
-        output.note(&format!(
-            "note: {node} also has units that were started over SSH: {}. `corediscover fleet adopt` hands them to the scheduler",
-            names.join(", ")
-        ));
+
+    /// Like [`Cluster::poll`], but fails as soon as `is_interrupted` returns true.
+    pub(super) fn poll_unless(
+        &self,
+        is_interrupted: impl Fn() -> bool,
+        wait: Duration,
+        mut is_done: impl FnMut(&Overview) -> bool,
+    ) -> anyhow::Result<Overview> {
+        let begin = Instant::now();
+        loop {
+            anyhow::ensure!(!is_interrupted(), "the command was interrupted");
+            let found = self.overview();
+            if found.as_ref().is_ok_and(|found| !found.unplanned && is_done(found)) || begin.elapsed() >= wait
+            {
+                return found;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 }
 
 /// Fails for a unit that is not in the table but runs somewhere, so that it is not started twice.
-fn check_adopted(overview: &Overview, name: &str) -> anyhow::Result<()> {
+pub(super) fn check_adopted(overview: &Overview, name: &str) -> anyhow::Result<()> {
     let holder = overview.machines.iter().find(|(_, machine)| machine.unmanaged.contains(name));
     match holder.filter(|_| !overview.units.contains_key(name)) {
         Some((node, _)) => Err(fault(
@@ -182,4 +106,31 @@ fn check_adopted(overview: &Overview, name: &str) -> anyhow::Result<()> {
         )),
         None => Ok(()),
     }
+}
+
+/// Resolves a node name, an address, a prefix of a machine-id or a name of the transport to a node name.
+pub fn find_node(cluster: &Cluster<'_>, overview: &Overview, host: &str) -> anyhow::Result<String> {
+    let host = host.rsplit('@').next().unwrap_or(host);
+    let listed = cluster.transport.identify(host);
+    let id = host.trim_end_matches('.');
+    let matches = |(node, machine): &(&String, &MachineView)| {
+        if let Some(listed) = &listed {
+            return listed.machine_id == machine.machine_id;
+        }
+        node.eq_ignore_ascii_case(host)
+            || machine.address == host
+            || (id.len() >= ID_PREFIX_MIN && machine.machine_id.starts_with(id))
+    };
+    let found: Vec<&String> = overview.machines.iter().filter(matches).map(|(node, _)| node).collect();
+    // Cloned and renamed machines share a machine-id.
+    let name = listed.map_or_else(|| host.to_owned(), |listed| listed.node);
+    if let Some(node) = found.iter().find(|node| found.len() == 1 || ***node == name) {
+        return Ok((*node).clone());
+    }
+    let nodes: Vec<&str> = overview.machines.keys().map(String::as_str).collect();
+    let count = if found.is_empty() { "no machine" } else { "more than one machine" };
+    Err(fault(
+        format!("{count} of the scheduler matches `{host}`"),
+        format!("use one of these names: {}", nodes.join(", ")),
+    ))
 }

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
+use corediscover_model::scheduler::change::Change;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::rows::Phase;
+use corediscover_model::scheduler::signer::fingerprint;
+
+use super::cluster::{Cluster, check_adopted};
 use super::pins::before_unloading;
 use super::progress::finish;
-use super::{Cluster, check_adopted};
-use crate::cli::fleet::report_failure;
-use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::hint::fault;
-use crate::model::fleet::schedule::whole_name;
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::Phase;
-use crate::model::scheduler::signer::fingerprint;
-use crate::scheduler::signing::signing_keys;
+use super::report::report_failure;
+use crate::signing::signing_keys;
 
 #[derive(Clone, Copy)]
-pub(in crate::cli::fleet) enum Operation {
+pub enum Operation {
     Stop,
     Unload,
     Restart,
@@ -24,7 +24,7 @@ pub(in crate::cli::fleet) enum Operation {
 }
 
 impl Operation {
-    pub(in crate::cli::fleet) fn verb(self) -> &'static str {
+    pub fn verb(self) -> &'static str {
         match self {
             Self::Stop => "stop",
             Self::Unload => "unload",
@@ -58,16 +58,16 @@ fn unknown(overview: &Overview, name: &str) -> anyhow::Error {
     check_adopted(overview, name).err().unwrap_or_else(missing)
 }
 
-pub(in crate::cli::fleet) fn run(
+pub fn run(
     cluster: &Cluster<'_>,
     units: &[String],
     operation: Operation,
     wait: Option<Duration>,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     let overview = cluster.overview()?;
     let (mut names, mut changes, mut code) = (Vec::new(), Vec::new(), EXIT_SUCCESS);
-    for name in units.iter().map(|unit| whole_name(unit)) {
+    for name in units.iter().cloned() {
         match operation.change(&overview, name.clone()) {
             Ok(_) if names.contains(&name) => {}
             Ok(change) => {
@@ -91,16 +91,11 @@ pub(in crate::cli::fleet) fn run(
     Ok(finish(cluster, &names, operation.verb(), wait, output)?.max(code))
 }
 
-pub(in crate::cli::fleet) fn cat(
-    cluster: &Cluster<'_>,
-    units: &[String],
-    output: &mut Output,
-) -> anyhow::Result<u8> {
-    let names: Vec<String> = units.iter().map(|unit| whole_name(unit)).collect();
-    let (overview, files, mut code) = (cluster.overview()?, cluster.files(&names)?, EXIT_SUCCESS);
+pub fn cat(cluster: &Cluster<'_>, names: &[String], output: &mut dyn Console) -> anyhow::Result<u8> {
+    let (overview, files, mut code) = (cluster.overview()?, cluster.files(names)?, EXIT_SUCCESS);
     let is_allowed =
         |key: &Vec<u8>| overview.machines.values().any(|machine| machine.signers.contains(&fingerprint(key)));
-    for name in &names {
+    for name in names {
         let Some(file) = files.get(name) else {
             report_failure(name, &unknown(&overview, name), output);
             code = EXIT_FAILED;

@@ -4,30 +4,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::scheduler::change::{Change, Submission};
+use corediscover_model::scheduler::messages::Health;
+use corediscover_model::scheduler::overview::{CopyView, MachineView, Overview};
+use corediscover_model::scheduler::requirements::Requirements;
+use corediscover_model::scheduler::rows::{Phase, SignedUnit};
+use corediscover_model::scheduler::validation::parse_unit;
+use corediscover_model::unit_file::template_of;
+
+use super::cluster::{Cluster, check_adopted};
 use super::progress::{finish_with, qualified, result_line};
-use super::{Cluster, check_adopted, pins, rollout, signers};
-use crate::cli::fleet::machines::MachineArgs;
-use crate::cli::fleet::report_failure;
-use crate::cli::fleet::units::{RequestedUnit, difference_warning};
-use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::hint::{WithHint as _, fault};
-use crate::model::scheduler::change::{Change, Submission};
-use crate::model::scheduler::messages::Health;
-use crate::model::scheduler::overview::{CopyView, MachineView, Overview};
-use crate::model::scheduler::requirements::Requirements;
-use crate::model::scheduler::rows::{Phase, SignedUnit};
-use crate::model::scheduler::validation::parse_unit;
-use crate::model::unit_file::template_of;
-use crate::scheduler::signing::signing_keys;
+use super::report::report_failure;
+use super::signers::{self, KeyFiles};
+use super::{pins, rollout};
+use crate::signing::signing_keys;
 
 /// How far a version in the table may be ahead of this machine's clock, in milliseconds.
 const CLOCK_SKEW_MAX: u64 = 7 * 24 * 3_600_000;
 
-pub(in crate::cli::fleet) struct Options {
-    pub(in crate::cli::fleet) desired: Phase,
-    pub(in crate::cli::fleet) replace: bool,
+pub struct Options {
+    pub desired: Phase,
+    pub replace: bool,
     /// `None` for `--no-block`.
-    pub(in crate::cli::fleet) wait: Option<Duration>,
+    pub wait: Option<Duration>,
+}
+
+/// A unit that the user named.
+pub struct RequestedUnit {
+    pub name: String,
+    /// The file's content, if the argument was a file.
+    pub file: Option<String>,
+    /// Whether that file is the unit's template.
+    pub is_from_template: bool,
 }
 
 /// The replacement of a running unit.
@@ -39,7 +49,7 @@ pub(super) struct Update {
 
 /// Versions are the time in milliseconds, so they also increase after a unit was destroyed. The table is not
 /// trusted: signing the successor of a huge version would make machines refuse all later ones.
-pub(super) fn next_version(stored: Option<u64>) -> u64 {
+pub fn next_version(stored: Option<u64>) -> u64 {
     let now = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default();
     stored.filter(|version| (now..now + CLOCK_SKEW_MAX).contains(version)).map_or(now, |version| version + 1)
 }
@@ -57,12 +67,12 @@ struct Deployment<'a> {
     ignored: BTreeMap<String, bool>,
 }
 
-pub(in crate::cli::fleet) fn run(
+pub fn run(
     cluster: &Cluster<'_>,
-    args: &MachineArgs,
+    keys: &KeyFiles,
     mut units: Vec<RequestedUnit>,
     options: &Options,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     let mut seen = BTreeSet::new();
     units.retain(|unit| seen.insert(unit.name.clone()));
@@ -99,7 +109,7 @@ pub(in crate::cli::fleet) fn run(
     // The fallbacks are signed now, so that a rollback needs no passphrase.
     let all =
         updates.iter_mut().flat_map(|update| std::iter::once(&mut update.next).chain(&mut update.fallback));
-    signers::sign(args, &overview, all.chain(submissions.values_mut()), output)?;
+    signers::sign(keys, &overview, all.chain(submissions.values_mut()), output)?;
     if let Some(wait) = options.wait
         && !rollout::run(cluster, &updates, wait, output)?
     {
@@ -126,7 +136,7 @@ pub(in crate::cli::fleet) fn run(
 }
 
 impl Deployment<'_> {
-    fn add(&mut self, requested: &RequestedUnit, output: &mut Output) -> anyhow::Result<()> {
+    fn add(&mut self, requested: &RequestedUnit, output: &mut dyn Console) -> anyhow::Result<()> {
         let name = &requested.name;
         check_adopted(&self.overview, name)?;
         let (view, stored) = (self.overview.units.get(name), self.stored.get(name));
@@ -281,4 +291,12 @@ impl Deployment<'_> {
             );
         }
     }
+}
+
+/// The warning that fleet prints about a changed file, with the name of the file that was read.
+pub fn difference_warning(name: &str, is_from_template: bool) -> String {
+    let file = template_of(name).filter(|_| is_from_template).unwrap_or_else(|| name.to_owned());
+    format!(
+        "WARNING: Unit {name} in registry differs from local unit file {file}. Add --replace to override."
+    )
 }

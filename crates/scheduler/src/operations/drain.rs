@@ -3,98 +3,64 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
+use corediscover_model::count::counted;
+use corediscover_model::duration;
+use corediscover_model::scheduler::change::Change;
+use corediscover_model::scheduler::forecast::unmovable;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::rows::{Drain, Role};
+
+use super::cluster::{Cluster, find_node};
 use super::pins::{Departure, before_departure};
 use super::progress::{Progress, progress};
-use super::{Backend, Cluster};
-use crate::cli::fleet::machines::{MachineArgs, time};
-use crate::cli::fleet::units::WaitArgs;
-use crate::cli::{EXIT_SUCCESS, Output};
-use crate::hint::fault;
-use crate::model::count::counted;
-use crate::model::duration;
-use crate::model::fleet::scheduled::is_online;
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::forecast::unmovable;
-use crate::model::scheduler::overview::{MachineView, Overview};
-use crate::model::scheduler::rows::{Drain, Role};
+use crate::fleetctl::scheduled::is_online;
 
-/// The length of a machine-id in `list-machines`. A shorter prefix could be a mistyped host name such as `db`.
-const ID_PREFIX_MIN: usize = 8;
-
-#[derive(clap::Args)]
-pub(in crate::cli::fleet) struct HostArgs {
-    /// Machines, by node name, address, machine-id, or their name in --machines.
-    #[arg(required = true, value_name = "HOST")]
-    hosts: Vec<String>,
+pub struct Options {
+    /// Also move units without their data, and stop the units that remain.
+    pub force: bool,
+    /// Drain even if some units cannot move.
+    pub partial: bool,
+    /// `None` for `--no-block`.
+    pub wait: Option<Duration>,
 }
 
-#[derive(clap::Args)]
-pub(in crate::cli::fleet) struct Args {
-    #[command(flatten)]
-    hosts: HostArgs,
-    /// Also move pinned units and units with local volumes, without their data. Afterwards, stop the units that
-    /// remain: global ones, and those that cannot move.
-    #[arg(long)]
-    force: bool,
-    /// Drain even if some units cannot move. They keep running, and the command lists them.
-    #[arg(long, conflicts_with = "force")]
-    partial: bool,
-    #[command(flatten)]
-    wait: WaitArgs,
-}
-
-#[derive(clap::Args)]
-pub(in crate::cli::fleet) struct GraceArgs {
-    /// The new grace period, from 10s to 24h [default: print the current one].
-    #[arg(value_name = "DURATION")]
-    duration: Option<String>,
-}
-
-pub(in crate::cli::fleet) fn drain(
-    machines: &MachineArgs,
-    args: &Args,
-    output: &mut Output,
+pub fn drain(
+    cluster: &Cluster<'_>,
+    hosts: &[String],
+    options: &Options,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    let wait = args.wait.duration()?;
-    let mut backend = Backend::open(&machines.or_listed(&args.hosts.hosts), output)?;
-    let cluster = backend.cluster()?;
-    let nodes = find_nodes(&cluster, &args.hosts.hosts)?;
-    let unpin = before_departure(&cluster, &nodes, Departure::Drain, args.force, output)?;
-    if !args.force && !args.partial {
-        check_movable(&cluster, &nodes, Departure::Drain)?;
+    let Options { force, partial, wait } = *options;
+    let nodes = find_nodes(cluster, hosts)?;
+    let unpin = before_departure(cluster, &nodes, Departure::Drain, force, output)?;
+    if !force && !partial {
+        check_movable(cluster, &nodes, Departure::Drain)?;
     }
     if let Some(wait) = wait {
-        evacuate(&cluster, &nodes, &unpin, args.force, wait, output)?;
+        evacuate(cluster, &nodes, &unpin, force, wait, output)?;
     } else {
-        set(&cluster, &nodes, if args.force { Drain::Force } else { Drain::Move }, &unpin)?;
+        set(cluster, &nodes, if force { Drain::Force } else { Drain::Move }, &unpin)?;
     }
     let verb = if wait.is_some() { "Drained" } else { "Draining" };
     nodes.iter().try_for_each(|node| output.data(&format!("{verb} {node}\n")))?;
     Ok(EXIT_SUCCESS)
 }
 
-pub(in crate::cli::fleet) fn undrain(
-    machines: &MachineArgs,
-    args: &HostArgs,
-    output: &mut Output,
-) -> anyhow::Result<u8> {
-    let mut backend = Backend::open(&machines.or_listed(&args.hosts), output)?;
-    let cluster = backend.cluster()?;
-    let nodes = find_nodes(&cluster, &args.hosts)?;
-    set(&cluster, &nodes, Drain::Off, &[])?;
+pub fn undrain(cluster: &Cluster<'_>, hosts: &[String], output: &mut dyn Console) -> anyhow::Result<u8> {
+    let nodes = find_nodes(cluster, hosts)?;
+    set(cluster, &nodes, Drain::Off, &[])?;
     nodes.iter().try_for_each(|node| output.data(&format!("Undrained {node}\n")))?;
     Ok(EXIT_SUCCESS)
 }
 
-pub(in crate::cli::fleet) fn grace(
-    machines: &MachineArgs,
-    args: &GraceArgs,
-    output: &mut Output,
+/// Prints the grace period, after setting it to `wanted` if that is given.
+pub fn grace(
+    cluster: &Cluster<'_>,
+    wanted: Option<Duration>,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    let wanted =
-        args.duration.as_ref().map(|text| time("grace", text, "invalid grace period")).transpose()?;
-    let mut backend = Backend::open(machines, output)?;
-    let cluster = backend.cluster()?;
     let mut seconds = cluster.overview()?.grace_seconds;
     if let Some(wanted) = wanted {
         seconds = wanted.as_secs();
@@ -109,39 +75,6 @@ pub(in crate::cli::fleet) fn grace(
 fn find_nodes(cluster: &Cluster<'_>, hosts: &[String]) -> anyhow::Result<Vec<String>> {
     let overview = cluster.overview()?;
     hosts.iter().map(|host| find_node(cluster, &overview, host)).collect()
-}
-
-pub(in crate::cli::fleet) fn find_node(
-    cluster: &Cluster<'_>,
-    overview: &Overview,
-    host: &str,
-) -> anyhow::Result<String> {
-    let host = host.rsplit('@').next().unwrap_or(host);
-    let listed = match cluster {
-        Cluster::Ssh(machines, _) => machines.iter().find(|machine| machine.target.name == host),
-        Cluster::Agent(_) => None,
-    };
-    let id = host.trim_end_matches('.');
-    let matches = |(node, machine): &(&String, &MachineView)| {
-        if let Some(listed) = listed {
-            return listed.survey.machine_id == machine.machine_id;
-        }
-        node.eq_ignore_ascii_case(host)
-            || machine.address == host
-            || (id.len() >= ID_PREFIX_MIN && machine.machine_id.starts_with(id))
-    };
-    let found: Vec<&String> = overview.machines.iter().filter(matches).map(|(node, _)| node).collect();
-    // Cloned and renamed machines share a machine-id.
-    let name = listed.map_or_else(|| host.to_owned(), |listed| listed.survey.node_name());
-    if let Some(node) = found.iter().find(|node| found.len() == 1 || ***node == name) {
-        return Ok((*node).clone());
-    }
-    let nodes: Vec<&str> = overview.machines.keys().map(String::as_str).collect();
-    let count = if found.is_empty() { "no machine" } else { "more than one machine" };
-    Err(fault(
-        format!("{count} of the scheduler matches `{host}`"),
-        format!("use one of these names: {}", nodes.join(", ")),
-    ))
 }
 
 /// Fails if a unit on these machines would find no other machine.
@@ -183,13 +116,13 @@ fn set(cluster: &Cluster<'_>, nodes: &[String], drain: Drain, unpin: &[Change]) 
 }
 
 /// Moves the units away from these machines. With `force`, it then stops those that remain.
-pub(in crate::cli::fleet) fn evacuate(
+pub(super) fn evacuate(
     cluster: &Cluster<'_>,
     nodes: &[String],
     unpin: &[Change],
     force: bool,
     wait: Duration,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let mut remaining = until_empty(cluster, nodes, Drain::Move, unpin, wait, output)?;
     if force {
@@ -220,7 +153,7 @@ fn until_empty(
     drain: Drain,
     unpin: &[Change],
     wait: Duration,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<Vec<String>> {
     let is_here = |overview: &Overview, name: &String| {
         let unit = overview.units.get(name).filter(|unit| !unit.global || drain == Drain::Force);

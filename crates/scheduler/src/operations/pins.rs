@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::Cluster;
-use crate::cli::Output;
-use crate::hint::{causes, fault};
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::forecast::Forecast;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::requirements::{HOSTNAME_KEY, Requirements};
-use crate::model::scheduler::rows::{Phase, Presence, SignedUnit};
-use crate::model::scheduler::volumes::unprotected;
-use crate::model::shell::quote;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{causes, fault};
+use corediscover_model::scheduler::change::Change;
+use corediscover_model::scheduler::forecast::Forecast;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::requirements::{HOSTNAME_KEY, Requirements};
+use corediscover_model::scheduler::rows::{Phase, Presence, SignedUnit};
+use corediscover_model::scheduler::volumes::unprotected;
+use corediscover_model::shell::quote;
+
+use super::cluster::Cluster;
 
 /// How long to wait for the machines' first markers. Executors of release 0.3 never report any.
 const MARKERS_WAIT: Duration = Duration::from_secs(10);
@@ -43,7 +44,7 @@ pub(super) fn before_deployment(
     stored: &BTreeMap<String, SignedUnit>,
     units: &[&SignedUnit],
     desired: Phase,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let may_cause_moves = |unit: &SignedUnit| {
         let new = rules(unit);
@@ -73,7 +74,7 @@ fn check_unplaced(
     overview: &Overview,
     units: &[&SignedUnit],
     unplaced: &BTreeMap<String, String>,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let mut requested = units.iter().filter_map(|unit| unplaced.get_key_value(&unit.name));
     if let Some((name, reasons)) =
@@ -91,11 +92,11 @@ fn check_unplaced(
 }
 
 /// Warns about data that these units could leave behind, and makes sure that the cluster honours `Pinned=true`.
-pub(super) fn before_submission(
+pub fn before_submission(
     cluster: &Cluster<'_>,
     overview: &Overview,
     units: &[&SignedUnit],
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     for SignedUnit { name, text, .. } in units.iter().filter(|unit| !has_rule(unit)) {
         let volumes = unprotected(name, text).join(", ");
@@ -133,7 +134,7 @@ pub(super) fn before_unloading(
     cluster: &Cluster<'_>,
     overview: &Overview,
     names: &[String],
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let home = |name: &String| Some(overview.units.get(name)?.current().next()?.0);
     let nodes: BTreeSet<&String> = names.iter().filter_map(home).collect();
@@ -199,7 +200,7 @@ pub(super) fn before_departure(
     nodes: &[String],
     departure: Departure,
     force: bool,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<Vec<Change>> {
     let overview = cluster.overview()?;
     let (mut risks, mut changes) = (unpinned_data(cluster, &overview, nodes, force)?, Vec::new());

@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::Cluster;
-use crate::cli::fleet::report_failure;
-use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::hint::fault;
-use crate::model::duration;
-use crate::model::fleet::scheduled::{is_online, place};
-use crate::model::fleet::tables::{self, View};
-use crate::model::scheduler::companions;
-use crate::model::scheduler::detail::{self, NOT_RUNNING, PULLING, STARTING, STOPPING};
-use crate::model::scheduler::messages::Health;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::{Drain, Phase};
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
+use corediscover_model::duration;
+use corediscover_model::scheduler::companions;
+use corediscover_model::scheduler::detail::{self, NOT_RUNNING, PULLING, STARTING, STOPPING};
+use corediscover_model::scheduler::messages::Health;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::rows::{Drain, Phase};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(400);
+use super::cluster::Cluster;
+use super::report::report_failure;
+use crate::fleetctl::scheduled::{is_online, place};
+use crate::fleetctl::tables::{self, View};
+
 /// A command explains its delay after this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);
 
@@ -26,37 +26,6 @@ pub(super) enum Progress {
     Done,
     Waiting(String),
     Failed(String),
-}
-
-impl Cluster<'_> {
-    /// Polls until `is_done` accepts an overview or the time is up, and returns the last one. Errors are retried,
-    /// because a leader election must not end a rolling update.
-    pub(super) fn poll(
-        &self,
-        wait: Duration,
-        is_done: impl FnMut(&Overview) -> bool,
-    ) -> anyhow::Result<Overview> {
-        self.poll_unless(|| false, wait, is_done)
-    }
-
-    /// Like [`Cluster::poll`], but fails as soon as `is_interrupted` returns true.
-    pub(super) fn poll_unless(
-        &self,
-        is_interrupted: impl Fn() -> bool,
-        wait: Duration,
-        mut is_done: impl FnMut(&Overview) -> bool,
-    ) -> anyhow::Result<Overview> {
-        let begin = Instant::now();
-        loop {
-            anyhow::ensure!(!is_interrupted(), "the command was interrupted");
-            let found = self.overview();
-            if found.as_ref().is_ok_and(|found| !found.unplanned && is_done(found)) || begin.elapsed() >= wait
-            {
-                return found;
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-    }
 }
 
 /// The state of a unit, or only of its copy on `only`. Unless `needs_checks` is set, it is enough that it has started.
@@ -114,12 +83,12 @@ pub(super) fn result_line(overview: &Overview, name: &str, verb: &str) -> String
 }
 
 /// Waits for all units and reports each result. Without `wait`, it only reports that the changes were made.
-pub(super) fn finish(
+pub fn finish(
     cluster: &Cluster<'_>,
     names: &[String],
     verb: &str,
     wait: Option<Duration>,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     finish_with(cluster, names, verb, wait, &BTreeMap::new(), output)
 }
@@ -160,7 +129,7 @@ fn companion_advice(cluster: &Cluster<'_>, overview: &Overview, name: &str) -> O
 }
 
 /// Prints the facts that the result line of a successful command leaves out.
-fn note_caveats(cluster: &Cluster<'_>, overview: &Overview, name: &str, output: &mut Output) {
+fn note_caveats(cluster: &Cluster<'_>, overview: &Overview, name: &str, output: &mut dyn Console) {
     let Some(unit) = overview.units.get(name) else { return };
     for (node, copy) in unit.current() {
         if !is_online(overview, node) {
@@ -189,7 +158,7 @@ pub(super) fn finish_with(
     verb: &str,
     wait: Option<Duration>,
     ignored: &BTreeMap<String, bool>,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     let Some(wait) = wait else {
         let overview = cluster.overview()?;

@@ -3,20 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Cluster;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{causes, fault};
+use corediscover_model::duration;
+use corediscover_model::scheduler::change::{Change, Submission};
+use corediscover_model::scheduler::detail::{self, NOT_REGISTERED, PULL_FAILED};
+use corediscover_model::scheduler::executor::images;
+use corediscover_model::scheduler::messages::Health;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::services::containers;
+
+use super::cluster::Cluster;
 use super::deploy::Update;
 use super::interruption::Interruption;
 use super::progress::{Progress, progress};
-use crate::cli::Output;
-use crate::cli::fleet::report_failure;
-use crate::hint::{causes, fault};
-use crate::model::duration;
-use crate::model::scheduler::change::{Change, Submission};
-use crate::model::scheduler::detail::{self, NOT_REGISTERED, PULL_FAILED};
-use crate::model::scheduler::executor::images;
-use crate::model::scheduler::messages::Health;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::services::containers;
+use super::report::report_failure;
 
 const INCOMPLETE: &str = "to continue, run the same command again; to go back, run it with the previous file. \
     `corediscover fleet cat UNIT` prints that file for a unit that was not changed";
@@ -26,7 +27,7 @@ pub(super) fn run(
     cluster: &Cluster<'_>,
     updates: &[Update],
     wait: Duration,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<bool> {
     if updates.is_empty() {
         return Ok(true);
@@ -60,7 +61,7 @@ fn failure_advice(name: &str, cause: &str) -> String {
 struct Rollout<'a> {
     cluster: &'a Cluster<'a>,
     wait: Duration,
-    output: &'a mut Output,
+    output: &'a mut dyn Console,
     interruption: &'a Interruption,
     /// For each unit that the command has changed, the description of its state after an interruption.
     states: BTreeMap<String, String>,

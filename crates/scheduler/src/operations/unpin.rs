@@ -1,46 +1,38 @@
 //! `fleet unpin`, which removes a unit's pin or moves it to another machine.
 
-use super::drain::find_node;
+use std::time::Duration;
+
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
+use corediscover_model::scheduler::change::Change;
+use corediscover_model::scheduler::forecast::Forecast;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::rows::Phase;
+use corediscover_model::scheduler::volumes::unprotected;
+use corediscover_model::shell::{command_line, quote};
+
+use super::cluster::{Cluster, find_node};
 use super::pins::{all_files, has_rule, with_followers};
 use super::progress::finish;
-use super::{Backend, Cluster};
-use crate::cli::fleet::machines::MachineArgs;
-use crate::cli::fleet::units::WaitArgs;
-use crate::cli::{EXIT_SUCCESS, Output};
-use crate::hint::fault;
-use crate::model::fleet::schedule::whole_name;
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::forecast::Forecast;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::Phase;
-use crate::model::scheduler::volumes::unprotected;
-use crate::model::shell::{command_line, quote};
 
-#[derive(clap::Args)]
-pub(in crate::cli::fleet) struct Args {
-    /// Name or file of the unit.
-    unit: String,
-    /// Pin the unit to this machine instead, for example after you have restored its data there.
-    #[arg(long, value_name = "HOST")]
-    to: Option<String>,
-    /// Continue even if the unit's machine still works, or if units that follow it had data on a lost machine.
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    wait: WaitArgs,
+pub struct Options {
+    /// The machine to pin the unit to instead.
+    pub to: Option<String>,
+    /// Continue even if the unit's machine still works, or if its followers had data on a lost machine.
+    pub force: bool,
+    /// `None` for `--no-block`.
+    pub wait: Option<Duration>,
 }
 
-pub(in crate::cli::fleet) fn run(
-    machines: &MachineArgs,
-    args: &Args,
-    output: &mut Output,
+pub fn run(
+    cluster: &Cluster<'_>,
+    name: &str,
+    options: &Options,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    let (wait, names) = (args.wait.duration()?, [whole_name(&args.unit)]);
-    let [name] = &names;
-    let mut backend = Backend::open(machines, output)?;
-    let cluster = backend.cluster()?;
+    let names = [name.to_owned()];
     let overview = cluster.overview()?;
-    let to = args.to.as_ref().map(|host| find_node(&cluster, &overview, host)).transpose()?;
+    let to = options.to.as_ref().map(|host| find_node(cluster, &overview, host)).transpose()?;
     let pin = overview.pins.get(name).ok_or_else(|| {
         fault(
             format!("{name} is not pinned, or the agent is too old to report pins"),
@@ -57,16 +49,19 @@ pub(in crate::cli::fleet) fn run(
         Some(node) => *node != pin.node,
         None => cluster.files(&names)?.values().any(has_rule),
     };
-    if may_move && pin.problem.is_none() && !args.force {
+    if may_move && pin.problem.is_none() && !options.force {
         return Err(fault(
             format!("nothing was changed: {} still has the data of {name}", pin.node),
             "stop the unit, copy its data to the new machine, and repeat this command with --force. The command does \
              not copy any data",
         ));
     }
-    let warnings =
-        if may_move { check_move(&cluster, &overview, name, to.as_deref(), args.force)? } else { Vec::new() };
-    cluster.change(vec![Change::Unpin { name: name.clone(), to: to.clone() }])?;
+    let warnings = if may_move {
+        check_move(cluster, &overview, name, to.as_deref(), options.force)?
+    } else {
+        Vec::new()
+    };
+    cluster.change(vec![Change::Unpin { name: name.to_owned(), to: to.clone() }])?;
     output.data(
         &to.map_or_else(|| format!("Unpinned {name}\n"), |node| format!("Pinned {name} to {node}\n")),
     )?;
@@ -77,7 +72,7 @@ pub(in crate::cli::fleet) fn run(
         output.note(&format!("WARNING: {warning}"));
     }
     if overview.units.contains_key(name) {
-        finish(&cluster, &names, "unpin", wait, output)
+        finish(cluster, &names, "unpin", options.wait, output)
     } else {
         Ok(EXIT_SUCCESS)
     }

@@ -6,15 +6,15 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use corediscover_host::console::Console;
+use corediscover_host::files::{MODE_PRIVATE, sync_folder};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::shell::quote;
+use corediscover_model::snapshot_file;
 
-use crate::cli::Output;
-use crate::fleet::Machine;
-use crate::hint::{WithHint as _, fault};
-use crate::host::files::{MODE_PRIVATE, sync_folder};
-use crate::model::fleet::departure::Leaving;
-use crate::model::fleet::purge::snapshot_sources;
-use crate::model::fleet::shell::quote;
-use crate::model::snapshot_file;
+use crate::Machine;
+use crate::model::departure::Leaving;
+use crate::model::purge::snapshot_sources;
 
 const WITHOUT: &str = "to delete the data without a snapshot, add --no-snapshot";
 
@@ -23,7 +23,7 @@ pub(super) fn save(
     machines: &[Machine],
     leaving: &[Leaving<'_>],
     directory: &Path,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let has_log = machines.iter().map(|machine| {
         machine.has_raft_log().with_context(|| format!("nothing was changed: {}", machine.target.name))

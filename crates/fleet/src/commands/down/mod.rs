@@ -1,64 +1,48 @@
 //! `fleet down`: removes machines from their cluster one at a time and uninstalls corediscover from them.
 
-use std::path::PathBuf;
+mod last_copy;
 
+use std::path::PathBuf;
+use std::time::Duration;
+
+use corediscover_host::console::{Console, EXIT_FAILED};
+use corediscover_host::hint::fault;
+use corediscover_scheduler::operations::removal::{before_removal, restore_drains};
+use corediscover_scheduler::operations::report::report_failure;
 use serde_json::Value;
 
 use super::binaries::Binaries;
-use super::machines::{MachineArgs, time};
-use super::scheduled::refusal::restore_drains;
-use super::scheduled::{Cluster, setup};
-use super::{Fleet, last_copy, report_failure};
-use crate::cli::{EXIT_FAILED, Output};
-use crate::fleet::Machine;
-use crate::hint::fault;
-use crate::model::fleet::departure::{Leaving, order};
-use crate::model::fleet::survey::Desired;
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+use crate::Machine;
+use crate::model::departure::{Leaving, order};
+use crate::model::survey::Desired;
 
-/// Arguments of `down`.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Machines to remove, as [user@]host[:port] or by their names in --machines or --vagrant.
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(required = true, value_name = "HOST")]
-    hosts: Vec<String>,
-    /// Also delete their data and configuration. By default these are kept, and the machines can join a
-    /// cluster as new members.
-    #[arg(long)]
-    purge: bool,
-    /// Where --purge saves a snapshot before it deletes the last servers of a cluster.
-    #[arg(long, value_name = "DIR", default_value = ".")]
-    snapshot_dir: PathBuf,
-    /// Let --purge delete the last copy of a cluster's data without saving a snapshot.
-    #[arg(long, requires = "purge")]
-    no_snapshot: bool,
-    /// Continue even if an agent does not respond or the remaining servers would lose quorum, and stop
-    /// the scheduler's units that cannot move. Pinned units and units with local volumes move without their data.
-    #[arg(long)]
-    force: bool,
-    /// corediscover binary to run on machines of its architecture that have no binary with `uninstall`; repeat
-    /// it for each architecture. By default this binary is used.
-    #[arg(long, value_name = "FILE")]
-    binary: Vec<PathBuf>,
-    /// How long to wait for the scheduler's units to move.
-    #[arg(long, value_name = "DURATION", default_value = "2m")]
-    wait: String,
+/// Options of `fleet down`. The command's help describes the flags with the same names.
+pub struct Options {
+    pub hosts: Vec<String>,
+    pub purge: bool,
+    pub snapshot_dir: PathBuf,
+    pub no_snapshot: bool,
+    pub force: bool,
+    pub binary: Vec<PathBuf>,
+    pub wait: Duration,
 }
 
-pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
-    let wait = time("--wait", &args.wait, "invalid value of --wait")?;
-    let chosen = machines.named(&args.hosts)?;
-    let binaries = Binaries::read(&args.binary)?;
+pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let wait = options.wait;
+    let chosen = machines.named(&options.hosts)?;
+    let binaries = Binaries::read(&options.binary)?;
     let mut fleet = Fleet::reach_these(&chosen, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
-    let look = |_, machine: &Machine| -> anyhow::Result<(Value, bool)> {
+    let inspect = |_, machine: &Machine| -> anyhow::Result<(Value, bool)> {
         machine.check_root()?;
         // A hung agent reports no status. That is not an error here; `uninstall` decides later whether to
         // proceed.
         Ok((machine.cluster_status().unwrap_or_default(), machine.can_uninstall()?))
     };
     let (statuses, can_uninstall): (Vec<Value>, Vec<bool>) =
-        fleet.on(&all, look, |_| None, output).into_iter().map(|(_, found)| found).unzip();
+        fleet.on(&all, inspect, |_| None, output).into_iter().map(|(_, found)| found).unzip();
     if !fleet.failed.is_empty() {
         return Err(fault(
             format!("nothing was changed: {} cannot be used", fleet.failed.join(", ")),
@@ -75,8 +59,8 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     let names: Vec<String> = fleet.machines.iter().zip(&statuses).map(name).collect();
     let leaving: Vec<Leaving<'_>> =
         names.iter().zip(&statuses).map(|(name, status)| Leaving { name, status }).collect();
-    if args.purge && !args.no_snapshot {
-        last_copy::save(&fleet.machines, &leaving, &args.snapshot_dir, output)?;
+    if options.purge && !options.no_snapshot {
+        last_copy::save(&fleet.machines, &leaving, &options.snapshot_dir, output)?;
     }
     let order = order(&leaving);
     let mut before = None;
@@ -85,20 +69,21 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
         let ends_cluster = order.iter().any(|(_, is_whole)| *is_whole)
             && order.iter().all(|(number, is_whole)| *is_whole || statuses[*number].is_null());
         // In the other cases, the drain must stay, or the units of a removed machine could start without their data.
-        if !ends_cluster && !args.force {
-            before = Cluster::through(&fleet).overview().ok();
+        if !ends_cluster && !options.force {
+            before = fleet.cluster().overview().ok();
         }
-        setup::before_removal(&fleet, ends_cluster, args.force, wait, output)?;
+        let hosts: Vec<&str> = fleet.machines.iter().map(|machine| machine.target.name.as_str()).collect();
+        before_removal(&fleet.cluster(), &hosts, ends_cluster, options.force, wait, output)?;
     }
     for (at, (number, is_whole)) in order.iter().enumerate() {
         let machine = &fleet.machines[*number];
         let name = &machine.target.name;
-        let flags = [(args.purge, "--purge"), (args.force || *is_whole, "--force")];
+        let flags = [(options.purge, "--purge"), (options.force || *is_whole, "--force")];
         let flags: Vec<&str> = flags.into_iter().filter_map(|(given, flag)| given.then_some(flag)).collect();
         match machine.uninstall(binaries.content_for(machine), &flags) {
-            Ok(said) => {
-                said.lines().for_each(|line| output.note(&format!("{name}: {line}")));
-                tell_units(machine, output);
+            Ok(log) => {
+                log.lines().for_each(|line| output.note(&format!("{name}: {line}")));
+                note_remaining_units(machine, output);
                 output.data(&format!("Removed {name}\n"))?;
             }
             Err(error) => {
@@ -108,7 +93,10 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
                 if kept.len() > 1 {
                     output.note(&format!("left unchanged: {}", kept[1..].join(", ")));
                 }
-                if before.as_ref().is_some_and(|before| restore_drains(&fleet, &kept, before).is_ok()) {
+                if before
+                    .as_ref()
+                    .is_some_and(|before| restore_drains(&fleet.cluster(), &kept, before).is_ok())
+                {
                     output.note(
                         "this command's drain was cancelled; units that have moved stay where they are",
                     );
@@ -125,7 +113,7 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
 }
 
 /// Reports the user's own units that `fleet` started on the machine, because they keep running.
-fn tell_units(machine: &Machine, output: &mut Output) {
+fn note_remaining_units(machine: &Machine, output: &mut dyn Console) {
     let units = machine.survey.units.iter().filter(|unit| unit.desired > Desired::Inactive);
     let names: Vec<&str> = units.map(|unit| unit.name.as_str()).collect();
     if !names.is_empty() {

@@ -1,40 +1,42 @@
 //! `fleet adopt`: hands units that were started over SSH to the scheduler, without restarting them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_model::scheduler::change::{Change, Submission};
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::rows::{Phase, SignedUnit};
+use corediscover_model::scheduler::validation::parse_unit;
+use corediscover_scheduler::operations::cluster::{Cluster, find_node};
+use corediscover_scheduler::operations::deploy::{RequestedUnit, next_version};
+use corediscover_scheduler::operations::pins::before_submission;
+use corediscover_scheduler::operations::progress::finish;
+use corediscover_scheduler::operations::signers::sign;
 
-use super::deploy::next_version;
-use super::drain::find_node;
-use super::progress::finish;
-use super::{Cluster, pins, signers};
-use crate::cli::Output;
-use crate::cli::fleet::Fleet;
-use crate::cli::fleet::machines::MachineArgs;
-use crate::cli::fleet::units::{NamesArgs, RequestedUnit, read};
-use crate::fleet::Machine;
-use crate::fleet::units::Step;
-use crate::hint::{WithHint as _, fault};
-use crate::model::fleet::survey::{Desired, UnitRecord, hash};
-use crate::model::scheduler::change::{Change, Submission};
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::{Phase, SignedUnit};
-use crate::model::scheduler::validation::parse_unit;
+use crate::Machine;
+use crate::commands::connected::Fleet;
+use crate::commands::machines::MachineOptions;
+use crate::commands::units::files::read_unit;
+use crate::model::survey::{Desired, UnitRecord, hash};
+use crate::units::Step;
 
-pub(in crate::cli::fleet) fn run(
-    machines: &MachineArgs,
-    args: &NamesArgs,
-    output: &mut Output,
+pub fn run(
+    machines: &MachineOptions,
+    units: &[String],
+    wait: Option<Duration>,
+    output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    let wait = args.wait.duration()?;
-    let units = args.units.iter().map(|unit| read(unit, false)).collect::<anyhow::Result<Vec<_>>>()?;
+    let units = units.iter().map(|unit| read_unit(unit, false)).collect::<anyhow::Result<Vec<_>>>()?;
     let fleet = Fleet::reach(machines, output)?;
     if !fleet.failed.is_empty() {
         let message =
             format!("nothing was changed: {} may have a copy of these units", fleet.failed.join(", "));
         return Err(fault(message, "repair these machines, or omit them if they are permanently gone"));
     }
-    let cluster = Cluster::through(&fleet);
+    let cluster = fleet.cluster();
     let overview = cluster.overview()?;
     let names: Vec<String> = units.iter().map(|unit| unit.name.clone()).collect();
     let mut submissions = Vec::new();
@@ -44,8 +46,8 @@ pub(in crate::cli::fleet) fn run(
             .push(submission.with_context(|| format!("nothing was changed: cannot adopt {}", unit.name))?);
     }
     let files: Vec<&SignedUnit> = submissions.iter().map(|submission| &*submission.unit).collect();
-    pins::before_submission(&cluster, &overview, &files, output)?;
-    signers::sign(machines, &overview, submissions.iter_mut(), output)?;
+    before_submission(&cluster, &overview, &files, output)?;
+    sign(&machines.key_files(), &overview, submissions.iter_mut(), output)?;
     cluster
         .change(submissions.iter().map(|submission| Change::Put(Box::new(submission.clone()))).collect())?;
     // The executors remove the files of the units that they take over.

@@ -1,26 +1,27 @@
-//! The scheduler's parts of `fleet up` and `fleet down`.
+//! The scheduler's part of `fleet up`: chooses the first signers and starts the executors.
 
 use std::time::Duration;
 
-use super::drain::{check_movable, evacuate, find_node};
-use super::pins::{Departure, before_departure};
-use super::{Cluster, note_alarms, signers};
-use crate::cli::Output;
-use crate::cli::fleet::machines::MachineArgs;
-use crate::cli::fleet::up::UNCHANGED;
-use crate::cli::fleet::{Fleet, report_failure};
-use crate::fleet::Machine;
-use crate::hint::{causes, fault};
-use crate::model::fleet::formation::Facts;
-use crate::model::provision::scheduler::SCHEDULER;
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::{Drain, Presence};
-use crate::model::scheduler::signer::Signer;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::rows::Presence;
+use corediscover_model::scheduler::signer::Signer;
+use corediscover_provision::model::scheduler::SCHEDULER;
+use corediscover_scheduler::operations::cluster::find_node;
+use corediscover_scheduler::operations::report::{note_alarms, report_failure};
+use corediscover_scheduler::operations::signers::own_key;
+
+use super::signers;
+use crate::Machine;
+use crate::commands::connected::Fleet;
+use crate::commands::machines::MachineOptions;
+use crate::commands::up::UNCHANGED;
+use crate::model::formation::Facts;
 
 /// The signers for machines that have none yet: the operator's key in a new cluster, and otherwise the keys that
 /// all listed members allow, so that one compromised member cannot add a key.
-pub(in crate::cli::fleet) fn first_signers(fleet: &Fleet, args: &MachineArgs) -> anyhow::Result<Vec<Signer>> {
+pub(crate) fn first_signers(fleet: &Fleet, options: &MachineOptions) -> anyhow::Result<Vec<Signer>> {
     let members = fleet.machines.iter().filter(|machine| machine.survey.has_scheduler);
     let lists = members
         .map(|machine| signers::parse(&machine.read_signers()?))
@@ -28,18 +29,18 @@ pub(in crate::cli::fleet) fn first_signers(fleet: &Fleet, args: &MachineArgs) ->
     let is_common =
         |key: &&Signer| lists.iter().all(|list| list.iter().any(|other| other.key() == key.key()));
     let common: Vec<Signer> = lists.first().into_iter().flatten().filter(is_common).cloned().collect();
-    Ok(if common.is_empty() { vec![signers::own_key(args, |_| true)?.public] } else { common })
+    Ok(if common.is_empty() { vec![own_key(&options.key_files(), |_| true)?.public] } else { common })
 }
 
-/// Starts the executors, and waits until the leader has heard from them. `unchanged` has the machines on which
+/// Starts the executors, and waits until the leader has their heartbeats. `unchanged` has the machines on which
 /// `fleet up` has changed nothing so far.
-pub(in crate::cli::fleet) fn start(
+pub(crate) fn start(
     fleet: &mut Fleet,
     facts: &[Facts],
     keys: &[Signer],
     unchanged: &[usize],
     wait: Duration,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let names: Vec<String> =
@@ -70,7 +71,7 @@ pub(in crate::cli::fleet) fn start(
     for number in &started {
         fleet.machines[*number].survey.has_scheduler = true;
     }
-    let cluster = Cluster::through(fleet);
+    let cluster = fleet.cluster();
     let absent = |overview: &Overview| -> Vec<&Machine> {
         let is_ready = |machine: &Machine| {
             let found =
@@ -98,58 +99,7 @@ pub(in crate::cli::fleet) fn start(
         report_failure(&machine.target.name, &error, output);
         failed.push(machine.target.name.clone());
     }
+    drop(cluster);
     fleet.failed.extend(failed);
-    Ok(())
-}
-
-/// Moves the units away from the machines that `fleet down` removes, unless no other machine remains. The units
-/// and their data are given up without a check only if the whole cluster ends.
-pub(in crate::cli::fleet) fn before_removal(
-    fleet: &Fleet,
-    ends_cluster: bool,
-    force: bool,
-    wait: Duration,
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let cluster = Cluster::through(fleet);
-    let mut drain =
-        || {
-            let overview: Overview = cluster.send(&crate::cli::scheduler::Request::State)?;
-            let nodes: Vec<String> = fleet
-                .machines
-                .iter()
-                .filter_map(|machine| find_node(&cluster, &overview, &machine.target.name).ok())
-                .collect();
-            if overview
-                .machines
-                .iter()
-                .all(|(node, machine)| nodes.contains(node) || machine.presence == Presence::Dead)
-            {
-                if !ends_cluster && !force {
-                    before_departure(&cluster, &nodes, Departure::Removal, false, output)?;
-                }
-                // Otherwise the units of each removed machine would start on the next one, without their data. A cluster
-                // without a leader refuses this change, but cannot move units either.
-                drop(cluster.change(
-                    nodes.into_iter().map(|node| Change::Drain { node, drain: Drain::Move }).collect(),
-                ));
-                return Ok(());
-            }
-            let unpin = before_departure(&cluster, &nodes, Departure::Removal, force, output)?;
-            if !force {
-                check_movable(&cluster, &nodes, Departure::Removal)?;
-            }
-            evacuate(&cluster, &nodes, &unpin, force, wait, output)?;
-            // Only global units are left. This withdraws their services before they stop.
-            evacuate(&cluster, &nodes, &[], true, wait, output)
-        };
-    match drain() {
-        Err(error) if force => {
-            output.note(&format!("continuing without a complete drain: {}", causes(&error)));
-        }
-        result => result.map_err(|error| {
-            error.context("no machine was removed, because the drain failed (--force ignores that)")
-        })?,
-    }
     Ok(())
 }

@@ -1,101 +1,22 @@
-//! Chooses the operator's signing key, and implements `fleet signers`. Signers change only over SSH, so that
-//! access to the API is never enough to run a unit.
+//! `fleet signers`. Signers change only over SSH, so that access to the API is never enough to run a unit.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Backend, Cluster};
-use crate::cli::fleet::Fleet;
-use crate::cli::fleet::machines::MachineArgs;
-use crate::cli::scheduler::parse_signer;
-use crate::cli::table::lay_out;
-use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::fleet::Machine;
-use crate::hint::fault;
-use crate::model::scheduler::SIGNERS_FILE;
-use crate::model::scheduler::change::Submission;
-use crate::model::scheduler::overview::Overview;
-use crate::model::scheduler::rows::Presence;
-use crate::model::scheduler::signer::{Signer, fingerprint, parse_file};
-use crate::model::unit_file::lines;
-use crate::scheduler::signing::{SigningKey, signing_keys};
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
+use corediscover_model::scheduler::SIGNERS_FILE;
+use corediscover_model::scheduler::overview::Overview;
+use corediscover_model::scheduler::signer::{Signer, parse_file};
+use corediscover_model::unit_file::lines;
+use corediscover_scheduler::operations::signers::{check_unused, table};
+
+use crate::Machine;
+use crate::commands::backend::Backend;
+use crate::commands::connected::Fleet;
+use crate::commands::machines::MachineOptions;
 
 /// How long the executors may take to report a changed file.
 const REPORT_WAIT: Duration = Duration::from_secs(15);
-
-#[derive(clap::Subcommand)]
-pub(in crate::cli::fleet) enum Command {
-    /// List the keys that may sign units.
-    List,
-    /// Allow a key to sign units, which gives it root on the machines.
-    Add {
-        /// Public SSH key, or its file.
-        #[arg(value_name = "FILE|KEY", value_parser = parse_signer)]
-        key: Signer,
-    },
-    /// Stop accepting units that a key has signed.
-    Remove {
-        /// Public SSH key, its file, or its fingerprint from `list`.
-        #[arg(value_name = "FILE|KEY|FINGERPRINT", value_parser = parse_fingerprint)]
-        key: String,
-        /// Remove the key even if units have its signature. They keep running, but cannot start again or move.
-        #[arg(long)]
-        force: bool,
-    },
-}
-
-fn parse_fingerprint(text: &str) -> Result<String, String> {
-    if text.starts_with("SHA256:") { Ok(text.to_owned()) } else { Ok(parse_signer(text)?.fingerprint()) }
-}
-
-/// The first of the operator's keys that `is_allowed` accepts.
-pub(super) fn own_key(
-    args: &MachineArgs,
-    is_allowed: impl Fn(&Signer) -> bool,
-) -> anyhow::Result<SigningKey> {
-    let given = args.signing_key.as_ref().filter(|path| !path.as_os_str().is_empty());
-    let candidates: Box<dyn Iterator<Item = SigningKey>> = match given {
-        Some(path) => Box::new(std::iter::once(SigningKey::read(path)?)),
-        None => Box::new(
-            args.key_files()
-                .into_iter()
-                .filter_map(|path| SigningKey::read(&path).ok())
-                .chain(std::iter::once_with(SigningKey::in_agent).flatten()),
-        ),
-    };
-    let mut tried = Vec::new();
-    let found =
-        candidates.inspect(|key| tried.push(key.public.fingerprint())).find(|key| is_allowed(&key.public));
-    found.ok_or_else(|| {
-        if tried.is_empty() {
-            let advice = "pass a key with --signing-key, or create one with `ssh-keygen -t ed25519`. To use a forwarded agent under sudo, add `--preserve-env=SSH_AUTH_SOCK` to sudo";
-            return fault("units must be signed, and no SSH key was found", advice);
-        }
-        let advice = "pass another key with --signing-key, or allow this one with `corediscover fleet signers add KEY.pub`";
-        fault(format!("no machine accepts units that are signed with {}", tried.join(" or ")), advice)
-    })
-}
-
-pub(super) fn sign<'a>(
-    args: &MachineArgs,
-    overview: &Overview,
-    submissions: impl Iterator<Item = &'a mut Submission>,
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let mut units: Vec<_> = submissions.map(|submission| Arc::make_mut(&mut submission.unit)).collect();
-    if units.is_empty() {
-        return Ok(());
-    }
-    let live = || overview.machines.iter().filter(|(_, machine)| machine.presence != Presence::Dead);
-    let key = own_key(args, |key| live().any(|(_, machine)| machine.signers.contains(&key.fingerprint())))?;
-    for (node, _) in live().filter(|(_, machine)| !machine.signers.contains(&key.public.fingerprint())) {
-        output.note(&format!(
-            "WARNING: {node} does not accept your key; add it with `corediscover fleet signers add`"
-        ));
-    }
-    key.sign(&overview.cluster, &mut units)
-}
 
 pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Signer>> {
     parse_file(text)
@@ -133,19 +54,22 @@ fn remove(machine: &Machine, key: &str) -> anyhow::Result<bool> {
     Ok(has_key)
 }
 
-pub(in crate::cli::fleet) fn run(
-    args: &MachineArgs,
-    command: &Command,
-    output: &mut Output,
-) -> anyhow::Result<u8> {
+/// A subcommand of `fleet signers`. A key is removed by its fingerprint.
+pub enum Command {
+    List,
+    Add { key: Signer },
+    Remove { key: String, force: bool },
+}
+
+pub fn run(options: &MachineOptions, command: &Command, output: &mut dyn Console) -> anyhow::Result<u8> {
     let (key, added) = match command {
-        Command::List => return list(args, output),
+        Command::List => return list(options, output),
         Command::Add { key } => (key.fingerprint(), Some(std::slice::from_ref(key))),
         Command::Remove { key, .. } => (key.clone(), None),
     };
-    let mut fleet = Fleet::reach(args, output)?;
+    let mut fleet = Fleet::reach(options, output)?;
     if matches!(command, Command::Remove { force: false, .. }) {
-        check_unused(&Cluster::through(&fleet), &key)?;
+        check_unused(&fleet.cluster(), &key)?;
     }
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let edit = |_, machine: &Machine| added.map_or_else(|| remove(machine, &key), |keys| add(machine, keys));
@@ -166,7 +90,7 @@ pub(in crate::cli::fleet) fn run(
             .map(|(node, _)| node.clone())
             .collect()
     };
-    let nodes = behind(&Cluster::through(&fleet).poll(REPORT_WAIT, |overview| behind(overview).is_empty())?);
+    let nodes = behind(&fleet.cluster().poll(REPORT_WAIT, |overview| behind(overview).is_empty())?);
     if nodes.is_empty() {
         return Ok(fleet.code());
     }
@@ -177,53 +101,17 @@ pub(in crate::cli::fleet) fn run(
     Ok(EXIT_FAILED)
 }
 
-fn check_unused(cluster: &Cluster<'_>, key: &str) -> anyhow::Result<()> {
-    let overview = cluster.overview()?;
-    if !overview.machines.values().any(|machine| machine.signers.contains(key)) {
-        return Err(fault(
-            format!("{key} is not an allowed signer"),
-            "`corediscover fleet signers list` shows the signers",
-        ));
-    }
-    let mut files = cluster.files(&overview.units.into_keys().collect::<Vec<_>>())?;
-    files.retain(|_, file| {
-        signing_keys(file, &overview.cluster)
-            .is_ok_and(|keys| keys.iter().any(|used| fingerprint(used) == key))
-    });
-    if files.is_empty() {
-        return Ok(());
-    }
-    Err(fault(
-        format!(
-            "nothing was changed: this key has signed {}",
-            files.into_keys().collect::<Vec<_>>().join(", ")
-        ),
-        "sign their files with another key first, which restarts nothing: `corediscover fleet submit --replace FILE`. \
-         If the key is compromised, add --force",
-    ))
-}
-
-fn list(args: &MachineArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let mut backend = Backend::open(args, output)?;
-    let cluster = backend.cluster()?;
-    let overview = cluster.overview()?;
+fn list(options: &MachineOptions, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let mut backend = Backend::open(options, output)?;
+    let overview = backend.cluster()?.overview()?;
     // Only the files have the names of the keys.
-    let files = match &cluster {
-        Cluster::Ssh(machines, _) => {
-            machines.iter().filter_map(|machine| machine.read_signers().ok()).collect()
+    let files = match &backend {
+        Backend::Ssh { fleet, .. } => {
+            let members = fleet.machines.iter().filter(|machine| machine.survey.has_scheduler);
+            members.filter_map(|machine| machine.read_signers().ok()).collect()
         }
-        Cluster::Agent(_) => Vec::from_iter(std::fs::read_to_string(SIGNERS_FILE)),
+        Backend::Agent(_) => Vec::from_iter(std::fs::read_to_string(SIGNERS_FILE)),
     };
-    let known = files.iter().flat_map(|text| parse_file(text).unwrap_or_default());
-    let names: BTreeMap<String, String> =
-        known.map(|signer| (signer.fingerprint(), signer.name().to_owned())).collect();
-    let mut rows = vec![["FINGERPRINT", "NAME", "MACHINES"].map(str::to_owned)];
-    for key in overview.machines.values().flat_map(|machine| &machine.signers).collect::<BTreeSet<_>>() {
-        let holders = overview.machines.iter().filter(|(_, machine)| machine.signers.contains(key));
-        let nodes: Vec<&str> = holders.map(|(node, _)| node.as_str()).collect();
-        let nodes = if nodes.len() == overview.machines.len() { "all".to_owned() } else { nodes.join(",") };
-        rows.push([key.clone(), names.get(key).map_or("-", String::as_str).to_owned(), nodes]);
-    }
-    output.data(&lay_out(&rows))?;
+    output.data(&table(&overview, &files))?;
     Ok(EXIT_SUCCESS)
 }

@@ -4,14 +4,14 @@ use std::iter::once;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
+use corediscover_model::acl::SecurityMode;
+use corediscover_model::acl::audit::{AuditReport, AuditedRequest};
+use corediscover_model::table::lay_out;
 
 use super::Run;
-use crate::cli::table::lay_out;
-use crate::cli::{EXIT_FAILED, EXIT_SUCCESS};
-use crate::hint::fault;
-use crate::model::acl::SecurityMode;
-use crate::model::acl::audit::{AuditReport, AuditedRequest};
-use crate::model::fleet::securing::{mode, unlisted};
+use crate::model::securing::{mode, unlisted};
 
 /// Interval between checks during the audit. They also keep firewalls from dropping the idle SSH connections.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

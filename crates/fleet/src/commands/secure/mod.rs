@@ -5,44 +5,24 @@ mod steps;
 
 use std::time::Duration;
 
-use super::Fleet;
-use super::machines::{MachineArgs, time};
-use crate::cli::{EXIT_SUCCESS, Output};
-use crate::hint::{advise, fault};
-use crate::model::acl::SecurityMode;
-use crate::model::fleet::securing::{Goal, Member, Step, plan, unlisted};
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::{advise, fault};
+use corediscover_model::acl::SecurityMode;
 
-/// Arguments of `secure`.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// All members of the cluster, as [user@]host[:port]; an alternative to --machines or --vagrant.
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
-    /// How long to watch for requests that default deny would refuse.
-    #[arg(long, value_name = "DURATION", default_value = "2m", conflicts_with_all = ["audit_only", "report", "undo"])]
-    audit: String,
-    /// Start the audit and leave it running, for example for a week.
-    #[arg(long, conflicts_with_all = ["report", "undo", "force"])]
-    audit_only: bool,
-    /// Only list the requests that the running audit has recorded; exits with status 1 if there are any.
-    #[arg(long, conflicts_with_all = ["undo", "force", "dry_run"])]
-    report: bool,
-    /// Discard the requests that an earlier audit has recorded, because their programs have tokens now.
-    #[arg(long, conflicts_with_all = ["report", "undo"])]
-    clear: bool,
-    /// Deny by default even if the audit finds requests that will then be refused.
-    #[arg(long, conflicts_with = "undo")]
-    force: bool,
-    /// Turn secure mode or the audit off. The cluster key is kept.
-    #[arg(long)]
-    undo: bool,
-    /// Only show the steps.
-    #[arg(long)]
-    dry_run: bool,
-    /// How long to wait for each step to take effect on all machines.
-    #[arg(long, value_name = "DURATION", default_value = "2m")]
-    wait: String,
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+use crate::model::securing::{Goal, Member, Step, plan, unlisted};
+
+/// Options of `fleet secure`. The command's help describes the flags with the same names.
+pub struct Options {
+    pub hosts: Vec<String>,
+    /// The mode that `--audit`, `--audit-only` and `--undo` select.
+    pub goal: Goal,
+    pub report: bool,
+    pub clear: bool,
+    pub force: bool,
+    pub dry_run: bool,
+    pub wait: Duration,
 }
 
 /// One run of the command.
@@ -55,17 +35,13 @@ struct Run<'a> {
     wait: Duration,
     clear: bool,
     force: bool,
-    output: &'a mut Output,
+    output: &'a mut dyn Console,
 }
 
-pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> anyhow::Result<u8> {
-    let wait = time("--wait", &args.wait, "invalid value of --wait")?;
-    let goal = match (args.undo, args.audit_only) {
-        (true, _) => Goal::Off,
-        (_, true) => Goal::Audit,
-        _ => Goal::On(time("--audit", &args.audit, "invalid value of --audit")?),
-    };
-    let mut fleet = Fleet::reach_these(&machines.or_hosts("secure", &args.hosts)?, machines, output)?;
+pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let wait = options.wait;
+    let goal = options.goal;
+    let mut fleet = Fleet::reach_these(&machines.or_hosts("secure", &options.hosts)?, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let members = fleet.on(&all, |_, machine| machine.read_member(), |_| None, output);
     if !fleet.failed.is_empty() {
@@ -76,9 +52,9 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
         ));
     }
     let members = members.into_iter().map(|(_, member)| member).collect();
-    let command = machines.command_for(&args.hosts, &["secure"]);
-    let mut run = Run { fleet, members, command, wait, clear: args.clear, force: args.force, output };
-    if args.report {
+    let command = machines.command_for(&options.hosts, &["secure"]);
+    let mut run = Run { fleet, members, command, wait, clear: options.clear, force: options.force, output };
+    if options.report {
         return run.report();
     }
     let steps = plan(&run.members, goal).map_err(|refusal| {
@@ -91,14 +67,14 @@ pub(super) fn run(machines: &MachineArgs, args: &Args, output: &mut Output) -> a
     run.announce(&steps);
     for (at, step) in steps.iter().enumerate() {
         let line = format!("step {} of {}: {}", at + 1, steps.len(), step.describe(&run.members));
-        if args.dry_run {
+        if options.dry_run {
             run.output.data(&format!("{line}\n"))?;
         } else {
             run.output.note(&line);
             run.execute(step)?;
         }
     }
-    if !args.dry_run {
+    if !options.dry_run {
         run.conclude(goal, &steps)?;
     }
     Ok(EXIT_SUCCESS)

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use corediscover_host::hint::{causes, fault};
+use corediscover_host::new_key::new_key;
+use corediscover_model::acl::{Level, SecurityMode};
+use corediscover_model::key_ring::PlainText;
 
 use super::Run;
-use crate::cli::fleet::formed::retry_until;
-use crate::fleet::Machine;
-use crate::hint::{causes, fault};
-use crate::host::new_key::new_key;
-use crate::model::acl::{Level, SecurityMode};
-use crate::model::fleet::securing::{Peer, Step};
-use crate::model::key_ring::PlainText;
+use crate::Machine;
+use crate::commands::formed::retry_until;
+use crate::model::securing::{Peer, Step};
 
 /// Time for the units to notice their new token files. Until then, the audit would record their requests.
 const TOKEN_PICKUP: Duration = Duration::from_secs(3);

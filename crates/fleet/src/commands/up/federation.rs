@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use super::Fleet;
-use super::binaries::Binary;
-use super::formed::until_formed;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_provision::model::wan::{FIREWALL_HINT, Wan};
+
 use super::protection::ADD_KEY;
-use crate::cli::Output;
-use crate::fleet::Machine;
-use crate::hint::fault;
-use crate::model::fleet::formation::{Expected, Facts, Plan};
-use crate::model::provision::wan::{FIREWALL_HINT, Wan};
+use crate::Machine;
+use crate::commands::binaries::Binary;
+use crate::commands::connected::Fleet;
+use crate::commands::formed::until_formed;
+use crate::model::formation::{Expected, Facts, Plan};
 
 /// The cluster's WAN settings, and the machines that do not have them yet.
 pub(super) struct Federation {
@@ -52,7 +53,7 @@ impl Federation {
         fleet: &Fleet,
         keeps: &[bool],
         uploads: &[Option<&Binary>],
-        output: &mut Output,
+        output: &mut dyn Console,
     ) -> anyhow::Result<()> {
         if self.wan == Wan::default() {
             return Ok(());
@@ -94,7 +95,7 @@ impl Federation {
         fleet: &mut Fleet,
         expected: &[Expected<'_>],
         wait: Duration,
-        output: &mut Output,
+        output: &mut dyn Console,
     ) -> anyhow::Result<()> {
         fleet.on(&self.running, |_, machine| machine.check_wan_address(&self.wan), |()| None, output);
         let change = |_, machine: &Machine| machine.change_wan(&self.wan, wait);
@@ -117,7 +118,7 @@ impl Federation {
     }
 
     /// Prints the joined datacenters. It does not wait for them, because they may not have been set up yet.
-    pub(super) fn report(&self, fleet: &Fleet, output: &mut Output) {
+    pub(super) fn report(&self, fleet: &Fleet, output: &mut dyn Console) {
         if !self.wan.federates() {
             return;
         }

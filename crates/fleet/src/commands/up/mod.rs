@@ -1,127 +1,82 @@
 //! `fleet up`: builds a cluster from plain machines. The units list the servers, so neither etcd nor
 //! user-data is needed.
 
+mod federation;
+mod protection;
+mod refusal;
+mod units;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::binaries::{Binaries, Binary};
-use super::federation::Federation;
-use super::formed::{tell_members, until_formed, until_units_have_tokens, until_units_run};
-use super::machines::{MachineArgs, SelectedMachines, time};
-use super::protection::{Protection, cluster_key, with_given_key};
-use super::scheduled::setup;
-use super::up_units::{inherit, units};
-use super::{Fleet, exposure};
-use crate::cli::wan_args::WanArgs;
-use crate::cli::{EXIT_FAILED, Output, spec_key};
-use crate::fleet::Machine;
-use crate::fleet::up::InstallReport;
-use crate::hint::{advise, fault};
-use crate::host::program::own_path;
-use crate::model::acl::SecurityMode;
-use crate::model::fleet::formation::{
-    Expected, Facts, NEXT_KEY_FILE, Part, Plan, Refusal, RequestedSettings, is_newer, keeps_program, plan,
-    smaller_first, token_warning,
-};
-use crate::model::key_ring::KeyRing;
-use crate::model::names::Datacenter;
-use crate::model::provision::in_force::FILE;
-use crate::model::provision::proxy::PROXY;
-use crate::model::provision::spec::{DnsPort, Domain, Servers};
-use crate::model::version::VERSION;
 use anyhow::ensure;
+use corediscover_host::console::{Console, EXIT_FAILED};
+use corediscover_host::hint::fault;
+use corediscover_host::program::own_path;
+use corediscover_model::acl::SecurityMode;
+use corediscover_model::key_ring::{ClusterKey, KeyRing};
+use corediscover_model::version::VERSION;
+use corediscover_provision::model::in_force::FILE;
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_provision::model::wan::Wan;
+
+use self::federation::Federation;
+use self::protection::{Protection, cluster_key, with_given_key};
+use self::refusal::{copy_next_key, refused, upgrade_first};
+use self::units::{inherit, units};
+use super::binaries::{Binaries, Binary};
+use super::connected::Fleet;
+use super::exposure;
+use super::formed::{print_members, until_formed, until_units_have_tokens, until_units_run};
+use super::machines::MachineOptions;
+use super::scheduled::setup;
+use crate::Machine;
+use crate::model::formation::{
+    Expected, Facts, Part, Plan, RequestedSettings, is_newer, keeps_program, plan, token_warning,
+};
+use crate::up::InstallReport;
 
 /// The summary for a machine that already has its binary and units.
 pub(super) const UNCHANGED: &str = "nothing to change";
 
-/// Arguments of `up`.
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Machines as [user@]host[:port]; the first ones become servers. An alternative to --machines or
-    /// --vagrant.
-    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
-    /// Number of servers that form the cluster [default: 3, or 1 if there are fewer than three machines].
-    #[arg(long, value_name = "N")]
-    servers: Option<Servers>,
-    /// corediscover binary to install on all machines of its architecture, including existing members; repeat
-    /// it for each architecture. By default this binary is installed, but existing members keep their own if
-    /// theirs is newer or if a machine is being added.
-    #[arg(long, value_name = "FILE")]
-    binary: Vec<PathBuf>,
-    /// Name of the datacenter [default: that of the existing cluster, or dc1].
-    #[arg(long, value_name = "NAME")]
-    datacenter: Option<Datacenter>,
-    /// DNS domain to serve [default: that of the existing cluster, or consul].
-    #[arg(long, value_name = "DOMAIN")]
-    domain: Option<Domain>,
-    /// DNS port of the new machines; use 53 if systemd is older than 246 [default: that of the existing cluster, or
-    /// 8600].
-    #[arg(long, value_name = "PORT")]
-    dns_port: Option<DnsPort>,
-    /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
-    /// This makes every service public unless it has the tag `no-proxy`. Machines that are added later get the
-    /// proxy without this flag.
-    #[arg(long)]
-    proxy: bool,
-    /// Encrypt a new cluster's traffic with a generated key, which is copied over SSH (the default).
-    #[arg(long, conflicts_with = "no_encrypt")]
-    encrypt: bool,
-    /// Do not encrypt a new cluster: anyone who can reach its ports can change everything.
-    #[arg(long)]
-    no_encrypt: bool,
-    /// File on this machine with the key for a new cluster, such as the key of another datacenter [default: a
-    /// generated key].
-    #[arg(long, value_name = "FILE", conflicts_with = "no_encrypt")]
-    key_file: Option<PathBuf>,
-    #[command(flatten)]
-    wan: WanArgs,
-    /// Secure a new cluster: without an ACL token, programs can only look up services and nodes. Machines that are
-    /// added later are secured without this flag.
-    #[arg(long, conflicts_with = "no_encrypt")]
-    secure: bool,
-    /// Keep units running when machines fail. Units are then signed with your SSH key. Machines that are added
-    /// later get the scheduler without this flag.
-    #[arg(long)]
-    scheduler: bool,
-    /// How long to wait for the cluster to form.
-    #[arg(long, value_name = "DURATION", default_value = "2m")]
-    wait: String,
+/// Options of `fleet up`. The command's help describes the flags with the same names.
+pub struct Options {
+    pub hosts: Vec<String>,
+    pub settings: RequestedSettings,
+    pub binary: Vec<PathBuf>,
+    pub proxy: bool,
+    pub encrypt: bool,
+    pub no_encrypt: bool,
+    /// The key from `--key-file`.
+    pub key: Option<ClusterKey>,
+    pub wan: Wan,
+    pub secure: bool,
+    pub scheduler: bool,
+    pub wait: Duration,
 }
 
-impl Args {
-    fn requested_settings(&self) -> RequestedSettings {
-        RequestedSettings {
-            servers: self.servers,
-            datacenter: self.datacenter.clone(),
-            domain: self.domain.clone(),
-            dns_port: self.dns_port,
-        }
-    }
-}
+pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+    let wait = options.wait;
 
-pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let wait = time("--wait", &args.wait, "invalid value of --wait")?;
-    let given_key = args.key_file.as_deref().map(spec_key::read_given).transpose()?;
-    let binaries = Binaries::read(&args.binary)?;
-    let targets = machines.or_hosts("up", &args.hosts)?;
-    let mut fleet = Fleet::reach_these(&targets, &machines, output)?;
+    let binaries = Binaries::read(&options.binary)?;
+    let targets = machines.or_hosts("up", &options.hosts)?;
+    let mut fleet = Fleet::reach_these(&targets, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
-    let (facts, rings) = look(&mut fleet, &all, output)?;
-    let has_scheduler = args.scheduler || (fleet.has_scheduler() && !machines.no_scheduler);
-    let signers = has_scheduler.then(|| setup::first_signers(&fleet, &machines)).transpose()?;
-    let plan = match plan(&facts, &args.requested_settings()) {
+    let (facts, rings) = read_state(&mut fleet, &all, output)?;
+    let has_scheduler = options.scheduler || (fleet.has_scheduler() && !machines.no_scheduler);
+    let signers = has_scheduler.then(|| setup::first_signers(&fleet, machines)).transpose()?;
+    let plan = match plan(&facts, &options.settings) {
         Ok(plan) => plan,
         Err(refusal) => {
-            bring_next_key(&mut fleet, &refusal, &facts, &rings, output)?;
-            upgrade_first(&mut fleet, &refusal, &facts, (&machines, &targets), output);
-            return Err(refused(refusal, &machines, &targets));
+            copy_next_key(&mut fleet, &refusal, &facts, &rings, output)?;
+            upgrade_first(&mut fleet, &refusal, &facts, (machines, &targets), output);
+            return Err(refused(refusal, machines, &targets));
         }
     };
-    let inherited = inherit(&mut fleet, &plan, &facts, args.proxy, output)?;
-    let wants_proxy = |number: usize| args.proxy || (inherited.proxy && plan.parts[number].becomes.is_some());
+    let inherited = inherit(&mut fleet, &plan, &facts, options.proxy, output)?;
+    let wants_proxy =
+        |number: usize| options.proxy || (inherited.proxy && plan.parts[number].becomes.is_some());
     note_omissions(&plan, &facts, wants_proxy, output);
     let keeps_own = |(number, machine): (usize, &Machine)| {
         let is_named = binaries.of(machine).is_some_and(|binary| binary.named.is_some());
@@ -145,13 +100,14 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
         output.note(&warning);
     }
     let supports_keys = receivers().all(|number| uploads[number].is_some_and(|binary| binary.supports_keys));
-    let key = if supports_keys { cluster_key(&plan, rings, args.encrypt || !args.no_encrypt)? } else { None };
-    let key = with_given_key(&plan, key, given_key)?;
-    let federation = Federation::choose(args.wan.into(), &plan, &facts, key.is_some())?;
+    let key =
+        if supports_keys { cluster_key(&plan, rings, options.encrypt || !options.no_encrypt)? } else { None };
+    let key = with_given_key(&plan, key, options.key)?;
+    let federation = Federation::choose(options.wan, &plan, &facts, key.is_some())?;
     federation.check_binaries(&fleet, &keeps, &uploads, output)?;
-    let command = machines.command_for(&args.hosts, &["secure"]);
-    let protection = Protection::choose(&plan, &facts, args.secure, key, command)?;
-    protection.check(receivers().all(supports_secure), args.no_encrypt)?;
+    let command = machines.command_for(&options.hosts, &["secure"]);
+    let protection = Protection::choose(&plan, &facts, options.secure, key, command)?;
+    protection.check(receivers().all(supports_secure), options.no_encrypt)?;
     let units = facts
         .iter()
         .enumerate()
@@ -194,7 +150,7 @@ pub(super) fn run(machines: MachineArgs, args: Args, output: &mut Output) -> any
     if let Some(signers) = signers {
         setup::start(&mut fleet, &facts, &signers, &unchanged(&done, &federation), wait, output)?;
     }
-    tell_members(&fleet, &machines.command_for(&args.hosts, &["status"]), output)?;
+    print_members(&fleet, &machines.command_for(&options.hosts, &["status"]), output)?;
     federation.report(&fleet, output);
     exposure::note_proxies(&fleet, |at| wants_proxy(at) || facts[at].enabled.contains(&PROXY), output);
     if let Some(line) = protection.summary(&facts) {
@@ -217,7 +173,12 @@ fn unsupported_settings_file(name: &str) -> anyhow::Error {
     )
 }
 
-fn note_omissions(plan: &Plan, facts: &[Facts], wants_proxy: impl Fn(usize) -> bool, output: &mut Output) {
+fn note_omissions(
+    plan: &Plan,
+    facts: &[Facts],
+    wants_proxy: impl Fn(usize) -> bool,
+    output: &mut dyn Console,
+) {
     for note in plan.settings.notes.iter().cloned().chain(facts.iter().flat_map(Facts::left_out)) {
         output.note(&note);
     }
@@ -237,7 +198,7 @@ fn restart_each(
     done: &[(usize, InstallReport)],
     expected: &[Expected<'_>],
     wait: Duration,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let old: Vec<usize> =
         done.iter().filter(|(_, done)| done.to_restart).map(|(number, _)| *number).collect();
@@ -267,7 +228,7 @@ fn restart_each(
 }
 
 /// Reports the members that kept their binary, and how to upgrade those that are not newer.
-fn note_kept<'a>(members: impl Iterator<Item = (&'a Machine, &'a Facts)>, output: &mut Output) {
+fn note_kept<'a>(members: impl Iterator<Item = (&'a Machine, &'a Facts)>, output: &mut dyn Console) {
     let mut flags = BTreeSet::new();
     for (machine, facts) in members {
         let architecture = machine.survey.architecture.as_str();
@@ -292,10 +253,10 @@ fn note_kept<'a>(members: impl Iterator<Item = (&'a Machine, &'a Facts)>, output
 }
 
 /// Reads the state and the keyring of every machine.
-fn look(
+fn read_state(
     fleet: &mut Fleet,
     all: &[usize],
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<(Vec<Facts>, Vec<Option<KeyRing>>)> {
     let read = |_, machine: &Machine| -> anyhow::Result<Facts> {
         let facts = machine.read_facts()?;
@@ -348,21 +309,6 @@ fn expected<'a>(plan: &Plan, facts: &'a [Facts]) -> Vec<Expected<'a>> {
         .collect()
 }
 
-/// Converts a planning failure to an error. If a machine has to be reset, the hint includes the command that
-/// does so.
-fn refused(refusal: Refusal, machines: &MachineArgs, chosen: &SelectedMachines) -> anyhow::Error {
-    let target = refusal.to_reset().and_then(|name| chosen.targets.iter().find(|target| target.name == name));
-    let reset = target.map(|target| {
-        format!(
-            ". To remove {} from its cluster and set its data aside, run: {}",
-            target.name,
-            machines.command(&["down", &target.spoken()])
-        )
-    });
-    let advice = "nothing was changed; fix this, then run the command again";
-    advise(refusal.into(), format!("{advice}{}", reset.unwrap_or_default()))
-}
-
 fn summary(done: &InstallReport) -> String {
     let units = match done.units {
         0 => None,
@@ -380,59 +326,4 @@ fn summary(done: &InstallReport) -> String {
         (!done.starting.is_empty()).then(|| format!("waiting for {} to start", done.starting.join(" and ")));
     let summary: Vec<String> = brought.into_iter().chain(started).chain(revived).chain(starting).collect();
     if summary.is_empty() { UNCHANGED.to_owned() } else { summary.join("; ") }
-}
-
-/// If the machines belong to two clusters, copies the target cluster's key to the machine that has to move,
-/// because the command suggested in the error reads that key.
-fn bring_next_key(
-    fleet: &mut Fleet,
-    refusal: &Refusal,
-    facts: &[Facts],
-    rings: &[Option<KeyRing>],
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let Refusal::Clusters { one, other, how, .. } = refusal else { return Ok(()) };
-    let number = |name: &String| facts.iter().position(|facts| facts.name == *name);
-    let (Some(one), Some(other)) = (number(one), number(other)) else { return Ok(()) };
-    let [lone, there] = smaller_first(&facts[one], &facts[other]).map(|facts| &facts.name);
-    let ring = number(there).and_then(|number| rings[number].as_ref());
-    let (Some(number), Some(ring), true) = (number(lone), ring, how.contains(NEXT_KEY_FILE)) else {
-        return Ok(());
-    };
-    let key = ring.primary();
-    let brought = fleet.on(&[number], |_, machine| machine.put_next_key(key), |()| None, output);
-    ensure!(
-        !brought.is_empty(),
-        "cannot copy the other cluster's key to {lone}, which needs it to move there"
-    );
-    output.note(&format!(
-        "{lone}: copied the other cluster's key to {NEXT_KEY_FILE} for the command below; it is kept until the next reboot"
-    ));
-    Ok(())
-}
-
-/// If the machines belong to two clusters, and the binary of the machine that has to move is too old for the
-/// suggested `operator reset` command, prints how to upgrade it.
-fn upgrade_first(
-    fleet: &mut Fleet,
-    refusal: &Refusal,
-    facts: &[Facts],
-    (machines, chosen): (&MachineArgs, &SelectedMachines),
-    output: &mut Output,
-) {
-    let Refusal::Clusters { one, other, how, .. } = refusal else { return };
-    let number = |name: &String| facts.iter().position(|facts| facts.name == *name);
-    let (Some(one), Some(other)) = (number(one), number(other)) else { return };
-    let [lone, _] = smaller_first(&facts[one], &facts[other]).map(|facts| &facts.name);
-    let Some(number) = number(lone).filter(|_| how.contains(" operator reset ")) else { return };
-    let asked = fleet.on(&[number], |_, machine| machine.can_move(), |_| None, output);
-    if asked.iter().all(|(_, can)| *can) {
-        return;
-    }
-    let target = chosen.targets.iter().find(|target| target.name == *lone);
-    let line = target.and_then(|target| machines.up_alone(target)).map(|line| format!(": {line}"));
-    output.note(&format!(
-        "{lone}: its binary is too old for the command below; upgrade it first{}",
-        line.unwrap_or_default()
-    ));
 }

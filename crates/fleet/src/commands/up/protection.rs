@@ -1,10 +1,11 @@
 //! The part of `fleet up` that chooses the cluster key and the security mode, and reports what stays open.
 
-use crate::hint::fault;
-use crate::host::new_key::new_key;
-use crate::model::acl::SecurityMode;
-use crate::model::fleet::formation::{Facts, Plan, security_mode};
-use crate::model::key_ring::{ClusterKey, KeyRing, PlainText};
+use corediscover_host::hint::fault;
+use corediscover_host::new_key::new_key;
+use corediscover_model::acl::SecurityMode;
+use corediscover_model::key_ring::{ClusterKey, KeyRing, PlainText};
+
+use crate::model::formation::{Facts, Plan, security_mode};
 
 /// The hint for a running cluster that has no key.
 pub(super) const ADD_KEY: &str =

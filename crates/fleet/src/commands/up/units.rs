@@ -3,25 +3,24 @@
 use std::net::IpAddr;
 
 use anyhow::ensure;
-
-use super::Fleet;
-use super::protection::Protection;
-use crate::cli::Output;
-use crate::fleet::cluster_key::KEY_FILE;
-use crate::fleet::up::Units;
-use crate::model::acl::SecurityMode;
-use crate::model::fleet::formation::{Facts, HEAD, Inheritance, Plan, Role, Settings};
-use crate::model::provision::Spec;
-use crate::model::provision::binary::BINARY_PATH;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::etcd::Etcd;
-use crate::model::provision::in_force::InForce;
-use crate::model::provision::spec::AddressSource;
-use crate::model::provision::system::Systemd;
-use crate::model::provision::tokens;
-use crate::model::provision::units::{
+use corediscover_host::console::Console;
+use corediscover_model::acl::SecurityMode;
+use corediscover_provision::model::binary::BINARY_PATH;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::etcd::Etcd;
+use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::spec::AddressSource;
+use corediscover_provision::model::system::Systemd;
+use corediscover_provision::model::units::{
     AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at,
 };
+use corediscover_provision::model::{Spec, tokens};
+
+use super::protection::Protection;
+use crate::cluster_key::KEY_FILE;
+use crate::commands::connected::Fleet;
+use crate::model::formation::{Facts, HEAD, Inheritance, Plan, Role, Settings};
+use crate::up::Units;
 
 /// Determines what new machines inherit from the members. `proxy` is the flag `--proxy`.
 pub(super) fn inherit(
@@ -29,7 +28,7 @@ pub(super) fn inherit(
     plan: &Plan,
     facts: &[Facts],
     proxy: bool,
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<Inheritance> {
     let members = plan.parts.iter().filter(|part| part.becomes.is_none()).count();
     if members == 0 || members == facts.len() {
@@ -54,7 +53,7 @@ pub(super) fn units(
     facts: &Facts,
     reads_file: bool,
     (proxy, client, protection): (bool, &[IpAddr], &Protection),
-    output: &mut Output,
+    output: &mut dyn Console,
 ) -> anyhow::Result<Units> {
     let part = &plan.parts[number];
     let spec = Spec {

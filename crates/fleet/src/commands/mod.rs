@@ -1,0 +1,26 @@
+//! The subcommands of `corediscover fleet`.
+//!
+//! Each takes the shared [`machines::MachineOptions`] and its own options, reports to a console while it works, and
+//! returns the exit status. The logic for a cluster with the scheduler is in [`corediscover_scheduler::operations`].
+
+pub mod apply;
+mod backend;
+mod binaries;
+mod connected;
+pub mod doctor;
+pub mod down;
+mod exposure;
+mod formed;
+pub mod list;
+mod locate;
+pub mod machines;
+mod overview;
+pub mod read;
+mod relay;
+pub mod scheduled;
+pub mod secure;
+pub mod ssh;
+pub mod ui_token;
+pub mod units;
+pub mod up;
+mod vagrant;

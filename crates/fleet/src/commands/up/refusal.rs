@@ -1,0 +1,84 @@
+//! Explains why `fleet up` cannot form one cluster from the machines, and prepares the suggested remedy.
+
+use anyhow::ensure;
+use corediscover_host::console::Console;
+use corediscover_host::hint::advise;
+use corediscover_model::key_ring::KeyRing;
+
+use crate::commands::connected::Fleet;
+use crate::commands::machines::{MachineOptions, SelectedMachines};
+use crate::model::formation::{Facts, NEXT_KEY_FILE, Refusal, smaller_first};
+
+/// Converts a planning failure to an error. If a machine has to be reset, the hint includes the command that
+/// does so.
+pub(super) fn refused(
+    refusal: Refusal,
+    machines: &MachineOptions,
+    chosen: &SelectedMachines,
+) -> anyhow::Error {
+    let target = refusal.to_reset().and_then(|name| chosen.targets.iter().find(|target| target.name == name));
+    let reset = target.map(|target| {
+        format!(
+            ". To remove {} from its cluster and set its data aside, run: {}",
+            target.name,
+            machines.command(&["down", &target.spoken()])
+        )
+    });
+    let advice = "nothing was changed; fix this, then run the command again";
+    advise(refusal.into(), format!("{advice}{}", reset.unwrap_or_default()))
+}
+
+/// If the machines belong to two clusters, copies the target cluster's key to the machine that has to move,
+/// because the command suggested in the error reads that key.
+pub(super) fn copy_next_key(
+    fleet: &mut Fleet,
+    refusal: &Refusal,
+    facts: &[Facts],
+    rings: &[Option<KeyRing>],
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let Refusal::Clusters { one, other, how, .. } = refusal else { return Ok(()) };
+    let number = |name: &String| facts.iter().position(|facts| facts.name == *name);
+    let (Some(one), Some(other)) = (number(one), number(other)) else { return Ok(()) };
+    let [lone, there] = smaller_first(&facts[one], &facts[other]).map(|facts| &facts.name);
+    let ring = number(there).and_then(|number| rings[number].as_ref());
+    let (Some(number), Some(ring), true) = (number(lone), ring, how.contains(NEXT_KEY_FILE)) else {
+        return Ok(());
+    };
+    let key = ring.primary();
+    let brought = fleet.on(&[number], |_, machine| machine.put_next_key(key), |()| None, output);
+    ensure!(
+        !brought.is_empty(),
+        "cannot copy the other cluster's key to {lone}, which needs it to move there"
+    );
+    output.note(&format!(
+        "{lone}: copied the other cluster's key to {NEXT_KEY_FILE} for the command below; it is kept until the next reboot"
+    ));
+    Ok(())
+}
+
+/// If the machines belong to two clusters, and the binary of the machine that has to move is too old for the
+/// suggested `operator reset` command, prints how to upgrade it.
+pub(super) fn upgrade_first(
+    fleet: &mut Fleet,
+    refusal: &Refusal,
+    facts: &[Facts],
+    (machines, chosen): (&MachineOptions, &SelectedMachines),
+    output: &mut dyn Console,
+) {
+    let Refusal::Clusters { one, other, how, .. } = refusal else { return };
+    let number = |name: &String| facts.iter().position(|facts| facts.name == *name);
+    let (Some(one), Some(other)) = (number(one), number(other)) else { return };
+    let [lone, _] = smaller_first(&facts[one], &facts[other]).map(|facts| &facts.name);
+    let Some(number) = number(lone).filter(|_| how.contains(" operator reset ")) else { return };
+    let results = fleet.on(&[number], |_, machine| machine.can_move(), |_| None, output);
+    if results.iter().all(|(_, can)| *can) {
+        return;
+    }
+    let target = chosen.targets.iter().find(|target| target.name == *lone);
+    let line = target.and_then(|target| machines.up_alone(target)).map(|line| format!(": {line}"));
+    output.note(&format!(
+        "{lone}: its binary is too old for the command below; upgrade it first{}",
+        line.unwrap_or_default()
+    ));
+}

@@ -1,0 +1,40 @@
+//! The scheduler, which keeps signed systemd units running on the machines of a cluster.
+//!
+//! | module | job |
+//! |---|---|
+//! | `model` | the pure decisions: the leader's `liveness` and `planner`, the steps of the `executor`, the `forecast` of a change, and the `alarms` |
+//! | `executor` | runs as root on each machine, and applies those decisions with systemd; its `trust` decides which units the machine accepts |
+//! | [`operations`] | the operator's commands: deployments, rolling updates, drains and pins |
+//! | [`signing`], [`signature`] | sign units with SSH keys, and verify the signatures |
+//! | [`fleetctl`] | the tables of the original fleetctl |
+//! | [`metadata`], [`unmanaged`] | the syntax and the paths that the executor shares with `fleet` over SSH |
+//!
+//! # Starting a unit
+//!
+//! [`operations::deploy`] signs it → `ScheduleCommand::Change` → the leader's `planner::decide` → the response to the
+//! machine's next `Order::Heartbeat` → `Trust::accept` → `Executor::step` → systemctl → the next heartbeat reports
+//! its state.
+//!
+//! Heartbeats reach the log only when a report changes or a lease begins. While the planner is behind, a heartbeat
+//! renews the lease without a plan.
+//!
+//! # Design decisions
+//!
+//! - Exclusive units use the scheduler's own lease. A session would end as soon as its node leaves the catalog,
+//!   before the unit has stopped.
+//! - The operations reach the cluster through [`operations::transport::Transport`], so that this crate needs no SSH
+//!   client. The crate `fleet` implements the trait over SSH.
+//!
+//! # Adding a check
+//!
+//! A problem of a scheduled unit belongs in `model::alarms`, which `doctor`, `status` and the web interface all show.
+
+mod executor;
+pub mod fleetctl;
+pub mod metadata;
+pub mod operations;
+pub mod signature;
+pub mod signing;
+pub mod unmanaged;
+
+pub use self::executor::{remove_markers, remove_units, run, stop_exclusive_units, units_with_local_data};

@@ -1,0 +1,18 @@
+//! The operator's side of the scheduler: deployments, rolling updates, drains and pins.
+//!
+//! The operations block, reach the cluster through a [`transport::Transport`], and report to a console. They take
+//! full unit names such as `web.service`. A returned `u8` is the command's exit status.
+
+pub mod cluster;
+pub mod control;
+pub mod deploy;
+pub mod drain;
+mod interruption;
+pub mod pins;
+pub mod progress;
+pub mod removal;
+pub mod report;
+mod rollout;
+pub mod signers;
+pub mod transport;
+pub mod unpin;

@@ -1,0 +1,74 @@
+//! The requests of the scheduler's API, and the means of delivering them.
+
+use anyhow::Context as _;
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::runtime;
+use corediscover_model::scheduler::change::Change;
+use corediscover_model::scheduler::{CHANGES_PATH, STATE_PATH, UNITS_PATH};
+use serde::{Deserialize, Serialize};
+
+/// A request to the scheduler's API. Its JSON form is exchanged with the binaries of other releases.
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    State,
+    Units(Vec<String>),
+    Changes(Vec<Change>),
+}
+
+/// Delivers requests to an agent of the cluster.
+pub trait Transport {
+    /// Returns the body of the response.
+    fn send(&self, request: &Request) -> anyhow::Result<String>;
+
+    /// Identifies a machine by a name that only the transport can resolve, such as an SSH alias.
+    fn identify(&self, _host: &str) -> Option<HostIdentity> {
+        None
+    }
+}
+
+impl<T: Transport> Transport for &T {
+    fn send(&self, request: &Request) -> anyhow::Result<String> {
+        T::send(self, request)
+    }
+
+    fn identify(&self, host: &str) -> Option<HostIdentity> {
+        T::identify(self, host)
+    }
+}
+
+/// The identifiers under which a machine appears in the scheduler's table.
+pub struct HostIdentity {
+    pub machine_id: String,
+    pub node: String,
+}
+
+/// Sends requests directly to an agent's HTTP API.
+pub struct AgentTransport {
+    pub client: Client,
+    /// Prefixes an error with the given message, and adds a hint that names the caller's flags.
+    pub explain: fn(Result<Reply, ClientError>, &str) -> anyhow::Result<Reply>,
+}
+
+impl Transport for AgentTransport {
+    fn send(&self, request: &Request) -> anyhow::Result<String> {
+        let Self { client, explain } = self;
+        let runtime = runtime::build().context("cannot start the runtime's threads")?;
+        let response = runtime.block_on(async {
+            anyhow::Ok(match request {
+                Request::State => client.get(STATE_PATH, &[]).await,
+                Request::Units(names) => {
+                    client
+                        .get(
+                            UNITS_PATH,
+                            &names.iter().map(|name| ("name", name.as_str())).collect::<Vec<_>>(),
+                        )
+                        .await
+                }
+                Request::Changes(changes) => {
+                    client.put(CHANGES_PATH, &[], serde_json::to_vec(changes)?).await
+                }
+            })
+        })?;
+        Ok(explain(response.and_then(Reply::accepted), "the request to the scheduler failed")?.text())
+    }
+}

@@ -1,0 +1,93 @@
+//! The flags of `fleet up`.
+
+use std::path::PathBuf;
+
+use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
+use corediscover_fleet::commands::up::{self, Options};
+use corediscover_fleet::model::formation::RequestedSettings;
+use corediscover_model::names::Datacenter;
+use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
+
+use crate::cli::wan_args::WanArgs;
+use crate::cli::{Output, spec_key};
+
+/// Arguments of `up`.
+#[derive(clap::Args)]
+pub(super) struct Args {
+    /// Machines as [user@]host[:port]; the first ones become servers. An alternative to --machines or
+    /// --vagrant.
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
+    #[arg(value_name = "HOST")]
+    hosts: Vec<String>,
+    /// Number of servers that form the cluster [default: 3, or 1 if there are fewer than three machines].
+    #[arg(long, value_name = "N")]
+    servers: Option<Servers>,
+    /// corediscover binary to install on all machines of its architecture, including existing members; repeat
+    /// it for each architecture. By default this binary is installed, but existing members keep their own if
+    /// theirs is newer or if a machine is being added.
+    #[arg(long, value_name = "FILE")]
+    binary: Vec<PathBuf>,
+    /// Name of the datacenter [default: that of the existing cluster, or dc1].
+    #[arg(long, value_name = "NAME")]
+    datacenter: Option<Datacenter>,
+    /// DNS domain to serve [default: that of the existing cluster, or consul].
+    #[arg(long, value_name = "DOMAIN")]
+    domain: Option<Domain>,
+    /// DNS port of the new machines; use 53 if systemd is older than 246 [default: that of the existing cluster, or
+    /// 8600].
+    #[arg(long, value_name = "PORT")]
+    dns_port: Option<DnsPort>,
+    /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
+    /// This makes every service public unless it has the tag `no-proxy`. Machines that are added later get the
+    /// proxy without this flag.
+    #[arg(long)]
+    proxy: bool,
+    /// Encrypt a new cluster's traffic with a generated key, which is copied over SSH (the default).
+    #[arg(long, conflicts_with = "no_encrypt")]
+    encrypt: bool,
+    /// Do not encrypt a new cluster: anyone who can reach its ports can change everything.
+    #[arg(long)]
+    no_encrypt: bool,
+    /// File on this machine with the key for a new cluster, such as the key of another datacenter [default: a
+    /// generated key].
+    #[arg(long, value_name = "FILE", conflicts_with = "no_encrypt")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    wan: WanArgs,
+    /// Secure a new cluster: without an ACL token, programs can only look up services and nodes. Machines that are
+    /// added later are secured without this flag.
+    #[arg(long, conflicts_with = "no_encrypt")]
+    secure: bool,
+    /// Keep units running when machines fail. Units are then signed with your SSH key. Machines that are added
+    /// later get the scheduler without this flag.
+    #[arg(long)]
+    scheduler: bool,
+    /// How long to wait for the cluster to form.
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
+    wait: String,
+}
+
+pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) -> anyhow::Result<u8> {
+    let wait = parse_duration("--wait", &args.wait, "invalid value of --wait")?;
+    let key = args.key_file.as_deref().map(spec_key::read_given).transpose()?;
+    let settings = RequestedSettings {
+        servers: args.servers,
+        datacenter: args.datacenter,
+        domain: args.domain,
+        dns_port: args.dns_port,
+    };
+    let options = Options {
+        hosts: args.hosts,
+        settings,
+        binary: args.binary,
+        proxy: args.proxy,
+        encrypt: args.encrypt,
+        no_encrypt: args.no_encrypt,
+        key,
+        wan: args.wan.into(),
+        secure: args.secure,
+        scheduler: args.scheduler,
+        wait,
+    };
+    up::run(machines, options, output)
+}
