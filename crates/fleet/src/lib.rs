@@ -16,6 +16,7 @@
 
 mod access;
 pub mod cluster_key;
+pub mod commands;
 mod customisation;
 mod down;
 mod files;

@@ -12,12 +12,11 @@ pub mod placement;
 mod probe;
 pub mod purge;
 pub mod schedule;
-pub mod scheduled;
 pub mod securing;
 pub mod settings;
-pub mod signature;
 pub mod survey;
-pub mod tables;
 
 pub use corediscover_model::scheduler::requirements;
 pub use corediscover_model::shell;
+pub use corediscover_scheduler::fleetctl::{scheduled, tables};
+pub use corediscover_scheduler::signature;

@@ -11,19 +11,10 @@ pub use corediscover_model::unit_file::hash;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::spec_file;
 use corediscover_provision::model::units::AGENT;
+pub use corediscover_scheduler::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
 use super::formation::flag_in_unit;
 use super::probe::{self, Field, Report, property};
-
-/// Directory for a machine's submitted units.
-pub const UNITS: &str = "/var/lib/corediscover-fleet/units";
-/// Directory with a marker file for each unit that fleet has copied to [`SYSTEM`]. The file is empty unless
-/// the unit still needs a restart. Units without a marker do not belong to fleet.
-pub const LOADED: &str = "/var/lib/corediscover-fleet/loaded";
-/// systemd's unit directory.
-pub const SYSTEM: &str = "/etc/systemd/system";
-/// The target that starts launched units at boot.
-pub const TARGET: &str = "multi-user.target";
 
 /// Prints the state of a machine. It contains no user input, and runs in any POSIX shell, as any user.
 pub const SCRIPT: &str = probe::script! {
