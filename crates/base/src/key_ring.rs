@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-pub use super::cluster_key::{ClusterKey, KEY_ID_BYTES, KeyId, NoKeyId, PROOF_BYTES, WrongKey};
+use crate::cluster_key::{ClusterKey, KeyId};
 
 /// Maximum number of keys in a keyring. It is small because every member lists the key ids in its gossip tags.
 pub const KEYS_MAX: usize = 4;
@@ -284,7 +284,8 @@ impl FromStr for RingState {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterKey, KEYS_MAX, KeyRing, RingError, RingState};
+    use super::{KEYS_MAX, KeyRing, RingError, RingState};
+    use crate::cluster_key::ClusterKey;
 
     fn key(byte: u8) -> ClusterKey {
         ClusterKey::new(&[byte; 32]).unwrap()

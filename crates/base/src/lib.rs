@@ -1,57 +1,53 @@
-//! The pure core that the features share: catalog, API, ACLs, DNS, gossip and election.
+//! The names, keys, parsers and text formats that the other crates share.
 //!
-//! Nothing here is async, opens a file or a socket, reads a clock, the environment or a random source, or
-//! logs. Time, randomness and the order of events are passed in as values.
+//! This crate is pure: it uses no async code, I/O, clock, environment, random source or log. Time, randomness and
+//! the order of events are passed in as values.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`address`] | selection of the advertised address |
+//! | [`hcl`] | the HCL 1 parser |
+//! | [`configuration`] | configuration values with their line numbers, and the table type that records how each key is supported |
+//! | [`key_ring`] | the keyring, and the rule for which of two keyrings is newer |
+//! | [`protocol`], [`tags`] | the protocol version, and the gossip tags in which members announce it |
+//! | [`dns`] | DNS names, records and the wire format |
+//! | [`container`], [`unit_file`] | descriptions of containers and systemd units |
+//! | [`regexp`] | regular expressions with a limit on their cost |
+//!
+//! The HCL parser is our own, because Consul's files and ACL rules are HCL 1. The hcl-rs crate parses HCL 2, which
+//! rejects some of those files and reads `${…}` as an expression.
 
+pub mod address;
 pub mod architecture;
+pub mod cluster_key;
+pub mod configuration;
+pub mod container;
 pub mod count;
 pub mod diff;
+pub mod dns;
 pub mod duration;
 pub mod glob;
+pub mod hcl;
 pub mod host_facts;
-pub mod import;
 pub mod installation;
-pub mod limits;
+pub mod key_ring;
 pub mod lines;
 pub mod meta_limits;
 pub mod names;
 pub mod pace;
 pub mod protection;
 pub mod protocol;
+pub mod regexp;
+pub mod rng;
+pub mod secret;
 pub mod shell;
 pub mod shuffle;
 pub mod table;
+pub mod tags;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod text;
 pub mod unit_file;
 pub mod unit_name;
 pub mod url;
-
-pub mod acl;
-pub mod address;
-pub mod api;
-pub mod catalog;
-pub mod cluster_key;
-pub mod configuration;
-pub mod dns;
-pub mod election;
-pub mod explain;
-pub mod federation;
-pub mod hcl;
-pub mod health;
-pub mod history;
-pub mod key_ring;
-pub mod membership;
-pub mod other_cluster;
-pub mod reboot;
-pub mod regexp;
-pub mod registration;
-pub mod remote_exec;
-pub mod reserved;
-pub mod scheduler;
-pub mod snapshot_file;
-pub mod sync;
 pub mod version;
-pub mod watch;
-
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;

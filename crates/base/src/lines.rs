@@ -10,7 +10,7 @@ pub struct Lines {
     below: BTreeMap<String, Self>,
     /// Whether the value is a list built from repeated blocks. Without this flag, adding a block would have
     /// to scan all earlier ones.
-    pub(crate) is_repeated_block: bool,
+    pub is_repeated_block: bool,
 }
 
 impl Lines {

@@ -5,7 +5,7 @@
 //! release 0.1. The catalog has its own protocol version (`Catalog::protocol`), which is raised once a
 //! feature needs it and every server supports it.
 
-use super::membership::TagMap;
+use crate::tags::TagMap;
 
 /// The protocol version of release 0.1.
 pub const FIRST: u32 = 1;

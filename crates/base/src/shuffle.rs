@@ -10,7 +10,7 @@ pub fn shuffle<T>(items: &mut [T], mut seed: u64) {
 }
 
 /// Yields the numbers below `count` in random order. Unlike with [`shuffle`], the cost depends only on how many are taken.
-pub(crate) fn sample(count: usize, mut seed: u64) -> impl Iterator<Item = usize> {
+pub fn sample(count: usize, mut seed: u64) -> impl Iterator<Item = usize> {
     // The positions whose item a Fisher–Yates shuffle would have replaced so far.
     let mut moved = BTreeMap::new();
     (0..count).rev().map(move |last| {

@@ -10,11 +10,6 @@ use std::sync::Arc;
 use serde::de::{self, DeserializeSeed, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Maximum encoded size of one member's tags in bytes, at which two members still fit into a datagram. Serf,
-/// and so Consul, has the same limit.
-pub const TAGS_BYTES_MAX: usize = 512;
-/// Maximum size of the `MessagePack` header of a map, or of a string of up to 64 KiB.
-const ENCODING_OVERHEAD_BYTES: usize = 3;
 /// Initial string capacity for decoding typical tags.
 const TEXT_BYTES_USUAL: usize = 256;
 /// Initial capacity for the end offsets of names and values.
@@ -54,8 +49,8 @@ impl TagMap {
     }
 
     /// Sets a tag.
-    #[cfg(test)]
-    pub(crate) fn insert(&mut self, name: String, value: String) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn insert(&mut self, name: String, value: String) {
         let mut tags: BTreeMap<String, String> =
             self.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         tags.insert(name, value);
@@ -183,61 +178,6 @@ impl Visitor<'_> for &mut Writer {
         self.add(text);
         Ok(())
     }
-}
-
-/// The tags given are too long to be gossiped.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the encoded gossip tags are {bytes} bytes long; the limit is {TAGS_BYTES_MAX}")]
-pub struct TagsTooLong {
-    /// The encoded size of the tags.
-    pub bytes: usize,
-}
-
-/// Tags known to be short enough for a datagram.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "TagMap", into = "TagMap")]
-pub struct Tags(TagMap);
-
-impl Tags {
-    pub fn as_map(&self) -> &TagMap {
-        &self.0
-    }
-}
-
-impl TryFrom<TagMap> for Tags {
-    type Error = TagsTooLong;
-
-    fn try_from(tags: TagMap) -> Result<Self, TagsTooLong> {
-        let pairs: usize =
-            tags.iter().map(|(name, value)| encoded_bytes(name.len()) + encoded_bytes(value.len())).sum();
-        let bytes = ENCODING_OVERHEAD_BYTES + pairs;
-        if bytes > TAGS_BYTES_MAX { Err(TagsTooLong { bytes }) } else { Ok(Self(tags)) }
-    }
-}
-
-impl TryFrom<BTreeMap<String, String>> for Tags {
-    type Error = TagsTooLong;
-
-    fn try_from(tags: BTreeMap<String, String>) -> Result<Self, TagsTooLong> {
-        TagMap::from(tags).try_into()
-    }
-}
-
-impl From<Tags> for TagMap {
-    fn from(tags: Tags) -> Self {
-        tags.0
-    }
-}
-
-/// The encoded size of a string of this length in `MessagePack`: the header is one byte for up to 31 bytes,
-/// and two for up to 255.
-pub(super) fn encoded_bytes(length: usize) -> usize {
-    length
-        + match length {
-            0..=31 => 1,
-            32..=255 => 2,
-            _ => ENCODING_OVERHEAD_BYTES,
-        }
 }
 
 #[cfg(test)]

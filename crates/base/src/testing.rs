@@ -2,9 +2,6 @@
 
 use std::path::Path;
 
-use crate::api::filter::{self, Filter};
-use crate::duration;
-
 /// Overwrites a generated file in the repository, for `make regenerate`.
 #[allow(clippy::disallowed_methods, reason = "the previous content is in git")]
 pub fn regenerate(path: &Path, text: &str) {
@@ -18,18 +15,4 @@ pub fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (part, after) = after.split_at(length);
     *rest = after;
     Some(part)
-}
-
-/// Fuzz target: parses `text` as a filter for every row type and applies it, then parses it as a duration.
-pub fn filter_text(text: &str) {
-    const ROW: &[u8] = br#"{"Node": {"Node": "a"}, "Service": {"Tags": ["x"], "Meta": {"k": "v"}, "Port": 80},
-        "ServiceTags": ["x"], "ServiceMeta": {"k": "v"}, "Checks": [{"Status": "passing"}], "ServiceName": "a"}"#;
-    for fields in
-        [filter::NODE, filter::SERVICE, filter::SERVICE_NODE, filter::CHECK, filter::HEALTH, filter::MEMBER]
-    {
-        if let Ok(filter) = Filter::parse(text, fields) {
-            filter.matches(ROW);
-        }
-    }
-    drop(duration::parse(text));
 }

@@ -55,7 +55,7 @@ pub fn is_wrong_quote(character: char) -> bool {
 
 /// The characters that end a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LineEnds {
+pub enum LineEnds {
     /// LF, CR LF, or CR alone, as an editor shows them.
     Any,
     /// LF or CR LF. Stored ACL policies are read in this way.
@@ -68,7 +68,7 @@ impl LineEnds {
     }
 
     /// Replaces each CR that ends a line by itself with LF. All bytes keep their position.
-    pub(crate) fn normalize(self, text: &str) -> Cow<'_, str> {
+    pub fn normalize(self, text: &str) -> Cow<'_, str> {
         if self == Self::LineFeed || !text.contains('\r') {
             return Cow::Borrowed(text);
         }
@@ -133,8 +133,8 @@ mod tests {
             (b"\xff\xfea\0\n\0b", "line 2: invalid UTF-16"),
             (b"\xff\xfe\0\0a\0\0\0", "the file is encoded as UTF-32; save the file as UTF-8"),
         ] {
-            let told = decode(bytes).unwrap_err().to_string();
-            assert!(told.contains(words), "{told}");
+            let error_message = decode(bytes).unwrap_err().to_string();
+            assert!(error_message.contains(words), "{error_message}");
         }
     }
 }

@@ -131,20 +131,20 @@ fn part(line: &str) -> &str {
 
 /// Returns the hex-encoded SHA-1 of a unit file's options. Comments and blank lines do not affect it.
 pub fn hash(text: &str) -> String {
-    let mut said: Vec<String> = Vec::new();
+    let mut canonical: Vec<String> = Vec::new();
     let mut section = None;
     for option in unit_options(text) {
         if section.as_ref() != Some(&option.section) {
-            said.extend(section.is_some().then(String::new));
-            said.push(format!("[{}]", option.section));
+            canonical.extend(section.is_some().then(String::new));
+            canonical.push(format!("[{}]", option.section));
             section = Some(option.section);
         }
-        said.push(format!("{}={}", option.key, option.value));
+        canonical.push(format!("{}={}", option.key, option.value));
     }
     // Adds a trailing newline.
-    said.push(String::new());
-    let said = said.join("\n");
-    let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, said.as_bytes());
+    canonical.push(String::new());
+    let canonical = canonical.join("\n");
+    let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, canonical.as_bytes());
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

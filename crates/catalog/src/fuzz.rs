@@ -1,9 +1,12 @@
-//! Fuzz target for `corediscover::fuzz`: prepared query definitions and the names used to execute them.
+//! Fuzz targets for `corediscover::fuzz`: filters, prepared query definitions and the names used to execute them.
 
-use super::{PreparedQueries, PreparedQueryCommand, Source, check};
-use crate::api::{go, prepared_query, syntax};
-use crate::catalog::{Catalog, Command, TableCommand};
-use crate::protocol;
+use corediscover_base::{duration, protocol};
+
+use crate::api::filter::{self, Filter};
+use crate::api::prepared_query;
+use crate::encoding::{go, syntax};
+use crate::state::tables::prepared_queries::{PreparedQueries, PreparedQueryCommand, Source, check};
+use crate::state::{Catalog, Command, TableCommand};
 
 /// Parses the first line as a query definition, stores it, and executes it with each remaining line as the
 /// name.
@@ -33,4 +36,18 @@ pub fn definition(bytes: &[u8]) {
             query.run(&catalog, &Source { agent: "n1", client: None, near: "", seed: 1 });
         }
     }
+}
+
+/// Fuzz target: parses `text` as a filter for every row type and applies it, then parses it as a duration.
+pub fn filter_text(text: &str) {
+    const ROW: &[u8] = br#"{"Node": {"Node": "a"}, "Service": {"Tags": ["x"], "Meta": {"k": "v"}, "Port": 80},
+        "ServiceTags": ["x"], "ServiceMeta": {"k": "v"}, "Checks": [{"Status": "passing"}], "ServiceName": "a"}"#;
+    for fields in
+        [filter::NODE, filter::SERVICE, filter::SERVICE_NODE, filter::CHECK, filter::HEALTH, filter::MEMBER]
+    {
+        if let Ok(filter) = Filter::parse(text, fields) {
+            filter.matches(ROW);
+        }
+    }
+    drop(duration::parse(text));
 }

@@ -3,8 +3,8 @@
 
 use serde::Serialize;
 
-use super::catalog::{Catalog, NodeRow, ServerTable, Service, Status, Swap};
-use super::health::maintenance_id;
+use crate::health::maintenance_id;
+use crate::state::{Catalog, NodeRow, ServerTable, Service, Status, Swap};
 
 /// Maximum length of [`Change::text`] in characters. Check output can be long, and its beginning is the most
 /// informative part.
@@ -163,7 +163,7 @@ fn compare_servers(old: &ServerTable, new: &ServerTable, changes: &mut Vec<Chang
 #[cfg(test)]
 mod tests {
     use super::{Change, compare};
-    use crate::catalog::{
+    use crate::state::{
         Catalog, Check, Command, Deregistration, NodeRegistration, Purpose, Registration, ServersCommand,
         Service, Settlement, Status,
     };
@@ -189,7 +189,7 @@ mod tests {
         apply(catalog, &Command::Register(Box::new(registration)));
     }
 
-    fn told(old: &Catalog, new: &Catalog) -> Vec<String> {
+    fn described(old: &Catalog, new: &Catalog) -> Vec<String> {
         let sentence = |change: Change| {
             let Change { kind, node, service, check, from, to, text, .. } = change;
             format!("{kind:?} {node} {service} {check} {from} {to} {text}")
@@ -203,9 +203,9 @@ mod tests {
         register(&mut catalog, "n0", 0, Status::Passing);
         let mut before = catalog.clone();
         let mut since = |catalog: &Catalog| {
-            let told = told(&before, catalog);
+            let described = described(&before, catalog);
             before = catalog.clone();
-            told
+            described
         };
         register(&mut catalog, "n1", 80, Status::Passing);
         assert_eq!(since(&catalog), ["Node n1    added ", "Instance n1 web   added "]);
@@ -253,7 +253,7 @@ mod tests {
         ] {
             let before = catalog.clone();
             apply(&mut catalog, &command);
-            assert_eq!(told(&before, &catalog), [want]);
+            assert_eq!(described(&before, &catalog), [want]);
         }
     }
 }

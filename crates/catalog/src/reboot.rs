@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::catalog::tables::reboot_lock::Grant;
-use super::catalog::{CONSUL_SERVICE, Catalog, Instance, Status, key_of};
-use super::sync::servers::ServerReport;
+use crate::state::tables::reboot_lock::Grant;
+use crate::state::{CONSUL_SERVICE, Catalog, Instance, Status, key_of};
+use crate::sync::servers::ServerReport;
 
 /// The service metadata key for the number of healthy instances that must remain while a machine reboots.
 /// Containers set it with `SERVICE_MIN_HEALTHY`.
@@ -173,7 +173,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::{Denial, Grant, MIN_HEALTHY, alarm, decide, is_over};
-    use crate::catalog::{Catalog, Check, Command, NodeRegistration, Registration, Service, Status};
+    use crate::state::{Catalog, Check, Command, NodeRegistration, Registration, Service, Status};
     use crate::sync::servers::ServerReport;
 
     /// Registers `web` on a node, with `minimum` as its `min_healthy`.

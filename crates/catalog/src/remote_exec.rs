@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::api::go;
+use crate::encoding::go;
 
 /// Name of the user event that announces a job.
 pub const EVENT: &str = "_rexec";

@@ -4,8 +4,8 @@
 //! Consul compares ids case-insensitively, and its clients may too, so case variants are also reserved.
 
 use crate::acl::Resource;
-use crate::catalog::{CONSUL_SERVICE, Catalog, SERF_HEALTH};
 use crate::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use crate::state::{CONSUL_SERVICE, Catalog, SERF_HEALTH};
 use crate::sync::{GOSSIP_PORT_CHECK, STORAGE_CHECK};
 
 /// Whether the cluster itself writes the check with this id for its members, so that no agent can run such a check.

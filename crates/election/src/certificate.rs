@@ -4,11 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::names::{ClusterId, MachineId};
 use serde::{Deserialize, Serialize};
 
-use super::claim::{Claim, Incarnation, View};
-use crate::key_ring::{ClusterKey, KeyRing};
-use crate::names::{ClusterId, MachineId};
+use crate::claim::{Claim, Incarnation, Revision};
 
 /// Maximum number of bootstrap attempts. Each replacement follows a stall of several seconds, so after this
 /// many something else is wrong. Also limits the certificate's list of closed clusters (36 bytes each).
@@ -276,10 +277,34 @@ fn first<'a>(
     Ok(claims.into_iter().take(expect).map(InitialMember::of).collect())
 }
 
+/// Everything that the store holds under the prefix, at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct View {
+    /// The live claims, in order of creation.
+    pub claims: Vec<Claim>,
+    /// Machines whose key was written by another program, and so has no details.
+    pub strangers: Vec<MachineId>,
+    /// The bootstrap certificate and its revision, if there is one.
+    pub certificate: Option<(Certificate, Revision)>,
+}
+
+impl View {
+    /// The claim of one machine.
+    pub fn claim_of(&self, machine_id: &MachineId) -> Option<&Claim> {
+        self.claims.iter().find(|claim| claim.machine_id == *machine_id)
+    }
+
+    /// Whether this incarnation has a claim now.
+    pub fn is_alive(&self, incarnation: &Incarnation) -> bool {
+        self.claims.iter().any(|claim| claim.details.incarnation == *incarnation)
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use corediscover_base::names::ClusterId;
+
     use super::{Certificate, has_twin, succeed};
-    use crate::names::ClusterId;
 
     #[test]
     fn sibling_successors_are_twins_unless_one_closed_the_other() {

@@ -3,11 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use corediscover_base::names::{ClusterId, MachineId, is_uuid, uuid_text};
+use corediscover_base::protocol;
 use serde::{Deserialize, Serialize};
-
-use super::certificate::Certificate;
-use crate::names::{ClusterId, MachineId, is_uuid, uuid_text};
-use crate::protocol;
 
 /// Step of the Weyl sequence of `SplitMix64`.
 const WEYL_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -171,29 +169,6 @@ impl Claim {
     /// Whether this machine is a member of a formed cluster.
     pub fn is_member(&self) -> bool {
         self.details.cluster.as_ref().is_some_and(|cluster| cluster.formed)
-    }
-}
-
-/// Everything that the store holds under the prefix, at one moment.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct View {
-    /// The live claims, in order of creation.
-    pub claims: Vec<Claim>,
-    /// Machines whose key was written by another program, and so has no details.
-    pub strangers: Vec<MachineId>,
-    /// The bootstrap certificate and its revision, if there is one.
-    pub certificate: Option<(Certificate, Revision)>,
-}
-
-impl View {
-    /// The claim of one machine.
-    pub fn claim_of(&self, machine_id: &MachineId) -> Option<&Claim> {
-        self.claims.iter().find(|claim| claim.machine_id == *machine_id)
-    }
-
-    /// Whether this incarnation has a claim now.
-    pub fn is_alive(&self, incarnation: &Incarnation) -> bool {
-        self.claims.iter().any(|claim| claim.details.incarnation == *incarnation)
     }
 }
 

@@ -1,9 +1,11 @@
-//! Cluster bootstrap: decides which machines may form a cluster, and when. This code performs no I/O; time,
-//! random numbers and the store's content are passed in as values.
+//! Cluster bootstrap: decides which machines may form a cluster, and when.
+//!
+//! This crate is pure: it uses no async code, I/O, clock, environment, random source or log. Time, randomness and
+//! the order of events are passed in as values.
 //!
 //! * [`certificate`]: the bootstrap certificate and its transitions, such as freeze, bind, form and replace.
-//! * [`birth`]: decides what one machine does next. `bootstrap` executes the decisions.
-//! * [`gossip_birth`]: bootstrap without etcd, in which servers agree on one certificate over gossip.
+//! * [`store_bootstrap`]: decides what one machine does next. `bootstrap` executes the decisions.
+//! * [`gossip_bootstrap`]: bootstrap without etcd, in which servers agree on one certificate over gossip.
 //! * [`record`]: the state that a machine keeps on disk, and the plan for its agent.
 //!
 //! Terms:
@@ -17,20 +19,27 @@
 //!
 //! The central invariant (I1): a list of initial servers is only closed if it can never commit a log entry.
 //! So at most one list can form a cluster.
+//!
+//! # Flows
+//!
+//! * Through etcd: store events → [`Birth::step`] → one compare-and-swap for each of claim, freeze, bind and form →
+//!   the [`Plan`] with which the agent starts.
+//! * Through gossip: servers with `-bootstrap-expect` contact all their join addresses and see each other →
+//!   [`GossipBirth::step`] → every listed server durably accepts the same certificate → each initialises Raft with
+//!   the same list.
 
-pub mod birth;
 pub mod certificate;
 pub mod claim;
-pub mod gossip_birth;
+pub mod gossip_bootstrap;
 pub mod record;
-pub mod waiting;
-
+pub mod store_bootstrap;
 #[cfg(test)]
 mod tests;
+pub mod waiting;
 
-pub use self::birth::{Action, Birth, Event, Machine, Refusal};
-pub use self::certificate::{Certificate, InitialMember};
-pub use self::claim::{Claim, ClaimDetails, ClusterTag, INCARNATION_FILE, Incarnation, Revision, View};
-pub use self::gossip_birth::{BirthRecord, BirthReply, BirthRequest, GossipBirth, SeenServer};
+pub use self::certificate::{Certificate, InitialMember, View};
+pub use self::claim::{Claim, ClaimDetails, ClusterTag, INCARNATION_FILE, Incarnation, Revision};
+pub use self::gossip_bootstrap::{BirthRecord, BirthReply, BirthRequest, GossipBirth, SeenServer};
 pub use self::record::{LocalState, Plan, Record, Role};
+pub use self::store_bootstrap::{Action, Birth, Event, Machine, Refusal};
 pub use self::waiting::Waiting;

@@ -1,11 +1,11 @@
 //! The bootstrap state that a machine keeps on disk, and the plan for its agent.
 
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::certificate::Certificate;
-use super::claim::{ClusterTag, Incarnation};
-use crate::key_ring::KeyRing;
-use crate::names::ClusterId;
+use crate::certificate::Certificate;
+use crate::claim::{ClusterTag, Incarnation};
 
 /// Maximum number of addresses to remember and join. One live member is enough for gossip to find the others.
 pub const JOIN_ADDRESSES_MAX: usize = 64;
@@ -37,7 +37,7 @@ pub struct Record {
 impl Record {
     /// The role in which the agent starts with this record. A cluster that has formed is never initialised
     /// again (I2).
-    pub(super) fn role_at_start(&self) -> Role {
+    pub(crate) fn role_at_start(&self) -> Role {
         match self.role {
             RecordedRole::Client => Role::Client,
             RecordedRole::Server if self.formed => Role::Server { initial: None },

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use super::certificate::Certificate;
-use super::claim::{Claim, ClaimDetails};
-use crate::names::{ClusterId, MachineId};
+use corediscover_base::names::{ClusterId, MachineId};
+
+use crate::certificate::Certificate;
+use crate::claim::{Claim, ClaimDetails};
 
 /// The reason why a machine cannot form or join a cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ const SCORE_MAX: u32 = 8;
 const STARVED_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Awareness {
+pub(crate) struct Awareness {
     /// 0 is healthy.
     score: u32,
     /// See [`Awareness::starve`].
@@ -18,40 +18,40 @@ pub(super) struct Awareness {
 }
 
 impl Awareness {
-    pub(super) fn worsen(&mut self, by: u32) {
+    pub(crate) fn worsen(&mut self, by: u32) {
         self.score = self.score.saturating_add(by).min(SCORE_MAX);
     }
 
-    pub(super) fn improve(&mut self) {
+    pub(crate) fn improve(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
     /// Marks this member of a large cluster as starved of CPU, which often affects other members too. For a
     /// while it has the worst score, which also slows its gossip and its suspicions. Otherwise false
     /// suspicions and their refutations would keep all members busy.
-    pub(super) fn starve(&mut self, now: Duration) {
+    pub(crate) fn starve(&mut self, now: Duration) {
         self.starved_until = Some(now + STARVED_FOR);
     }
 
     /// Clears the starved state once it has expired.
-    pub(super) fn advance(&mut self, now: Duration) {
+    pub(crate) fn advance(&mut self, now: Duration) {
         self.starved_until.take_if(|until| *until <= now);
     }
 
-    pub(super) fn is_starved(self) -> bool {
+    pub(crate) fn is_starved(self) -> bool {
         self.starved_until.is_some()
     }
 
     /// The factor by which gossip intervals and suspicion timeouts are stretched.
-    pub(super) fn slowdown(self) -> u32 {
+    pub(crate) fn slowdown(self) -> u32 {
         if self.is_starved() { SCORE_MAX + 1 } else { 1 }
     }
 
-    pub(super) fn scale(self, time: Duration) -> Duration {
+    pub(crate) fn scale(self, time: Duration) -> Duration {
         time * (self.score() + 1)
     }
 
-    pub(super) fn score(self) -> u32 {
+    pub(crate) fn score(self) -> u32 {
         if self.is_starved() { SCORE_MAX } else { self.score }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::codec::{Datagram, encode_claim};
-use super::message::Claim;
+use crate::codec::{Datagram, encode_claim};
+use crate::message::Claim;
 
 /// Maximum queue length. Beyond it the most-transmitted claim is dropped, and the next push/pull repairs the
 /// loss.
@@ -61,7 +61,7 @@ impl Level {
 /// The broadcast queue. It holds thousands of claims while a large cluster starts, so no operation scans all
 /// of them.
 #[derive(Debug, Default)]
-pub(super) struct Broadcasts {
+pub(crate) struct Broadcasts {
     levels: BTreeMap<u32, Level>,
     by_name: BTreeMap<String, Vec<Place>>,
     count: usize,
@@ -70,17 +70,17 @@ pub(super) struct Broadcasts {
 }
 
 impl Broadcasts {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Whether a claim about `name` is queued.
-    pub(super) fn mentions(&self, name: &str) -> bool {
+    pub(crate) fn mentions(&self, name: &str) -> bool {
         self.by_name.contains_key(name)
     }
 
     /// Adds a claim, replacing older claims about the same member.
-    pub(super) fn add(&mut self, claim: &Claim) {
+    pub(crate) fn add(&mut self, claim: &Claim) {
         let accuser = match claim {
             Claim::Suspect { accuser, .. } => Some(accuser.clone()),
             _ => None,
@@ -92,9 +92,9 @@ impl Broadcasts {
             }
         }
         if self.count >= NEWS_MAX {
-            let last = self.levels.last_key_value().and_then(|(told, level)| {
+            let last = self.levels.last_key_value().and_then(|(transmitted, level)| {
                 let (order, _) = level.news.last_key_value()?;
-                Some((*told, *order))
+                Some((*transmitted, *order))
             });
             if let Some(place) = last {
                 self.take(place);
@@ -106,13 +106,13 @@ impl Broadcasts {
     }
 
     /// Fills `datagram` with the least-sent claims. A claim that was sent `limit` times is dropped.
-    pub(super) fn fill(&mut self, datagram: &mut Datagram, limit: u32) {
+    pub(crate) fn fill(&mut self, datagram: &mut Datagram, limit: u32) {
         let mut sent = Vec::new();
-        for (told, level) in &self.levels {
+        for (transmitted, level) in &self.levels {
             let mut start = 0;
             while let Some((order, news)) = level.next_within(start, datagram.room()) {
                 datagram.add(&news.bytes);
-                sent.push((*told, order));
+                sent.push((*transmitted, order));
                 start = order + 1;
             }
         }
@@ -124,10 +124,10 @@ impl Broadcasts {
             self.count_sending(place);
         }
         // The limit decreases when members are removed, so several levels may be at or above it.
-        while let Some((told, level)) = self.levels.last_key_value()
-            && *told >= limit
+        while let Some((transmitted, level)) = self.levels.last_key_value()
+            && *transmitted >= limit
         {
-            let places: Vec<Place> = level.news.keys().map(|order| (*told, *order)).collect();
+            let places: Vec<Place> = level.news.keys().map(|order| (*transmitted, *order)).collect();
             for place in places {
                 self.take(place);
             }
@@ -135,9 +135,9 @@ impl Broadcasts {
     }
 
     /// A new position at the front of the claims with this transmit count.
-    fn first_of(&mut self, told: u32) -> Place {
+    fn first_of(&mut self, transmitted: u32) -> Place {
         self.arrivals += 1;
-        (told, u64::MAX - self.arrivals)
+        (transmitted, u64::MAX - self.arrivals)
     }
 
     /// Moves a claim to the next transmit count. This runs for every claim in every datagram, so `by_name` is
@@ -188,10 +188,11 @@ impl Broadcasts {
 mod tests {
     use std::collections::BTreeMap;
 
+    use corediscover_base::rng::Rng;
+
     use super::{Broadcasts, QueuedClaim};
-    use crate::membership::chance::Chance;
-    use crate::membership::codec::{Datagram, encode_claim};
-    use crate::membership::message::{Claim, Evidence, Message};
+    use crate::codec::{Datagram, encode_claim};
+    use crate::message::{Claim, Evidence, Message};
 
     /// A reference implementation: a plain list that is sorted after each datagram.
     #[derive(Default)]
@@ -211,28 +212,28 @@ mod tests {
         }
 
         fn fill(&mut self, datagram: &mut Datagram, limit: u32) {
-            let mut told = false;
+            let mut transmitted = false;
             for (times, news) in &mut self.0 {
                 let added = datagram.add(&news.bytes);
                 *times += u32::from(added);
-                told |= added;
+                transmitted |= added;
             }
-            if told {
+            if transmitted {
                 self.0.retain(|(times, _)| *times < limit);
                 self.0.sort_by_key(|(times, _)| *times);
             }
         }
     }
 
-    fn claim(chance: &mut Chance) -> Claim {
-        let name = format!("member-{}", chance.below(60));
+    fn claim(rng: &mut Rng) -> Claim {
+        let name = format!("member-{}", rng.below(60));
         let incarnation = 1;
-        let accuser = format!("n{}", chance.below(3));
-        match chance.below(4) {
+        let accuser = format!("n{}", rng.below(3));
+        match rng.below(4) {
             0 => Claim::Suspect { name, incarnation, accuser, evidence: Evidence::Silent },
             1 => Claim::Failed { name, incarnation },
             _ => {
-                let tags = BTreeMap::from([("id".to_owned(), "x".repeat(chance.below(400)))]);
+                let tags = BTreeMap::from([("id".to_owned(), "x".repeat(rng.below(400)))]);
                 let tags = tags.try_into().unwrap();
                 let address = ([10, 0, 0, 1], 8301).into();
                 Claim::Alive { name, address, incarnation, tags, leaving: false }
@@ -242,11 +243,11 @@ mod tests {
 
     #[test]
     fn send_order_matches_the_sorted_list_reference() {
-        let mut chance = Chance::new(8);
+        let mut rng = Rng::new(8);
         let (mut news, mut plain) = (Broadcasts::default(), SortedList::default());
         for round in 0..3000 {
-            if chance.below(3) == 0 {
-                let claim = claim(&mut chance);
+            if rng.below(3) == 0 {
+                let claim = claim(&mut rng);
                 news.add(&claim);
                 plain.add(&claim);
             }
@@ -257,7 +258,7 @@ mod tests {
             plain.fill(&mut datagrams.1, limit);
             assert_eq!(datagrams.0.into_bytes(), datagrams.1.into_bytes(), "round {round}");
             assert_eq!((news.count, news.is_empty()), (plain.0.len(), plain.0.is_empty()));
-            let name = format!("member-{}", chance.below(60));
+            let name = format!("member-{}", rng.below(60));
             assert_eq!(news.mentions(&name), plain.0.iter().any(|(_, one)| one.name == name));
         }
     }

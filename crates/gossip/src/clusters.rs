@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::tags::Tags;
+use crate::tags::Tags;
 
 /// Tag with the datacenter that a member is configured for.
 const TAG_DATACENTER: &str = "dc";

@@ -2,12 +2,13 @@
 //!
 //! Release 0.1 drops whole datagrams with an unknown message or field, so this format stays as it is; see `format_2`.
 
-use serde::{Deserialize as _, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize as _, Serialize};
 
-use super::member::NAME_BYTES_MAX;
-use super::message::{Claim, Entry, Frame, Head, Message};
-use super::record::Mark;
-use super::roster::Roster;
+use crate::member::NAME_BYTES_MAX;
+use crate::message::{Claim, Entry, Frame, Head, Message};
+use crate::record::Mark;
+use crate::roster::Roster;
 
 /// First byte of every datagram and frame.
 pub const PROTOCOL_VERSION: u8 = 1;
@@ -20,7 +21,7 @@ const ENTRY_BYTES_USUAL: usize = 256;
 /// Maximum nesting depth; our values have five levels. Deeper nesting could overflow the decoder's stack.
 const DEPTH_MAX: usize = 16;
 /// Maximum number of members; ten times the design target.
-pub(super) const MEMBERS_MAX: usize = 10_000;
+pub(crate) const MEMBERS_MAX: usize = 10_000;
 /// Highest accepted incarnation. Real incarnations count refutations and stay small; the limit leaves room to
 /// refute a forged one.
 const INCARNATION_MAX: u64 = 1 << 48;
@@ -38,7 +39,7 @@ const ALIVE_AND_STAYING: [u8; 3] = [0xa1, b'a', 0xc2];
 
 /// Why bytes cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum CodecError {
+pub(crate) enum CodecError {
     /// Another program, or another version of this one.
     #[error("not a message of protocol version {PROTOCOL_VERSION}")]
     Version,
@@ -62,30 +63,30 @@ fn decode<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, CodecError> {
 }
 
 /// Encodes a claim for appending to a datagram.
-pub(super) fn encode_claim(claim: &Claim) -> Vec<u8> {
+pub(crate) fn encode_claim(claim: &Claim) -> Vec<u8> {
     encode(claim)
 }
 
 /// A datagram being filled.
-pub(super) struct Datagram {
+pub(crate) struct Datagram {
     bytes: Vec<u8>,
     length_max: usize,
 }
 
 impl Datagram {
-    pub(super) fn new(from: &str, message: Message) -> Self {
+    pub(crate) fn new(from: &str, message: Message) -> Self {
         let mut bytes = vec![PROTOCOL_VERSION];
         bytes.extend(encode(&Head { from: from.to_owned(), message }));
         Self { bytes, length_max: DATAGRAM_BYTES_MAX }
     }
 
     /// Lowers the size limit, to leave room for the encryption overhead.
-    pub(super) fn within(self, length_max: usize) -> Self {
+    pub(crate) fn within(self, length_max: usize) -> Self {
         Self { length_max, ..self }
     }
 
     /// Adds an encoded claim if there is room for it.
-    pub(super) fn add(&mut self, claim: &[u8]) -> bool {
+    pub(crate) fn add(&mut self, claim: &[u8]) -> bool {
         let fits = claim.len() <= self.room();
         if fits {
             self.bytes.extend_from_slice(claim);
@@ -94,17 +95,17 @@ impl Datagram {
     }
 
     /// How many bytes still fit.
-    pub(super) fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         self.length_max.saturating_sub(self.bytes.len())
     }
 
-    pub(super) fn into_bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
 }
 
 /// The [`Mark`] of a [`Claim::Alive`]. An [`Entry`] encodes the same fields in the same way.
-pub(super) fn mark_of(claim: &Claim) -> Option<Mark> {
+pub(crate) fn mark_of(claim: &Claim) -> Option<Mark> {
     let bytes = encode_claim(claim);
     let (_leaving, fields) = bytes.strip_prefix(&ALIVE_START)?.split_last()?;
     Some(Mark::of(fields))
@@ -137,7 +138,7 @@ fn first_string(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Decodes a datagram's head and claims, skipping claims that only repeat a record in `members`.
-pub(super) fn decode_datagram(bytes: &[u8], members: &Roster) -> Result<(Head, Vec<Claim>), CodecError> {
+pub(crate) fn decode_datagram(bytes: &[u8], members: &Roster) -> Result<(Head, Vec<Claim>), CodecError> {
     let (Some(&PROTOCOL_VERSION), true) = (bytes.first(), bytes.len() <= DATAGRAM_BYTES_MAX) else {
         return Err(CodecError::Version);
     };
@@ -159,7 +160,7 @@ pub(super) fn decode_datagram(bytes: &[u8], members: &Roster) -> Result<(Head, V
 }
 
 /// Encodes a TCP request or reply.
-pub(super) fn encode_frame(frame: &Frame) -> Vec<u8> {
+pub(crate) fn encode_frame(frame: &Frame) -> Vec<u8> {
     let mut bytes = vec![PROTOCOL_VERSION];
     if let Frame::Sync { entries, .. } = frame {
         bytes.reserve(entries.len() * ENTRY_BYTES_USUAL);
@@ -169,7 +170,7 @@ pub(super) fn encode_frame(frame: &Frame) -> Vec<u8> {
 }
 
 /// Decodes a TCP request or reply.
-pub(super) fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
+pub(crate) fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
     let Some((&PROTOCOL_VERSION, rest)) = bytes.split_first() else { return Err(CodecError::Version) };
     // Unlike `decode`, this borrows strings from the input instead of copying them first.
     let mut decoder = rmp_serde::Deserializer::from_read_ref(rest);
@@ -187,7 +188,7 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Result<Frame, CodecError> {
 
 /// Like [`decode_frame`], but in a long list skips the entries that only repeat a record in `members`. That
 /// is nearly all entries, and recognising one takes a tenth of the time of decoding it.
-pub(super) fn decode_frame_for(bytes: &[u8], members: &Roster) -> Result<Frame, CodecError> {
+pub(crate) fn decode_frame_for(bytes: &[u8], members: &Roster) -> Result<Frame, CodecError> {
     let list = bytes.strip_prefix(&SYNC_START).and_then(|mut rest| {
         let from: String = decode(&mut rest).ok()?;
         let (count, rest) = rest.strip_prefix(&[LONG_LIST_START])?.split_first_chunk()?;
@@ -216,7 +217,7 @@ fn check_entry(entry: &Entry) -> Result<(), CodecError> {
     check_incarnation(entry.incarnation)
 }
 
-pub(super) fn check_name(name: &str) -> Result<(), CodecError> {
+pub(crate) fn check_name(name: &str) -> Result<(), CodecError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
         return Err(CodecError::Implausible("invalid member name"));
     }
@@ -235,9 +236,10 @@ mod tests {
     use std::time::Duration;
 
     use super::{Datagram, decode_datagram, decode_frame_for, encode_claim, encode_frame};
-    use crate::membership::message::{Claim, Entry, Frame, Message, State};
-    use crate::membership::simulator::Simulation;
-    use crate::membership::{Config, Input, Swim, Tags};
+    use crate::message::{Claim, Entry, Frame, Message, State};
+    use crate::simulator::Simulation;
+    use crate::tags::Tags;
+    use crate::{Config, Input, Swim};
 
     fn news(name: &str, incarnation: u64) -> Vec<u8> {
         let (name, address, tags) = (name.to_owned(), Simulation::address(2), Tags::default());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::pace::MEMBERS_WITHOUT_PAUSE;
+use corediscover_base::pace::MEMBERS_WITHOUT_PAUSE;
 
 /// The period to which probes are aligned (or to its half or quarter), because the process wakes up at these
 /// times for other periodic work anyway.
@@ -89,7 +89,7 @@ pub struct Config {
 
 impl Config {
     /// The deadline `now + pause`, aligned to a tick: at most 3 % later, or as much earlier as necessary.
-    pub(super) fn end_at_tick(&self, now: Duration, pause: Duration) -> Duration {
+    pub(crate) fn end_at_tick(&self, now: Duration, pause: Duration) -> Duration {
         let longest = pause + pause / 40;
         let Some(tick) = [TICK, TICK / 2, TICK / 4].into_iter().find(|tick| *tick <= longest) else {
             return now + pause;
@@ -101,7 +101,7 @@ impl Config {
     /// The push/pull interval in a stable cluster of this size. As in Serf, it grows by one `sync_interval`
     /// each time the size doubles, because an exchange carries all members. The longer interval is harmless:
     /// a member whose list lacks a live member notices that at the next ping.
-    pub(super) fn calm_sync_interval(&self, members: usize) -> Duration {
+    pub(crate) fn calm_sync_interval(&self, members: usize) -> Duration {
         let doublings = members.div_ceil(MEMBERS_WITHOUT_PAUSE).next_power_of_two().ilog2();
         self.sync_interval * (doublings + 1)
     }

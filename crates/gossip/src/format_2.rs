@@ -1,7 +1,7 @@
 //! Gossip format 2, which carries all messages that release 0.1 does not support.
 //!
 //! Release 0.1 drops a whole datagram, including the ping in it, if it contains an unknown message or field.
-//! The messages that it supports therefore stay in format 1 (see [`super::codec`]). Newer messages use format
+//! The messages that it supports therefore stay in format 1 (see [`crate::codec`]). Newer messages use format
 //! 2, which is sent only to members whose tags advertise protocol version 2 or later.
 //!
 //! ```text
@@ -14,49 +14,41 @@
 //!         messages             each: kind (1 byte), length (2 bytes, big endian), content
 //! ```
 //!
-//! With a key id the body is encrypted, and is a whole datagram or frame of any format: see [`super::sealed`]. The
+//! With a key id the body is encrypted, and is a whole datagram or frame of any format: see [`crate::sealed`]. The
 //! datacenter is in the header because it decides which key ring applies.
 //!
 //! Receivers skip messages of unknown kinds, and bytes after the last field that they know. So a later release can add
 //! kinds and fields without a new version.
 
-use super::codec::{DATAGRAM_BYTES_MAX, check_name};
-use super::round_trip::Note;
-use super::tags::Tags;
-use super::user_event::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
-use crate::key_ring::KeyRing;
-use crate::protocol;
+use corediscover_base::key_ring::KeyRing;
+
+use crate::codec::{DATAGRAM_BYTES_MAX, check_name};
+use crate::round_trip::Note;
+use crate::user_event::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
 
 /// First byte of every datagram of this format.
-pub(super) const FORMAT: u8 = 2;
+pub(crate) const FORMAT: u8 = 2;
 /// Latest version of the layout that this release reads, and the one that it writes.
-pub(super) const VERSION: u8 = 1;
-/// The first protocol version that supports this format.
-const PROTOCOL_MIN: u32 = 2;
+pub(crate) const VERSION: u8 = 1;
 
 const KIND_PROBE: u8 = 1;
 const KIND_ANSWER: u8 = 2;
 const KIND_EVENT: u8 = 3;
 const KIND_RING: u8 = 4;
 
-/// Whether a member with these tags reads this format.
-pub(super) fn is_read_with(tags: &Tags) -> bool {
-    protocol::of_tags(tags.as_map()) >= PROTOCOL_MIN
-}
-
 /// A datagram of format 2.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Packet {
+pub(crate) struct Packet {
     /// The sender's datacenter; empty when it is the receiver's too.
-    pub(super) datacenter: String,
+    pub(crate) datacenter: String,
     /// Name of the sender.
-    pub(super) from: String,
-    pub(super) messages: Vec<Message>,
+    pub(crate) from: String,
+    pub(crate) messages: Vec<Message>,
 }
 
 /// The messages that this release supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Message {
+pub(crate) enum Message {
     /// Asks `target` for an immediate [`Message::Answer`], to measure the round trip.
     Probe { number: u32, target: String, note: Note },
     /// The response to the probe with this number.
@@ -69,7 +61,7 @@ pub(super) enum Message {
 
 /// Why a datagram cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unreadable {
+pub(crate) enum Unreadable {
     /// From a later release, or an encrypted envelope nested in another one.
     Newer,
     /// Truncated, too long, or not written by a member.
@@ -77,14 +69,14 @@ pub(super) enum Unreadable {
 }
 
 /// Encodes a datagram.
-pub(super) fn encode(packet: &Packet) -> Vec<u8> {
+pub(crate) fn encode(packet: &Packet) -> Vec<u8> {
     let mut bytes = encode_head(&packet.datacenter, &packet.from);
     packet.messages.iter().for_each(|message| bytes.extend(encode_message(message)));
     bytes
 }
 
 /// Encodes the start of a datagram, up to its messages.
-pub(super) fn encode_head(datacenter: &str, from: &str) -> Vec<u8> {
+pub(crate) fn encode_head(datacenter: &str, from: &str) -> Vec<u8> {
     let mut bytes = vec![FORMAT, VERSION];
     let (key_id, nonce) = (&[], &[]);
     put_short(&mut bytes, key_id);
@@ -95,7 +87,7 @@ pub(super) fn encode_head(datacenter: &str, from: &str) -> Vec<u8> {
 }
 
 /// Encodes a message for appending to a datagram.
-pub(super) fn encode_message(message: &Message) -> Vec<u8> {
+pub(crate) fn encode_message(message: &Message) -> Vec<u8> {
     let mut content = Vec::new();
     let kind = match message {
         Message::Probe { number, target, note } => {
@@ -130,7 +122,7 @@ pub(super) fn encode_message(message: &Message) -> Vec<u8> {
 }
 
 /// Decodes a datagram.
-pub(super) fn decode(bytes: &[u8]) -> Result<Packet, Unreadable> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Packet, Unreadable> {
     if bytes.len() > DATAGRAM_BYTES_MAX {
         return Err(Unreadable::Malformed);
     }
@@ -190,7 +182,7 @@ fn take_event(content: &mut &[u8]) -> Result<UserEvent, Unreadable> {
 }
 
 /// Writes a one-byte length and up to 255 bytes. Names and datacenters are always shorter.
-pub(super) fn put_short(bytes: &mut Vec<u8>, content: &[u8]) {
+pub(crate) fn put_short(bytes: &mut Vec<u8>, content: &[u8]) {
     let length = u8::try_from(content.len()).unwrap_or(u8::MAX);
     bytes.push(length);
     bytes.extend(&content[..usize::from(length)]);
@@ -209,13 +201,13 @@ fn take<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], Unreadable> 
     Ok(taken)
 }
 
-pub(super) fn take_array<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Unreadable> {
+pub(crate) fn take_array<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Unreadable> {
     let (taken, after) = rest.split_first_chunk().ok_or(Unreadable::Malformed)?;
     *rest = after;
     Ok(*taken)
 }
 
-pub(super) fn take_short<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Unreadable> {
+pub(crate) fn take_short<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Unreadable> {
     let [length] = take_array(rest)?;
     take(rest, usize::from(length))
 }
@@ -241,11 +233,12 @@ fn take_note(rest: &mut &[u8]) -> Result<Note, Unreadable> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::rng::Rng;
+
     use super::{FORMAT, Message, Packet, Unreadable, VERSION, decode, encode};
-    use crate::membership::chance::Chance;
-    use crate::membership::member::NAME_BYTES_MAX;
-    use crate::membership::round_trip::{NOTE_BYTES_MAX, Note};
-    use crate::membership::{DATAGRAM_BYTES_MAX, PROTOCOL_VERSION, UserEvent, UserEventId};
+    use crate::member::NAME_BYTES_MAX;
+    use crate::round_trip::{NOTE_BYTES_MAX, Note};
+    use crate::{DATAGRAM_BYTES_MAX, PROTOCOL_VERSION, UserEvent, UserEventId};
 
     fn note(bytes: &[u8]) -> Note {
         Note::try_from(bytes).unwrap()
@@ -338,11 +331,11 @@ mod tests {
 
     #[test]
     fn random_packets_round_trip() {
-        let mut chance = Chance::new(5);
+        let mut rng = Rng::new(5);
         for _ in 0..2000 {
             let mut text = |least: usize, most: usize| -> String {
-                let length = least + chance.below(most - least + 1);
-                (0..length).map(|_| char::from(b'a' + u8::try_from(chance.below(26)).unwrap())).collect()
+                let length = least + rng.below(most - least + 1);
+                (0..length).map(|_| char::from(b'a' + u8::try_from(rng.below(26)).unwrap())).collect()
             };
             let (datacenter, from) = (text(0, 64), text(1, 40));
             let contents: Vec<(String, String)> =

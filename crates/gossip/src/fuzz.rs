@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::codec::encode_frame;
-use super::format_2::{decode, encode};
-use super::message::{Entry, Frame, State};
-use super::sealed::is_sealed;
-use super::{Config, DATAGRAM_BYTES_MAX, Input, Opened, Output, Sealer, Secrets, Swim, TAG_KEYS, Tags, open};
-use crate::key_ring::{ClusterKey, KeyRing};
-use crate::protocol;
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::protocol;
+
+use crate::codec::encode_frame;
+use crate::format_2::{decode, encode};
+use crate::message::{Entry, Frame, State};
+use crate::sealed::is_sealed;
+use crate::tags::Tags;
+use crate::{Config, DATAGRAM_BYTES_MAX, Input, Opened, Output, Sealer, Secrets, Swim, TAG_KEYS, open};
 
 fn addresses() -> (SocketAddr, SocketAddr) {
     (([127, 0, 0, 1], 8301).into(), ([127, 0, 0, 2], 8301).into())
@@ -98,7 +101,7 @@ pub fn encrypted(bytes: &[u8]) {
 
 /// Seed inputs: a keyring message in plaintext and encrypted, and a ping.
 pub fn encrypted_seeds() -> Vec<Vec<u8>> {
-    use super::format_2::{Message, Packet};
+    use crate::format_2::{Message, Packet};
 
     let key = cluster_key();
     let messages = vec![Message::Ring(KeyRing::new(key.clone()))];
@@ -111,14 +114,14 @@ pub fn encrypted_seeds() -> Vec<Vec<u8>> {
 /// Seed inputs: a probe, its response, both in one datagram, a later version, an encrypted datagram and an
 /// event.
 pub fn format_2_seeds() -> Vec<Vec<u8>> {
-    use super::format_2::{Message, Packet};
-    use super::round_trip::Note;
+    use crate::format_2::{Message, Packet};
+    use crate::round_trip::Note;
 
     let note = Note::try_from(&b"note"[..]).expect("the note is within the limit");
     let probe = Message::Probe { number: 7, target: "me".to_owned(), note: note.clone() };
     let answer = Message::Answer { number: 7, note };
-    let event = super::UserEvent {
-        id: super::UserEventId([7; 16]),
+    let event = crate::UserEvent {
+        id: crate::UserEventId([7; 16]),
         time: 3,
         name: "deploy".to_owned(),
         payload: b"v2".to_vec(),

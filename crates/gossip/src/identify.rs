@@ -1,8 +1,8 @@
 //! Queries an agent for its name and tags without joining its cluster.
 
-use super::codec::{decode_frame, encode_frame};
-use super::message::{Frame, State};
-use super::tags::Tags;
+use crate::codec::{decode_frame, encode_frame};
+use crate::message::{Frame, State};
+use crate::tags::Tags;
 
 /// The request frame to send over TCP: a push/pull with an empty member list.
 pub fn who_are_you(asker: &str) -> Vec<u8> {
@@ -28,15 +28,16 @@ mod tests {
     use std::time::Duration;
 
     use super::{who_answered, who_are_you};
-    use crate::membership::{Config, Input, Output, Swim, Tags};
+    use crate::tags::Tags;
+    use crate::{Config, Input, Output, Swim};
 
     #[test]
     fn agent_reports_its_name_and_tags_to_a_non_member() {
         let tags = Tags::try_from(BTreeMap::from([("id".to_owned(), "7".to_owned())])).unwrap();
         let address = "10.0.0.1:8301".parse().unwrap();
         let mut agent = Swim::new(Config::default(), "one".to_owned(), address, tags.clone(), 1);
-        let asked = Input::StreamRequest { stream: 4, bytes: who_are_you("two") };
-        let outputs = agent.step(Duration::ZERO, asked);
+        let request = Input::StreamRequest { stream: 4, bytes: who_are_you("two") };
+        let outputs = agent.step(Duration::ZERO, request);
         let [Output::Reply { stream: 4, bytes: Some(reply) }] = &outputs[..] else { panic!("{outputs:?}") };
         assert_eq!(who_answered(reply), Some(("one".to_owned(), tags)));
         assert_eq!(agent.members().len(), 1, "the agent is the only member");

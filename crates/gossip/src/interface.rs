@@ -1,19 +1,20 @@
 //! Inputs, outputs and events of the state machine.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::member::Member;
-use super::round_trip::{Note, RoundTrip};
-use super::security::Secrets;
-use super::tags::Tags;
-use super::user_event::UserEvent;
-use crate::key_ring::KeyRing;
+use corediscover_base::key_ring::KeyRing;
+
+use crate::member::Member;
+use crate::round_trip::{Note, RoundTrip};
+use crate::tags::Tags;
+use crate::user_event::UserEvent;
 
 /// An input to the state machine.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// The time of [`super::Swim::next_deadline`] has come.
+    /// The time of [`crate::Swim::next_deadline`] has come.
     Tick,
     /// A datagram was received.
     Datagram { from: SocketAddr, bytes: Vec<u8> },
@@ -121,7 +122,7 @@ pub enum Output {
     Datagram {
         /// The destination address.
         to: SocketAddr,
-        /// At most [`super::DATAGRAM_BYTES_MAX`].
+        /// At most [`crate::DATAGRAM_BYTES_MAX`].
         bytes: Vec<u8>,
     },
     /// Connect, send this frame, report the connection, then the reply or the failure.
@@ -230,4 +231,16 @@ pub enum Refusal {
     /// The cluster requires encryption, and the agent lacks the key.
     #[error("it does not have the cluster's encryption key")]
     NoKey,
+}
+
+/// The gossip encryption settings.
+#[derive(Debug, Clone)]
+pub struct Secrets {
+    pub ring: Arc<KeyRing>,
+    /// Whether plaintext packets from agents without a key are accepted.
+    pub hears_plain: bool,
+    /// Whether plaintext packets are sent to agents without a key.
+    pub speaks_plain: bool,
+    /// 128 random bits that were never used before; otherwise the encryption can be broken.
+    pub random: u128,
 }

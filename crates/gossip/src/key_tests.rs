@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::simulator::Simulation;
-use super::{Change, Event, Input, JoinFailure, MemberStatus, Secrets, TAG_KEYS, Tags};
-use crate::key_ring::{ClusterKey, KeyRing, PlainText};
-use crate::protocol;
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::{KeyRing, PlainText};
+use corediscover_base::protocol;
+
+use crate::simulator::Simulation;
+use crate::tags::Tags;
+use crate::{Change, Event, Input, JoinFailure, MemberStatus, Secrets, TAG_KEYS};
 
 fn key(byte: u8) -> ClusterKey {
     ClusterKey::new(&[byte; 32]).unwrap()
@@ -45,7 +48,7 @@ impl Cluster {
         self.rings.remove(&name);
         match ring {
             Some(ring) => self.give(&name, ring.clone()),
-            None => self.tell(&name),
+            None => self.send_secrets(&name),
         }
         let other = if number == 1 { "n2" } else { "n1" };
         if self.simulation.names().iter().any(|name| name == other) {
@@ -62,10 +65,10 @@ impl Cluster {
             Secrets { ring: ring.clone(), hears_plain: plain, speaks_plain: plain, random: self.random };
         self.simulation.input(name, Input::SetSecrets(Some(secrets)));
         self.rings.insert(name.to_owned(), (*ring).clone());
-        self.tell(name);
+        self.send_secrets(name);
     }
 
-    fn tell(&mut self, name: &str) {
+    fn send_secrets(&mut self, name: &str) {
         let state = self.rings.get(name).map(|ring| (TAG_KEYS, ring.state().to_string()));
         let tags = [(protocol::TAG, "2".to_owned())].into_iter().chain(state);
         let tags: BTreeMap<String, String> = tags.map(|(tag, value)| (tag.to_owned(), value)).collect();
@@ -102,7 +105,7 @@ impl Cluster {
         self.simulation.start("n9", 9);
         match ring {
             Some(ring) => self.give("n9", ring.clone()),
-            None => self.tell("n9"),
+            None => self.send_secrets("n9"),
         }
         self.rings.remove("n9");
         self.simulation.events.clear();
@@ -223,7 +226,7 @@ fn release_0_1_decode_error_tells_the_user_what_to_do() {
         #[serde(rename = "s")]
         Sync,
     }
-    let bytes = super::codec::encode_frame(&super::message::Frame::KeyNeeded);
+    let bytes = crate::codec::encode_frame(&crate::message::Frame::KeyNeeded);
     let error = rmp_serde::from_slice::<Frame>(&bytes[1..]).map(|Frame::Sync| ()).unwrap_err().to_string();
     assert!(error.contains("install the release of its other machines here"), "{error}");
 }

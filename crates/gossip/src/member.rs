@@ -2,16 +2,17 @@
 
 use std::net::IpAddr;
 
+use corediscover_base::tags::TagMap;
 use serde::{Deserialize, Serialize};
 
-use super::tags::{TagMap, Tags};
+use crate::tags::Tags;
 
 /// Longest name of a member in bytes (Serf's limit; a DNS label is shorter).
 pub const NAME_BYTES_MAX: usize = 128;
 
 /// The tag with the id of a machine's disk. Members with the same id are the same machine, whatever their address.
 pub const TAG_NODE_ID: &str = "id";
-/// The tag with the state of a member's key ring ([`crate::key_ring::RingState`]); members without a key have none.
+/// The tag with the state of a member's key ring ([`corediscover_base::key_ring::RingState`]); members without a key have none.
 pub const TAG_KEYS: &str = "keys";
 /// The tag with a member's role: `consul` for servers, `node` for all others, as in Consul.
 pub const TAG_ROLE: &str = "role";
@@ -76,12 +77,12 @@ impl Member {
 
 impl Tags {
     /// Whether the role tag marks the member as a server.
-    pub(super) fn are_of_a_server(&self) -> bool {
+    pub(crate) fn are_of_a_server(&self) -> bool {
         self.as_map().get(TAG_ROLE) == Some(ROLE_SERVER)
     }
 
     /// Whether these and `others` have the same node id.
-    pub(super) fn are_of_the_same_machine(&self, others: &Self) -> bool {
+    pub(crate) fn are_of_the_same_machine(&self, others: &Self) -> bool {
         let id = self.as_map().get(TAG_NODE_ID).filter(|id| !id.is_empty());
         id.is_some() && id == others.as_map().get(TAG_NODE_ID)
     }

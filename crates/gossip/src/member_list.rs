@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use super::member::{Member, MemberStatus};
+use crate::member::{Member, MemberStatus};
 
 type ByName = OrdMap<Arc<str>, Arc<Member>>;
 
@@ -66,7 +66,7 @@ impl MemberList {
         })
     }
 
-    pub(super) fn set(&mut self, name: Arc<str>, member: Member) {
+    pub(crate) fn set(&mut self, name: Arc<str>, member: Member) {
         let member = Arc::new(member);
         let parts = [
             (member.is_server(), &mut self.servers),
@@ -82,7 +82,7 @@ impl MemberList {
         self.all.insert(name, member);
     }
 
-    pub(super) fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         for part in [&mut self.all, &mut self.servers, &mut self.failed] {
             part.remove(name);
         }

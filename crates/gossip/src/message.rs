@@ -1,16 +1,16 @@
-//! The messages of format 1. Their encoding is in [`super::codec`].
+//! The messages of format 1. Their encoding is in [`crate::codec`].
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::member::MemberStatus;
-use super::tags::Tags;
+use crate::member::MemberStatus;
+use crate::tags::Tags;
 
 /// The result of a TCP connection to a member that did not ack a probe. Later variants are stronger signs of
 /// life and replace earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Evidence {
+pub(crate) enum Evidence {
     /// The machine refused the connection.
     #[serde(rename = "r")]
     Refused,
@@ -24,7 +24,7 @@ pub(super) enum Evidence {
 
 /// A statement about one member, spread by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Claim {
+pub(crate) enum Claim {
     /// Made by the member itself.
     #[serde(rename = "a")]
     Alive { name: String, address: SocketAddr, incarnation: u64, tags: Tags, leaving: bool },
@@ -44,7 +44,7 @@ pub(super) enum Claim {
 }
 
 impl Claim {
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Alive { name, .. }
             | Self::Suspect { name, .. }
@@ -54,7 +54,7 @@ impl Claim {
         }
     }
 
-    pub(super) fn incarnation(&self) -> u64 {
+    pub(crate) fn incarnation(&self) -> u64 {
         match self {
             Self::Alive { incarnation, .. }
             | Self::Suspect { incarnation, .. }
@@ -67,7 +67,7 @@ impl Claim {
 
 /// The message of a datagram. Any datagram can also carry claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Message {
+pub(crate) enum Message {
     /// Only claims.
     #[serde(rename = "g")]
     Gossip,
@@ -92,27 +92,27 @@ pub(super) enum Message {
 
 /// The head of a datagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
-    pub(super) from: String,
-    pub(super) message: Message,
+pub(crate) struct Head {
+    pub(crate) from: String,
+    pub(crate) message: Message,
 }
 
 /// One member in a push/pull exchange.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
-    pub(super) name: String,
-    pub(super) address: SocketAddr,
-    pub(super) incarnation: u64,
-    pub(super) tags: Tags,
-    pub(super) state: State,
-    pub(super) leaving: bool,
+pub(crate) struct Entry {
+    pub(crate) name: String,
+    pub(crate) address: SocketAddr,
+    pub(crate) incarnation: u64,
+    pub(crate) tags: Tags,
+    pub(crate) state: State,
+    pub(crate) leaving: bool,
     /// Seconds that the member has been in this state, according to the sender.
-    pub(super) age: u64,
+    pub(crate) age: u64,
 }
 
 /// The state of a member in the failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum State {
+pub(crate) enum State {
     #[serde(rename = "a")]
     Alive,
     #[serde(rename = "s")]
@@ -127,7 +127,7 @@ pub(super) enum State {
 
 impl State {
     /// The status that users see. Pruned members have none.
-    pub(super) fn status(self, leaving: bool) -> MemberStatus {
+    pub(crate) fn status(self, leaving: bool) -> MemberStatus {
         match self {
             Self::Alive | Self::Suspect if leaving => MemberStatus::Leaving,
             Self::Alive | Self::Suspect => MemberStatus::Alive,
@@ -140,7 +140,7 @@ impl State {
 
 /// A request or reply over TCP. Each connection has one of each.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Frame {
+pub(crate) enum Frame {
     /// A push/pull: the sender's whole member list, including itself. The reply is also a `Sync`.
     #[serde(rename = "s")]
     Sync { from: String, entries: Vec<Entry> },

@@ -4,10 +4,11 @@
 
 use std::net::SocketAddr;
 
-use crate::count::counted;
-use crate::key_ring::RingState;
-use crate::membership::{Locked, OtherCluster};
-use crate::shell::quote;
+use corediscover_base::count::counted;
+use corediscover_base::key_ring::RingState;
+use corediscover_base::shell::quote;
+
+use crate::{Locked, OtherCluster};
 
 /// The value for `operator reset --encrypt` if the target cluster has no key.
 pub const NO_KEY: &str = "none";
@@ -174,9 +175,11 @@ pub fn symptom(other: &OtherCluster) -> String {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::KeyRing;
+
     use super::{Place, advice, advice_on_keys, key_there, moving_command};
-    use crate::key_ring::{ClusterKey, KeyRing};
-    use crate::membership::{Locked, OtherCluster};
+    use crate::{Locked, OtherCluster};
 
     fn other(members: usize, own_members: usize) -> OtherCluster {
         OtherCluster {
@@ -236,31 +239,31 @@ mod tests {
         let own = Some("a0000000-0000-4000-8000-000000000000".to_owned());
         let address = "10.0.0.3:8301".parse().unwrap();
         let locked = Locked { address, has_key: true, cluster: None, own: own.clone(), own_members: 1 };
-        let told = |locked: &Locked, has_key| advice_on_keys(locked, has_key, &place());
+        let hint = |locked: &Locked, has_key| advice_on_keys(locked, has_key, &place());
         let print = "ssh 10.0.0.3 /opt/bin/corediscover keyring -print";
         for (has_key, take) in [(true, "-install"), (false, "-begin")] {
             let command = format!(
                 ": {print} | /opt/bin/corediscover keyring {take} - && /opt/bin/corediscover join 10.0.0.3:8301"
             );
-            let told = told(&locked, has_key);
-            assert!(told.ends_with(&command) && !told.contains("reset"), "{told}");
+            let hint = hint(&locked, has_key);
+            assert!(hint.ends_with(&command) && !hint.contains("reset"), "{hint}");
         }
-        let keyless = told(&Locked { has_key: false, ..locked.clone() }, true);
+        let keyless = hint(&Locked { has_key: false, ..locked.clone() }, true);
         assert!(keyless.contains("keyring -plain-text allow && "), "{keyless}");
-        let new = told(&Locked { own: None, ..locked.clone() }, true);
+        let new = hint(&Locked { own: None, ..locked.clone() }, true);
         assert!(new.contains(" --join 10.0.0.3:8301 --encrypt @cluster-key; systemctl start "), "{new}");
-        let new = told(&Locked { own: None, has_key: false, ..locked.clone() }, true);
+        let new = hint(&Locked { own: None, has_key: false, ..locked.clone() }, true);
         assert!(new.starts_with("to join: systemctl stop ") && new.contains(" --encrypt none; "), "{new}");
         let several = Locked { own_members: 3, ..locked };
-        let unknown = told(&several, true);
+        let unknown = hint(&several, true);
         assert!(
             unknown.starts_with("if this machine belongs ") && unknown.contains("Otherwise decide which"),
             "{unknown}"
         );
         let other = Locked { cluster: Some("b0000000".to_owned()), ..several.clone() };
-        assert!(!told(&other, true).contains("keyring"), "the others would have to take the key too");
+        assert!(!hint(&other, true).contains("keyring"), "the others would have to take the key too");
         let same = Locked { cluster: own, ..several };
-        assert!(told(&same, true).contains(" -install - "), "the machine missed a key rotation");
+        assert!(hint(&same, true).contains(" -install - "), "the machine missed a key rotation");
     }
 
     #[test]
@@ -280,12 +283,12 @@ mod tests {
     #[test]
     fn without_a_unit_the_hint_says_to_stop_the_agent() {
         let place = Place { unit: None, ..place() };
-        let told = advice(&other(3, 1), &place);
+        let hint = advice(&other(3, 1), &place);
         assert!(
-            told.contains("stop the agent, `/opt/bin/corediscover operator reset --data-dir /var/lib/"),
-            "{told}"
+            hint.contains("stop the agent, `/opt/bin/corediscover operator reset --data-dir /var/lib/"),
+            "{hint}"
         );
-        let told = advice(&other(3, 1), &Place { data_dir: None, ..place.clone() });
-        assert!(told.ends_with("start the agent again with -join 10.0.0.3:8301"), "{told}");
+        let hint = advice(&other(3, 1), &Place { data_dir: None, ..place.clone() });
+        assert!(hint.ends_with("start the agent again with -join 10.0.0.3:8301"), "{hint}");
     }
 }

@@ -5,27 +5,36 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::format_2;
-use super::member::{Member, MemberStatus, TAG_KEYS};
-use super::message::{Claim, State};
-use super::tags::Tags;
-use crate::key_ring::RingState;
+use corediscover_base::key_ring::RingState;
+use corediscover_base::protocol;
+
+use crate::member::{Member, MemberStatus, TAG_KEYS};
+use crate::message::{Claim, State};
+use crate::tags::Tags;
+
+/// The first protocol version that supports format 2.
+const FORMAT_2_PROTOCOL: u32 = 2;
+
+/// Whether a member with these tags reads format 2.
+pub(crate) fn supports_format_2(tags: &Tags) -> bool {
+    protocol::of_tags(tags.as_map()) >= FORMAT_2_PROTOCOL
+}
 
 /// Parses the state of a member's keyring from its tags.
-pub(super) fn ring_of(tags: &Tags) -> Option<Arc<RingState>> {
+pub(crate) fn ring_of(tags: &Tags) -> Option<Arc<RingState>> {
     tags.as_map().get(TAG_KEYS)?.parse().ok().map(Arc::new)
 }
 
 /// The length and hash of a member's encoded name, address, incarnation and tags, for recognising them
 /// without storing a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Mark {
-    pub(super) length: usize,
+pub(crate) struct Mark {
+    pub(crate) length: usize,
     hash: u64,
 }
 
 impl Mark {
-    pub(super) fn of(fields: &[u8]) -> Self {
+    pub(crate) fn of(fields: &[u8]) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(fields);
         Self { length: fields.len(), hash: hasher.finish() }
@@ -34,52 +43,52 @@ impl Mark {
 
 /// The state of one remote member.
 #[derive(Debug, Clone)]
-pub(super) struct Record {
-    pub(super) address: SocketAddr,
-    pub(super) tags: Tags,
-    pub(super) incarnation: u64,
-    pub(super) state: State,
+pub(crate) struct Record {
+    pub(crate) address: SocketAddr,
+    pub(crate) tags: Tags,
+    pub(crate) incarnation: u64,
+    pub(crate) state: State,
     /// Whether the member announced that it is leaving. If so, it is marked as left rather than failed when
     /// it stops responding.
-    pub(super) leaving: bool,
+    pub(crate) leaving: bool,
     /// When the member entered this state locally.
-    pub(super) since: Duration,
+    pub(crate) since: Duration,
     /// How long the member had already been in this state at `since`, according to other members.
-    pub(super) age_then: Duration,
+    pub(crate) age_then: Duration,
     /// The member's position on the ring of name hashes.
-    pub(super) place: u64,
-    /// Cached result of [`format_2::is_read_with`] for the tags.
-    pub(super) reads_format_2: bool,
+    pub(crate) place: u64,
+    /// Cached result of [`supports_format_2`] for the tags.
+    pub(crate) reads_format_2: bool,
     /// The state of the member's keyring; see [`ring_of`].
-    pub(super) keys: Option<Arc<RingState>>,
+    pub(crate) keys: Option<Arc<RingState>>,
     /// The mark of the claim that set the address, incarnation and tags; `None` if they were set in another
     /// way. Receiving that claim again changes nothing.
-    pub(super) claim: Option<Mark>,
+    pub(crate) claim: Option<Mark>,
 }
 
 impl Record {
-    pub(super) fn age(&self, now: Duration) -> Duration {
+    pub(crate) fn age(&self, now: Duration) -> Duration {
         now.saturating_sub(self.since).saturating_add(self.age_then)
     }
 
-    pub(super) fn set_tags(&mut self, tags: Tags) {
-        self.reads_format_2 = format_2::is_read_with(&tags);
+    pub(crate) fn set_tags(&mut self, tags: Tags) {
+        self.reads_format_2 = supports_format_2(&tags);
         self.keys = ring_of(&tags);
         self.tags = tags;
         self.claim = None;
     }
 
     /// Whether the member is alive or suspected, and so is probed and receives gossip.
-    pub(super) fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         matches!(self.state, State::Alive | State::Suspect)
     }
 
     /// The status that users see.
-    pub(super) fn status(&self) -> MemberStatus {
+    pub(crate) fn status(&self) -> MemberStatus {
         self.state.status(self.leaving)
     }
 
-    pub(super) fn member(&self, name: &str) -> Member {
+    pub(crate) fn member(&self, name: &str) -> Member {
         Member {
             name: name.to_owned(),
             address: self.address.ip(),
@@ -91,14 +100,14 @@ impl Record {
     }
 
     /// Whether both records look the same to the rest of the agent.
-    pub(super) fn looks_like(&self, other: &Self) -> bool {
+    pub(crate) fn looks_like(&self, other: &Self) -> bool {
         let seen = |record: &Self| (record.address, record.incarnation, record.status());
         seen(self) == seen(other) && self.tags == other.tags
     }
 
     /// The claim that this member is not alive, for the member to refute; `None` while it is alive or
     /// suspected.
-    pub(super) fn accusation(&self, name: &str) -> Option<Claim> {
+    pub(crate) fn accusation(&self, name: &str) -> Option<Claim> {
         let (name, incarnation) = (name.to_owned(), self.incarnation);
         match self.state {
             State::Alive | State::Suspect => None,

@@ -3,11 +3,11 @@
 
 use std::net::SocketAddr;
 
-use super::codec::{Datagram, decode_datagram, decode_frame, encode_claim, encode_frame};
-use super::format_2::{self, Message as Message2, Packet};
-use super::message::{Claim, Evidence, Frame, Head, Message, State};
-use super::roster::Roster;
-use super::round_trip::Note;
+use crate::codec::{Datagram, decode_datagram, decode_frame, encode_claim, encode_frame};
+use crate::format_2::{self, Message as Message2, Packet};
+use crate::message::{Claim, Evidence, Frame, Head, Message, State};
+use crate::roster::Roster;
+use crate::round_trip::Note;
 
 const PROBE: &[u8] =
     include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/protocol-2/gossip/probe"));

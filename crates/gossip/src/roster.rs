@@ -8,22 +8,23 @@ use std::collections::btree_map::Iter;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::chance::fingerprint;
-use super::member::MemberStatus;
-use super::member_list::MemberList;
-use super::message::State;
-use super::record::{Mark, Record};
+use corediscover_base::rng::fingerprint;
+
+use crate::member::MemberStatus;
+use crate::member_list::MemberList;
+use crate::message::State;
+use crate::record::{Mark, Record};
 
 /// Name and address of a member.
 #[derive(Debug, Clone)]
-pub(super) struct LiveMember {
-    pub(super) name: Arc<str>,
-    pub(super) address: SocketAddr,
+pub(crate) struct LiveMember {
+    pub(crate) name: Arc<str>,
+    pub(crate) address: SocketAddr,
 }
 
 /// The members by name, including failed and left ones that are still remembered.
 #[derive(Debug, Default)]
-pub(super) struct Roster {
+pub(crate) struct Roster {
     records: BTreeMap<Arc<str>, Record>,
     /// The alive and suspected members, sorted by name.
     living: Vec<LiveMember>,
@@ -39,83 +40,83 @@ pub(super) struct Roster {
 }
 
 impl Roster {
-    pub(super) fn get(&self, name: &str) -> Option<&Record> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Record> {
         self.records.get(name)
     }
 
     /// The live member at an address. If there are several, for example after a rename, the latest one.
-    pub(super) fn at(&self, address: SocketAddr) -> Option<&Record> {
+    pub(crate) fn at(&self, address: SocketAddr) -> Option<&Record> {
         self.records.get(self.by_address.get(&address)?)
     }
 
-    pub(super) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.records.contains_key(name)
     }
 
     /// Skips the encoded name, address, incarnation and tags at the start of `bytes` if they match the
     /// member's record, and returns the rest.
-    pub(super) fn behind_known<'a>(&self, name: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
+    pub(crate) fn behind_known<'a>(&self, name: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let known = self.get(name)?.claim?;
         let (fields, rest) = bytes.split_at_checked(known.length)?;
         (Mark::of(fields) == known).then_some(rest)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.records.len()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    pub(super) fn iter(&self) -> Iter<'_, Arc<str>, Record> {
+    pub(crate) fn iter(&self) -> Iter<'_, Arc<str>, Record> {
         self.records.iter()
     }
 
     /// The members that are alive or suspected, by name.
-    pub(super) fn living(&self) -> &[LiveMember] {
+    pub(crate) fn living(&self) -> &[LiveMember] {
         &self.living
     }
 
     /// The addresses of the servers that are alive or suspected.
-    pub(super) fn servers(&self) -> impl Iterator<Item = SocketAddr> {
+    pub(crate) fn servers(&self) -> impl Iterator<Item = SocketAddr> {
         let records = self.shown.servers().filter_map(|server| self.get(&server.name));
         records.filter(|record| record.is_live()).map(|record| record.address)
     }
 
     /// The number of alive, unsuspected members.
-    pub(super) fn unsuspected(&self) -> usize {
+    pub(crate) fn unsuspected(&self) -> usize {
         self.ring.len()
     }
 
     /// The number of failed members.
-    pub(super) fn failed(&self) -> usize {
+    pub(crate) fn failed(&self) -> usize {
         self.failed
     }
 
     /// A hash of the live members and their incarnations.
-    pub(super) fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
 
     /// The members as other parts of the agent see them.
-    pub(super) fn shown(&self) -> &MemberList {
+    pub(crate) fn shown(&self) -> &MemberList {
         &self.shown
     }
 
     /// The unsuspected member that follows a position on the ring.
-    pub(super) fn after(&self, place: u64) -> Option<&LiveMember> {
+    pub(crate) fn after(&self, place: u64) -> Option<&LiveMember> {
         self.ring.range(place..).chain(&self.ring).next().map(|(_, living)| living)
     }
 
     /// All unsuspected members with their positions, going backwards around the ring from `place`.
-    pub(super) fn before(&self, place: u64) -> impl Iterator<Item = (u64, &LiveMember)> {
+    pub(crate) fn before(&self, place: u64) -> impl Iterator<Item = (u64, &LiveMember)> {
         let around = self.ring.range(..place).rev().chain(self.ring.range(place..).rev());
         around.map(|(place, living)| (*place, living))
     }
 
     /// Adds or replaces a member.
-    pub(super) fn put(&mut self, name: &str, record: Record) {
+    pub(crate) fn put(&mut self, name: &str, record: Record) {
         let known = self.records.get_key_value(name).map(|(name, _)| name.clone());
         let name = known.unwrap_or_else(|| name.into());
         let before = self.records.insert(name.clone(), record.clone());
@@ -123,14 +124,14 @@ impl Roster {
     }
 
     /// Changes a member, if there is one with this name.
-    pub(super) fn change(&mut self, name: &str, change: impl FnOnce(&mut Record)) {
+    pub(crate) fn change(&mut self, name: &str, change: impl FnOnce(&mut Record)) {
         if let Some(mut record) = self.records.get(name).cloned() {
             change(&mut record);
             self.put(name, record);
         }
     }
 
-    pub(super) fn remove(&mut self, name: &str) -> Option<Record> {
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Record> {
         let (name, record) = self.records.remove_entry(name)?;
         self.follow(&name, Some(&record), None);
         Some(record)
@@ -178,13 +179,14 @@ impl Roster {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_base::rng::{Rng, fingerprint, scatter};
+
     use super::Roster;
-    use crate::membership::Tags;
-    use crate::membership::chance::{Chance, fingerprint, scatter};
-    use crate::membership::member::MemberStatus;
-    use crate::membership::message::State;
-    use crate::membership::record::Record;
-    use crate::membership::simulator::Simulation;
+    use crate::member::MemberStatus;
+    use crate::message::State;
+    use crate::record::Record;
+    use crate::simulator::Simulation;
+    use crate::tags::Tags;
 
     fn record(name: &str, state: State, number: usize) -> Record {
         Record {
@@ -236,16 +238,16 @@ mod tests {
 
     #[test]
     fn indexes_match_a_full_scan_after_random_changes() {
-        let mut chance = Chance::new(3);
+        let mut rng = Rng::new(3);
         let mut roster = Roster::default();
         let states = [State::Alive, State::Alive, State::Suspect, State::Failed, State::Left, State::Pruned];
         for _ in 0..400 {
-            let number = chance.below(12);
+            let number = rng.below(12);
             let name = format!("m{number}");
-            let state = states[chance.below(states.len())];
-            match chance.below(4) {
+            let state = states[rng.below(states.len())];
+            match rng.below(4) {
                 0 => _ = roster.remove(&name),
-                1 => roster.put(&name, record(&name, state, number + chance.below(2))),
+                1 => roster.put(&name, record(&name, state, number + rng.below(2))),
                 _ => roster.change(&name, |known| {
                     known.state = state;
                     known.incarnation += 1;

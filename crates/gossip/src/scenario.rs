@@ -10,17 +10,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::simulator::Simulation;
-use super::{Change, Event, Input, Tags};
+use crate::simulator::Simulation;
+use crate::tags::Tags;
+use crate::{Change, Event, Input};
 
 #[test]
 fn transcripts_have_the_recorded_output() {
     let transcripts = [
-        ("failure.txt", include_str!("../../../../tests/scenarios/membership/failure.txt")),
-        ("leaving.txt", include_str!("../../../../tests/scenarios/membership/leaving.txt")),
-        ("suspicion.txt", include_str!("../../../../tests/scenarios/membership/suspicion.txt")),
-        ("clusters.txt", include_str!("../../../../tests/scenarios/membership/clusters.txt")),
-        ("partition.txt", include_str!("../../../../tests/scenarios/membership/partition.txt")),
+        ("failure.txt", include_str!("../../../tests/scenarios/membership/failure.txt")),
+        ("leaving.txt", include_str!("../../../tests/scenarios/membership/leaving.txt")),
+        ("suspicion.txt", include_str!("../../../tests/scenarios/membership/suspicion.txt")),
+        ("clusters.txt", include_str!("../../../tests/scenarios/membership/clusters.txt")),
+        ("partition.txt", include_str!("../../../tests/scenarios/membership/partition.txt")),
     ];
     let mut different = String::new();
     for (name, written) in transcripts {

@@ -11,10 +11,11 @@
 //! The header is authenticated too. The cipher's key is an HMAC of the salt under the cluster key, so no two packets of a
 //! cluster ever have the same key and nonce.
 
+use corediscover_base::cluster_key::{ClusterKey, KEY_ID_BYTES, KeyId};
+use corediscover_base::key_ring::KeyRing;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use super::format_2::{FORMAT, VERSION, put_short, take_array, take_short};
-use crate::key_ring::{ClusterKey, KEY_ID_BYTES, KeyId, KeyRing};
+use crate::format_2::{FORMAT, VERSION, put_short, take_array, take_short};
 
 /// The context label for deriving the gossip key from the cluster key.
 const USAGE: &str = "gossip";
@@ -22,7 +23,7 @@ const SALT_BYTES: usize = 16;
 const COUNTER_BYTES: usize = 8;
 const TAG_BYTES: usize = 16;
 /// The number of bytes that encryption adds to a packet.
-pub(super) const EXTRA_BYTES: usize =
+pub(crate) const EXTRA_BYTES: usize =
     2 + (1 + KEY_ID_BYTES) + (1 + SALT_BYTES + COUNTER_BYTES) + 1 + TAG_BYTES;
 
 /// Encrypts packets. Each sealer needs its own random salt.
@@ -68,7 +69,7 @@ pub enum Opened {
 }
 
 /// Whether a packet is encrypted.
-pub(super) fn is_sealed(packet: &[u8]) -> bool {
+pub(crate) fn is_sealed(packet: &[u8]) -> bool {
     matches!(packet, [FORMAT, VERSION, length, ..] if *length > 0)
 }
 
@@ -110,8 +111,10 @@ fn nonce(count: u64) -> Nonce {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::KeyRing;
+
     use super::{EXTRA_BYTES, Opened, Sealer, open};
-    use crate::key_ring::{ClusterKey, KeyRing};
 
     fn key(byte: u8) -> ClusterKey {
         ClusterKey::new(&[byte; 32]).unwrap()

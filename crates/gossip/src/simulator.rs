@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::chance::Chance;
-use super::format_2::FORMAT;
-use super::sealed::is_sealed;
-use super::{Change, Config, Event, Input, Member, MemberStatus, Output, StreamFailure, Swim, Tags};
+use corediscover_base::rng::Rng;
+
+use crate::format_2::FORMAT;
+use crate::sealed::is_sealed;
+use crate::tags::Tags;
+use crate::{Change, Config, Event, Input, Member, MemberStatus, Output, StreamFailure, Swim};
 
 /// First retransmission of a lost SYN in Linux.
 const SYN_RETRY: Duration = Duration::from_secs(1);
@@ -43,37 +45,37 @@ enum ScheduledEvent {
 
 /// An event as one member saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ObservedChange {
-    pub(super) at: Duration,
-    pub(super) by: String,
-    pub(super) change: Change,
-    pub(super) name: String,
+pub(crate) struct ObservedChange {
+    pub(crate) at: Duration,
+    pub(crate) by: String,
+    pub(crate) change: Change,
+    pub(crate) name: String,
 }
 
 /// The simulated cluster.
-pub(super) struct Simulation {
-    pub(super) now: Duration,
-    pub(super) seen: Vec<ObservedChange>,
-    pub(super) events: Vec<(String, Event)>,
+pub(crate) struct Simulation {
+    pub(crate) now: Duration,
+    pub(crate) seen: Vec<ObservedChange>,
+    pub(crate) events: Vec<(String, Event)>,
     /// Fraction of datagrams that are lost.
-    pub(super) loss: f64,
-    pub(super) datagrams: usize,
+    pub(crate) loss: f64,
+    pub(crate) datagrams: usize,
     /// Machines to which a datagram of format 2 was sent.
-    pub(super) format_2_receivers: BTreeSet<String>,
+    pub(crate) format_2_receivers: BTreeSet<String>,
     /// Machines that sent plaintext.
-    pub(super) clear_senders: BTreeSet<String>,
-    pub(super) config: Config,
+    pub(crate) clear_senders: BTreeSet<String>,
+    pub(crate) config: Config,
     machines: BTreeMap<String, Machine>,
     addresses: BTreeMap<SocketAddr, String>,
     queue: BinaryHeap<Reverse<(Duration, u64, usize)>>,
     happenings: Vec<Option<(String, ScheduledEvent)>>,
     streams: BTreeMap<u64, (String, u64)>,
-    chance: Chance,
+    rng: Rng,
     order: u64,
 }
 
 impl Simulation {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             now: Duration::ZERO,
             seen: Vec::new(),
@@ -88,13 +90,13 @@ impl Simulation {
             queue: BinaryHeap::new(),
             happenings: Vec::new(),
             streams: BTreeMap::new(),
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
             order: 0,
         }
     }
 
     /// Starts `count` machines n1, n2, … that all join n1, and lets the cluster settle.
-    pub(super) fn cluster(seed: u64, count: usize) -> Self {
+    pub(crate) fn cluster(seed: u64, count: usize) -> Self {
         let mut simulation = Self::new(seed);
         for number in 1..=count {
             simulation.start(&format!("n{number}"), number);
@@ -109,15 +111,15 @@ impl Simulation {
     }
 
     /// The address of the machine with this number.
-    pub(super) fn address(number: usize) -> SocketAddr {
+    pub(crate) fn address(number: usize) -> SocketAddr {
         let [high, low] = u16::try_from(number).expect("the machine number fits in 16 bits").to_be_bytes();
         SocketAddr::from((Ipv4Addr::new(10, 0, high, low), 8301))
     }
 
     /// Starts a machine, or restarts it with no state.
-    pub(super) fn start(&mut self, name: &str, number: usize) {
+    pub(crate) fn start(&mut self, name: &str, number: usize) {
         let address = Self::address(number);
-        let seed = self.chance.next();
+        let seed = self.rng.next_u64();
         let swim = Swim::new(self.config.clone(), name.to_owned(), address, Tags::default(), seed);
         let machine = Machine {
             swim,
@@ -134,30 +136,30 @@ impl Simulation {
     }
 
     /// Replaces the member that runs on a machine.
-    pub(super) fn replace_core(&mut self, name: &str, swim: Swim) {
+    pub(crate) fn replace_core(&mut self, name: &str, swim: Swim) {
         self.machine(name).swim = swim;
         self.schedule_wake(name);
     }
 
-    pub(super) fn join(&mut self, name: &str, to: &str) {
+    pub(crate) fn join(&mut self, name: &str, to: &str) {
         let to = self.machines[to].address;
         self.input(name, Input::Join { request: 1, to });
     }
 
-    pub(super) fn power_off(&mut self, name: &str) {
+    pub(crate) fn power_off(&mut self, name: &str) {
         self.machine(name).power = Power::Off;
     }
 
-    pub(super) fn crash(&mut self, name: &str) {
+    pub(crate) fn crash(&mut self, name: &str) {
         self.machine(name).power = Power::Crashed;
     }
 
-    pub(super) fn pause(&mut self, name: &str) {
+    pub(crate) fn pause(&mut self, name: &str) {
         self.machine(name).power = Power::Paused;
     }
 
     /// Resumes a paused machine. Its timers run before its queued inputs, which is the worst order.
-    pub(super) fn resume(&mut self, name: &str) {
+    pub(crate) fn resume(&mut self, name: &str) {
         let machine = self.machine(name);
         machine.power = Power::On;
         let waiting = std::mem::take(&mut machine.waiting);
@@ -168,15 +170,15 @@ impl Simulation {
     }
 
     /// Moves a machine into a partition. Machines in different groups cannot reach each other.
-    pub(super) fn cut(&mut self, name: &str, group: u8) {
+    pub(crate) fn cut(&mut self, name: &str, group: u8) {
         self.machine(name).group = group;
     }
 
-    pub(super) fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.machines.values_mut().for_each(|machine| machine.group = 0);
     }
 
-    pub(super) fn input(&mut self, name: &str, input: Input) {
+    pub(crate) fn input(&mut self, name: &str, input: Input) {
         let now = self.now;
         let machine = self.machine(name);
         if machine.power != Power::On {
@@ -192,7 +194,7 @@ impl Simulation {
         self.schedule_wake(name);
     }
 
-    pub(super) fn run(&mut self, time: Duration) {
+    pub(crate) fn run(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(Reverse((at, _, index))) = self.queue.peek().copied() {
             if at > end {
@@ -208,7 +210,7 @@ impl Simulation {
 
     /// Runs until `done` and returns the elapsed time. Panics after `limit`.
     #[track_caller]
-    pub(super) fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) -> Duration {
+    pub(crate) fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) -> Duration {
         let start = self.now;
         while !done(self) {
             assert!(self.now.saturating_sub(start) < limit, "the condition was not met within {limit:?}");
@@ -217,29 +219,29 @@ impl Simulation {
         self.now.saturating_sub(start)
     }
 
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.machines.keys().cloned().collect()
     }
 
-    pub(super) fn running(&self) -> Vec<String> {
+    pub(crate) fn running(&self) -> Vec<String> {
         let on = self.machines.iter().filter(|(_, machine)| machine.power == Power::On);
         on.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn members(&self, by: &str) -> Vec<Member> {
+    pub(crate) fn members(&self, by: &str) -> Vec<Member> {
         self.machines[by].swim.members().to_vec()
     }
 
-    pub(super) fn status(&self, by: &str, name: &str) -> Option<MemberStatus> {
+    pub(crate) fn status(&self, by: &str, name: &str) -> Option<MemberStatus> {
         self.members(by).into_iter().find(|member| member.name == name).map(|member| member.status)
     }
 
     /// Whether all other running members see `name` with this status.
-    pub(super) fn agreed(&self, name: &str, status: MemberStatus) -> bool {
+    pub(crate) fn agreed(&self, name: &str, status: MemberStatus) -> bool {
         self.running().iter().filter(|by| *by != name).all(|by| self.status(by, name) == Some(status))
     }
 
-    pub(super) fn all_alive(&self) -> bool {
+    pub(crate) fn all_alive(&self) -> bool {
         let running: BTreeSet<String> = self.running().into_iter().collect();
         running.iter().all(|by| {
             let alive = self.members(by).into_iter().filter(|member| member.status == MemberStatus::Alive);
@@ -248,7 +250,7 @@ impl Simulation {
     }
 
     #[track_caller]
-    pub(super) fn assert_all_alive(&self) {
+    pub(crate) fn assert_all_alive(&self) {
         assert!(self.all_alive(), "every running member must see exactly the running members as alive");
     }
 
@@ -272,7 +274,7 @@ impl Simulation {
     }
 
     fn delay(&mut self) -> Duration {
-        Duration::from_micros(200) + Duration::from_millis(2).mul_f64(self.chance.fraction())
+        Duration::from_micros(200) + Duration::from_millis(2).mul_f64(self.rng.fraction())
     }
 
     fn happen(&mut self, name: &str, happening: ScheduledEvent) {
@@ -330,12 +332,12 @@ impl Simulation {
         }
         match output {
             Output::Datagram { to, bytes } => {
-                assert!(bytes.len() <= super::DATAGRAM_BYTES_MAX, "the datagram exceeds the size limit");
+                assert!(bytes.len() <= crate::DATAGRAM_BYTES_MAX, "the datagram exceeds the size limit");
                 self.datagrams += 1;
                 if bytes.first() == Some(&FORMAT) {
                     self.format_2_receivers.extend(self.addresses.get(&to).cloned());
                 }
-                let lost = self.chance.fraction() < self.loss;
+                let lost = self.rng.fraction() < self.loss;
                 if let (Some(target), false) = (self.addresses.get(&to).cloned(), lost) {
                     let at = self.now + self.delay();
                     let input = Input::Datagram { from, bytes };
@@ -343,7 +345,7 @@ impl Simulation {
                 }
             }
             Output::Exchange { exchange, to, bytes, timeout } => {
-                let lost = self.chance.fraction() < self.loss * 2.0;
+                let lost = self.rng.fraction() < self.loss * 2.0;
                 let at = self.now + self.delay() + if lost { SYN_RETRY } else { Duration::ZERO };
                 if let Some(target) = self.addresses.get(&to).cloned() {
                     let happening = ScheduledEvent::Connect { from: name.to_owned(), exchange, bytes };

@@ -3,25 +3,25 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::awareness::Awareness;
-use super::config::{Config, SuspicionTimeouts};
-use super::message::Evidence;
+use crate::awareness::Awareness;
+use crate::config::{Config, SuspicionTimeouts};
+use crate::message::Evidence;
 
 /// An active suspicion.
 #[derive(Debug, Clone)]
-pub(super) struct Suspicion {
+pub(crate) struct Suspicion {
     started: Duration,
     accusers: BTreeSet<String>,
     evidence: Evidence,
 }
 
 impl Suspicion {
-    pub(super) fn new(now: Duration, accuser: String, evidence: Evidence) -> Self {
+    pub(crate) fn new(now: Duration, accuser: String, evidence: Evidence) -> Self {
         Self { started: now, accusers: BTreeSet::from([accuser]), evidence }
     }
 
     /// Adds an accuser. Returns whether the accusation must be gossiped.
-    pub(super) fn accuse(&mut self, accuser: &str, evidence: Evidence, config: &Config) -> bool {
+    pub(crate) fn accuse(&mut self, accuser: &str, evidence: Evidence, config: &Config) -> bool {
         let stronger = evidence > self.evidence;
         self.evidence = self.evidence.max(evidence);
         let wanted = self.confirmations() < config.confirmations;
@@ -29,7 +29,7 @@ impl Suspicion {
     }
 
     /// When the suspect is declared dead, if `others` members could confirm the suspicion.
-    pub(super) fn deadline(&self, others: usize, config: &Config, awareness: Awareness) -> Duration {
+    pub(crate) fn deadline(&self, others: usize, config: &Config, awareness: Awareness) -> Duration {
         self.started + self.patience(others, config) * awareness.slowdown()
     }
 
@@ -56,17 +56,17 @@ impl Suspicion {
 
     /// Extends the deadline by `time`, during which this process did not run and could not receive a
     /// refutation.
-    pub(super) fn prolong(&mut self, time: Duration) {
+    pub(crate) fn prolong(&mut self, time: Duration) {
         self.started += time;
     }
 
     /// The strongest TCP result so far.
-    pub(super) fn evidence(&self) -> Evidence {
+    pub(crate) fn evidence(&self) -> Evidence {
         self.evidence
     }
 
     /// One of the accusers.
-    pub(super) fn accuser(&self) -> &str {
+    pub(crate) fn accuser(&self) -> &str {
         self.accusers.first().map_or("", String::as_str)
     }
 

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::chance::Chance;
-use super::codec::{decode_datagram, decode_frame};
-use super::roster::Roster;
-use super::simulator::Simulation;
-use super::{Change, Config, Event, Input, MemberStatus, Output, Refusal, Swim, Tags};
+use corediscover_base::rng::Rng;
+
+use crate::codec::{decode_datagram, decode_frame};
+use crate::roster::Roster;
+use crate::simulator::Simulation;
+use crate::tags::Tags;
+use crate::{Change, Config, Event, Input, MemberStatus, Output, Refusal, Swim};
 
 const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -218,11 +220,11 @@ fn restart_after_a_crash_while_leaving_is_reported_as_alive() {
     simulation.run(seconds(3));
     simulation.assert_all_alive();
     for by in ["n1", "n3", "n4", "n5"] {
-        let told = simulation.events.iter().rev().find_map(|(to, event)| match event {
+        let reported = simulation.events.iter().rev().find_map(|(to, event)| match event {
             Event::Member { member, .. } if to == by && member.name == "n2" => Some(member.status),
             _ => None,
         });
-        assert_eq!(told, Some(MemberStatus::Alive), "{by}");
+        assert_eq!(reported, Some(MemberStatus::Alive), "{by}");
     }
 }
 
@@ -346,22 +348,22 @@ fn an_idle_member_sends_at_most_nine_datagrams_a_second() {
 fn random_bytes_change_no_member_and_damaged_messages_do_not_panic() {
     let mut simulation = Simulation::cluster(11, 3);
     let before = simulation.members("n1");
-    let mut chance = Chance::new(42);
+    let mut rng = Rng::new(42);
     let mut samples = Vec::new();
     for (position, output) in collect_outputs().into_iter().enumerate() {
         samples.push(output.clone());
         for _ in 0..50 {
             let mut damaged = output.clone();
-            let place = chance.below(damaged.len());
-            damaged[place] = u8::try_from(chance.below(256)).unwrap();
-            damaged.truncate(chance.below(damaged.len()) + 1 + position % 2);
+            let place = rng.below(damaged.len());
+            damaged[place] = u8::try_from(rng.below(256)).unwrap();
+            damaged.truncate(rng.below(damaged.len()) + 1 + position % 2);
             samples.push(damaged);
         }
     }
     for length in 0..2000 {
-        let mut bytes: Vec<u8> = (0..length).map(|_| u8::try_from(chance.below(256)).unwrap()).collect();
+        let mut bytes: Vec<u8> = (0..length).map(|_| u8::try_from(rng.below(256)).unwrap()).collect();
         if let (Some(first), true) = (bytes.first_mut(), length % 2 == 0) {
-            *first = super::PROTOCOL_VERSION;
+            *first = crate::PROTOCOL_VERSION;
         }
         // This cluster gets only random bytes: damaged real messages may be valid and change it.
         simulation.input("n1", Input::Datagram { from: address(77), bytes: bytes.clone() });

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use histories::say;
 
-use super::codec::{Datagram, encode_claim, encode_frame};
-use super::message::{Claim, Entry, Frame, Message, State};
-use super::simulator::Simulation;
-use super::{Change, Config, Input, MemberStatus, Output, ROLE_SERVER, Swim, TAG_ROLE, Tags};
+use crate::codec::{Datagram, encode_claim, encode_frame};
+use crate::message::{Claim, Entry, Frame, Message, State};
+use crate::simulator::Simulation;
+use crate::tags::Tags;
+use crate::{Change, Config, Input, MemberStatus, Output, ROLE_SERVER, Swim, TAG_ROLE};
 
 /// Size of the cluster.
 const MEMBERS: usize = 1000;
@@ -212,18 +213,18 @@ fn asks_a_stranger(count: usize) -> [bool; 2] {
     let news = Input::Datagram { from: Simulation::address(1), bytes: news.into_bytes() };
     swim.step(Duration::ZERO, news);
 
-    let is_asked = |at: Duration| {
+    let is_requested = |at: Duration| {
         let ping = Message::Ping { sequence: 1, target: "me".to_owned(), digest: 0 };
         let bytes = Datagram::new("stranger", ping).into_bytes();
         let outputs = swim.step(at, Input::Datagram { from: stranger, bytes });
-        let asked = |output: &Output| matches!(output, Output::Exchange { to, .. } if *to == stranger);
-        let asked = outputs.iter().any(asked);
+        let is_exchange = |output: &Output| matches!(output, Output::Exchange { to, .. } if *to == stranger);
+        let is_exchange = outputs.iter().any(is_exchange);
         for round in 1..=6 {
             swim.step(at + Duration::from_millis(50) * round, Input::Tick);
         }
-        asked
+        is_exchange
     };
-    [Duration::ZERO, Duration::from_millis(320)].map(is_asked)
+    [Duration::ZERO, Duration::from_millis(320)].map(is_requested)
 }
 
 #[test]

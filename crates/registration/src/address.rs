@@ -2,14 +2,15 @@
 
 use std::net::IpAddr;
 
-use super::facts::{Binding, Facts, NetworkMode, Port};
-use super::naming::Rules;
+use corediscover_base::container::facts::{Binding, Facts, NetworkMode, Port};
+
+use crate::rules::Rules;
 
 /// The network of Swarm's routing mesh. A container's address in it is not reachable by other clients.
 const SWARM_MESH: &str = "ingress";
 
 /// How clients outside the container reach a port.
-pub(super) enum Publication<'a> {
+pub(crate) enum Publication<'a> {
     /// Through a published port of the host.
     At(&'a Binding),
     /// Directly: the container has its own address, or shares the host's or another container's.
@@ -20,7 +21,7 @@ pub(super) enum Publication<'a> {
 
 /// Determines how clients reach `port`. If it has several bindings, picks the first that other machines can
 /// reach, because container engines list loopback bindings first.
-pub(super) fn publication<'a>(facts: &'a Facts, rules: &Rules, port: Port) -> Publication<'a> {
+pub(crate) fn publication<'a>(facts: &'a Facts, rules: &Rules, port: Port) -> Publication<'a> {
     let bindings = facts.published.get(&port);
     if let Some(binding) = bindings.and_then(|all| all.iter().min_by_key(|one| detour(one, rules))) {
         return Publication::At(binding);
@@ -56,7 +57,7 @@ fn detour(binding: &Binding, rules: &Rules) -> u8 {
 
 /// Returns the address to register for a port, or an empty string if there is none. `network` selects the
 /// network for the container's own address.
-pub(super) fn address(
+pub(crate) fn address(
     facts: &Facts,
     rules: &Rules,
     publication: &Publication<'_>,
@@ -87,7 +88,7 @@ pub(super) fn address(
 }
 
 /// Whether containers in this network mode use the machine's own network.
-pub(super) fn shares_the_machines(network: &NetworkMode) -> bool {
+pub(crate) fn shares_the_machines(network: &NetworkMode) -> bool {
     matches!(network, NetworkMode::Host | NetworkMode::Container(None))
 }
 
@@ -96,7 +97,7 @@ fn machine_address(rules: &Rules) -> Option<&str> {
 }
 
 /// The address in the label named by `-useIpFromLabel`.
-pub(super) fn labelled_address<'a>(facts: &'a Facts, rules: &Rules) -> Option<&'a str> {
+pub(crate) fn labelled_address<'a>(facts: &'a Facts, rules: &Rules) -> Option<&'a str> {
     let value = facts.labels.get(rules.address_label.as_ref()?)?;
     Some(bare_address(value)).filter(|address| !address.is_empty())
 }
@@ -129,7 +130,7 @@ fn container_address<'a>(facts: &'a Facts, wanted: Option<&str>) -> Option<&'a s
         .or_else(|| first(&|_| true))
 }
 
-pub(super) fn is_unspecified(address: &str) -> bool {
+pub(crate) fn is_unspecified(address: &str) -> bool {
     address.is_empty() || address.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
 }
 
@@ -140,7 +141,7 @@ pub fn is_loopback(address: &str) -> bool {
 
 /// Whether all machines of the cluster can reach the address. A loopback address is accepted only in a
 /// single-machine cluster, that is, if `-ip` sets it or the agent itself advertises loopback.
-pub(super) fn is_reachable(address: &str, rules: &Rules) -> bool {
+pub(crate) fn is_reachable(address: &str, rules: &Rules) -> bool {
     let is_forced = rules.forced_address.as_deref() == Some(address);
     let is_one_machine = rules.machine_address.as_deref().is_some_and(is_loopback);
     !is_unspecified(address) && (is_forced || is_one_machine || !is_loopback(address))
@@ -148,8 +149,10 @@ pub(super) fn is_reachable(address: &str, rules: &Rules) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::container::facts::{Binding, Facts};
+
     use super::{Publication, bare_address, publication};
-    use crate::registration::{Binding, Facts, Rules};
+    use crate::Rules;
 
     #[test]
     fn bare_address_strips_prefix_brackets_and_whitespace() {

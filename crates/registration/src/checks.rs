@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_base::container::facts::{Health, HealthStatus, Port};
+use corediscover_base::duration::{self, DurationError};
 use serde::Serialize;
 
-use super::facts::{Health, HealthStatus, Port};
-use super::metadata::Metadata;
-use super::remark::Remark;
-use crate::duration::{self, DurationError};
+use crate::metadata::Metadata;
+use crate::remark::Remark;
 
 /// Default of `SERVICE_CHECK_INTERVAL`, as in gliderlabs/registrator.
 const INTERVAL_DEFAULT: &str = "10s";
@@ -47,7 +47,7 @@ impl CheckStatus {
 #[serde(rename_all = "PascalCase")]
 pub struct Check {
     #[serde(rename = "CheckID", skip_serializing_if = "Option::is_none")]
-    pub(super) id: Option<String>,
+    pub(crate) id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -81,7 +81,7 @@ pub struct Check {
 }
 
 /// The action that the agent takes to run a check.
-pub(super) enum Reach<'a> {
+pub(crate) enum Reach<'a> {
     Nothing,
     /// It connects to this URL or `host:port`.
     Network(&'a str),
@@ -89,7 +89,7 @@ pub(super) enum Reach<'a> {
 }
 
 impl Check {
-    pub(super) fn reach(&self) -> Reach<'_> {
+    pub(crate) fn reach(&self) -> Reach<'_> {
         if !self.args.is_empty() {
             return Reach::Script;
         }
@@ -101,7 +101,7 @@ impl Check {
     }
 
     /// Keeps the checked server from redirecting the agent to another server.
-    pub(super) fn restrict_redirects(&mut self) {
+    pub(crate) fn restrict_redirects(&mut self) {
         if self.http.is_some() {
             self.disable_redirects = true;
             self.header.insert(SAME_ORIGIN_HEADER, ["true"]);
@@ -129,7 +129,7 @@ pub struct Target<'a> {
 
 /// Builds the check that the container's keys describe. If they describe several kinds, the first of http,
 /// https, cmd, script, ttl, tcp and grpc is used, as in gliderlabs/registrator. Invalid settings are ignored
-/// and reported in `remarks`. A new key must also be listed in [`super::check_keys`].
+/// and reported in `remarks`. A new key must also be listed in [`crate::check_keys`].
 ///
 /// # Errors
 /// Fails if `SERVICE_CHECK_TTL` is not a valid duration.
@@ -220,7 +220,7 @@ fn status(text: &str) -> Option<String> {
 }
 
 /// Puts an IPv6 address in brackets.
-pub(super) fn bracketed(address: &str) -> String {
+pub(crate) fn bracketed(address: &str) -> String {
     if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }
 
@@ -280,9 +280,10 @@ pub fn output_of(health: &Health) -> String {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::container::facts::Facts;
+
     use super::{Health, HealthStatus, Target, check_of, health_check, output_of};
-    use crate::registration::Facts;
-    use crate::registration::metadata::Metadata;
+    use crate::metadata::Metadata;
 
     #[track_caller]
     fn check(keys: &str, want: &str) {

@@ -6,39 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use super::checks::{CheckStatus, health_check_id, user_check_id};
-use super::drain::Hidden;
-use super::ownership::{Ownership, parts_of};
-use super::service::{DesiredService, META_CONTAINER, META_OWNER, OWNER_UNKNOWN, Service};
-use crate::health::SERVICE_MAINTENANCE_PREFIX;
+use corediscover_base::container::parts_of;
+use corediscover_catalog::health::SERVICE_MAINTENANCE_PREFIX;
 
-/// A service as the agent reports it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RegisteredService {
-    pub name: String,
-    /// Tags, in order.
-    pub tags: Vec<String>,
-    pub address: String,
-    pub port: u16,
-    /// Metadata. Agents older than Consul 1.0 never have any.
-    pub meta: BTreeMap<String, String>,
-}
-
-/// A check as the agent reports it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RegisteredCheck {
-    /// `passing`, `warning` or `critical`.
-    pub status: String,
-    /// The notes given when the check was created.
-    pub notes: String,
-}
-
-/// The agent's services and checks, by id.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Registered {
-    pub services: BTreeMap<String, RegisteredService>,
-    pub checks: BTreeMap<String, RegisteredCheck>,
-}
+use crate::checks::{CheckStatus, health_check_id, user_check_id};
+use crate::drain::Hidden;
+use crate::ownership::Ownership;
+use crate::registered::{Registered, RegisteredService};
+use crate::service::{DesiredService, META_CONTAINER, META_OWNER, OWNER_UNKNOWN, Service};
 
 /// A change to the agent's services or checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -214,12 +189,13 @@ fn state_commands(
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{Command, Registered, RegisteredCheck, RegisteredService, diff};
-    use crate::registration::drain::Drain;
-    use crate::registration::facts::{Health, HealthStatus};
-    use crate::registration::{
-        Binding, DesiredService, Facts, Ownership, Rules, Service, State, naming, unit,
-    };
+    use corediscover_base::container::facts::{Binding, Facts, Health, HealthStatus, State};
+    use corediscover_base::container::unit;
+
+    use super::{Command, diff};
+    use crate::drain::Drain;
+    use crate::registered::{Registered, RegisteredCheck, RegisteredService};
+    use crate::{DesiredService, Ownership, Rules, Service, naming};
 
     fn container(name: &str, state: State, health: Option<HealthStatus>) -> Facts {
         let health = health.map(|status| Health { status, output: String::new() });
@@ -245,7 +221,10 @@ mod tests {
     }
 
     fn service(owner: Option<&str>) -> RegisteredService {
-        let meta = owner.map(|owner| (super::META_OWNER.to_owned(), owner.to_owned())).into_iter().collect();
+        let meta = owner
+            .map(|owner| (crate::service::META_OWNER.to_owned(), owner.to_owned()))
+            .into_iter()
+            .collect();
         RegisteredService { meta, ..RegisteredService::default() }
     }
 
@@ -266,7 +245,7 @@ mod tests {
                     if let Some((status, _)) = wanted.health_report() {
                         self.registered
                             .checks
-                            .entry(super::health_check_id(&id))
+                            .entry(crate::checks::health_check_id(&id))
                             .or_insert(check(status.as_str(), ""));
                     }
                     self.sent.insert(id, wanted.service.clone());

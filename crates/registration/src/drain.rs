@@ -1,8 +1,9 @@
 //! Removes services from DNS while their containers are paused or being stopped.
 
-use super::facts::{Facts, Port, State};
-use super::metadata::{Metadata, is_no};
-use super::remark::Remark;
+use corediscover_base::container::facts::{Facts, Port, State};
+
+use crate::metadata::{Metadata, is_no};
+use crate::remark::Remark;
 
 /// How a service is treated while its container is stopping and finishing its last requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +51,7 @@ impl Hidden {
 }
 
 /// Returns the drain mode from `SERVICE_DRAIN`, falling back to `-drain`.
-pub(super) fn wanted_drain(
+pub(crate) fn wanted_drain(
     metadata: &Metadata,
     default: Option<Drain>,
     remarks: &mut Vec<Remark>,
@@ -69,7 +70,7 @@ pub(super) fn wanted_drain(
 ///
 /// # Errors
 /// Returns a remark if the service must be deregistered.
-pub(super) fn hidden(facts: &Facts, drain: Option<Drain>, port: Port) -> Result<Option<Hidden>, Remark> {
+pub(crate) fn hidden(facts: &Facts, drain: Option<Drain>, port: Port) -> Result<Option<Hidden>, Remark> {
     match (facts.state, drain) {
         (State::Paused, _) => Ok(Some(Hidden::Paused)),
         (State::Stopping, Some(Drain::Maintenance)) => Ok(Some(Hidden::Stopping)),

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::checks::bracketed;
-use super::diff::RegisteredService;
-use super::service::{META_OWNER, OWNER_UNKNOWN, Service};
+use crate::checks::bracketed;
+use crate::registered::RegisteredService;
+use crate::service::{META_OWNER, OWNER_UNKNOWN, Service};
 
 /// The largest TTL of a DNS record, in seconds (RFC 2181, section 8).
 const DNS_TTL_MAX: u64 = (1 << 31) - 1;

@@ -1,6 +1,6 @@
-//! Derives services from Docker containers, and computes the commands that bring the agent up to date.
+//! Derives services from containers and systemd units, and computes the commands that register them.
 //!
-//! `registrator/` talks to Docker and the agent, and executes the commands. Names, IDs and `SERVICE_*` keys
+//! The registrator talks to Docker and the agent, and executes the commands. Names, IDs and `SERVICE_*` keys
 //! are those of gliderlabs/registrator, so that existing labels keep working. The intended differences are:
 //!
 //! * tags keep the order in which they were written ([`Compat::tags_reversed`] restores the reversed order);
@@ -13,7 +13,11 @@
 //!   ([`Compat::network_address`] restores the container's address with the host's port);
 //! * `check_*` keys are not added to the metadata.
 //!
-//! systemd units are treated as containers on the host network ([`mod@unit`]).
+//! systemd units are treated as containers on the host network ([`corediscover_base::container::unit`]).
+//! In secure mode, [`confinement`] restricts the services and checks that a container may register.
+//!
+//! This crate is pure: it uses no async code, I/O, clock, environment, random source or log. Time, randomness and
+//! the order of events are passed in as values.
 
 pub mod address;
 pub mod check_keys;
@@ -21,22 +25,27 @@ pub mod checks;
 pub mod confinement;
 pub mod diff;
 pub mod drain;
-pub mod facts;
 pub mod keys;
 pub mod metadata;
+pub mod mistake;
 pub mod naming;
 pub mod ownership;
+pub mod registered;
 pub mod remark;
+pub mod rules;
 pub mod service;
 pub mod survey;
-pub mod unit;
+#[cfg(test)]
+mod unit_tests;
+pub mod violation;
 
-pub use self::diff::{Command, Registered, RegisteredCheck, RegisteredService, diff};
+pub use self::diff::{Command, diff};
 pub use self::drain::{Drain, Hidden};
-pub use self::facts::{Binding, Facts, Health, NetworkMode, Port, Protocol, State};
 pub use self::keys::Layout;
-pub use self::naming::{Compat, Reading, Rules, read};
+pub use self::naming::{Reading, read};
 pub use self::ownership::Ownership;
+pub use self::registered::{Registered, RegisteredCheck, RegisteredService};
 pub use self::remark::Remark;
+pub use self::rules::{Compat, Rules};
 pub use self::service::{DesiredService, Service, Wanted};
 pub use self::survey::Survey;

@@ -9,9 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Facts, Port};
+use corediscover_base::container::facts::{Facts, Port};
 
-pub(super) const PREFIX: &str = "SERVICE_";
+pub(crate) const PREFIX: &str = "SERVICE_";
 
 /// The keys that apply to one port.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub fn misspelt(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// The keys without their prefix. Labels come last, so that they override the environment.
-pub(super) fn entries(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn entries(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
     pairs(facts).filter_map(|(key, value)| {
         let key = key.trim().strip_prefix(PREFIX).filter(|key| !key.is_empty())?;
         Some((key, plain(value)))
@@ -143,12 +143,12 @@ fn scoped(key: &str, port: Port) -> Option<(String, Scope)> {
 }
 
 /// Whether a key applies to `port`.
-pub(super) fn applies_to(key: &str, port: Port) -> bool {
+pub(crate) fn applies_to(key: &str, port: Port) -> bool {
     scoped(key, port).is_some()
 }
 
 /// Splits a key into its port part, such as `53_udp_`, and the rest.
-pub(super) fn unscoped(key: &str) -> (&str, &str) {
+pub(crate) fn unscoped(key: &str) -> (&str, &str) {
     let name = match key.split_once('_') {
         Some((head, rest)) if head.parse::<u32>().is_ok() || range(head).is_some() => {
             with_protocol(rest).map_or(rest, |(_, name)| name)
@@ -172,8 +172,9 @@ fn with_protocol(text: &str) -> Option<(String, &str)> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::container::facts::{Facts, Port};
+
     use super::{Metadata, misspelt, names_a_service};
-    use crate::registration::{Facts, Port};
 
     fn facts(environment: &[&str], labels: &[(&str, &str)]) -> Facts {
         Facts {
@@ -267,7 +268,7 @@ mod tests {
         #[test]
         fn random_keys_do_not_panic(key in "\\PC{0,20}", value in "\\PC{0,10}", port in 0_u16..) {
             let facts = facts(&[&format!("SERVICE_{key}={value}")], &[]);
-            let port = Port { number: port, protocol: crate::registration::Protocol::Udp };
+            let port = Port { number: port, protocol: corediscover_base::container::facts::Protocol::Udp };
             assert!(Metadata::of(&facts, port).iter().count() <= 1);
             names_a_service(&facts);
         }

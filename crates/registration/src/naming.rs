@@ -2,15 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::address::{Publication, address, is_reachable, publication, shares_the_machines};
-use super::check_keys;
-use super::checks::{Target, check_of};
-use super::drain::{Drain, hidden, wanted_drain};
-use super::facts::{Facts, Port, Protocol};
-use super::metadata::{Metadata, is_no, names_a_service};
-use super::remark::Remark;
-use super::service::{DesiredService, META_CONTAINER, META_HOSTNAME, META_OWNER, Service};
-use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_RESERVED_PREFIX, META_VALUE_BYTES_MAX};
+use corediscover_base::container::facts::{Facts, Port, Protocol};
+use corediscover_base::meta_limits::{
+    META_KEY_BYTES_MAX, META_PAIRS_MAX, META_RESERVED_PREFIX, META_VALUE_BYTES_MAX,
+};
+
+use crate::address::{Publication, address, is_reachable, publication, shares_the_machines};
+use crate::check_keys;
+use crate::checks::{Target, check_of};
+use crate::drain::{hidden, wanted_drain};
+use crate::metadata::{Metadata, is_no, names_a_service};
+use crate::remark::Remark;
+use crate::rules::Rules;
+use crate::service::{DesiredService, META_CONTAINER, META_HOSTNAME, META_OWNER, Service};
 
 /// Label with the service's name in its compose file.
 const COMPOSE_SERVICE_LABEL: &str = "com.docker.compose.service";
@@ -18,41 +22,6 @@ const COMPOSE_SERVICE_LABEL: &str = "com.docker.compose.service";
 const SWARM_SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 /// Label with the name of the stack.
 const SWARM_STACK_LABEL: &str = "com.docker.stack.namespace";
-
-/// The registrator's settings, which apply to all containers.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rules {
-    /// First part of every service id.
-    pub hostname: String,
-    /// The owner recorded in the metadata of our services; see [`super::Ownership`].
-    pub owner: String,
-    /// `-ip`: the address for all published ports.
-    pub forced_address: Option<String>,
-    /// This machine's address, used for ports that have no more specific address. A loopback address means
-    /// that the whole cluster runs on this machine.
-    pub machine_address: Option<String>,
-    /// `-internal`: register the container's own address and port.
-    pub internal: bool,
-    /// `-explicit`: only register containers that set a service name.
-    pub explicit: bool,
-    /// `-useIpFromLabel`: the label with the address to register.
-    pub address_label: Option<String>,
-    /// `-tags`: tags for every service.
-    pub tags: Vec<String>,
-    /// `-drain`: what happens to the services of a container that is being stopped.
-    pub drain: Option<Drain>,
-    /// Optional behaviour of gliderlabs/registrator.
-    pub compat: Compat,
-}
-
-/// Behaviour of gliderlabs/registrator that is off by default.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Compat {
-    /// Reverse the order of the tags in each list.
-    pub tags_reversed: bool,
-    /// In a user-defined network, register the container's address with the host's port.
-    pub network_address: bool,
-}
 
 /// The services of one container, and remarks for the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,8 +42,8 @@ pub fn wanted(
     let mut services: BTreeMap<String, (Port, DesiredService)> = BTreeMap::new();
     let mut remarks = BTreeSet::new();
     for facts in containers {
-        let (found, said) = read_with_ports(facts, rules);
-        remarks.extend(said.into_iter().map(|remark| (facts.short_id().to_owned(), remark)));
+        let (found, new_remarks) = read_with_ports(facts, rules);
+        remarks.extend(new_remarks.into_iter().map(|remark| (facts.short_id().to_owned(), remark)));
         for (port, new) in found {
             let id = new.service.id.clone();
             let loser = match services.get(&id) {
@@ -100,7 +69,7 @@ pub fn read(facts: &Facts, rules: &Rules) -> Reading {
     Reading { services: services.into_iter().map(|(_, wanted)| wanted).collect(), remarks }
 }
 
-pub(super) fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, DesiredService)>, Vec<Remark>) {
+pub(crate) fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, DesiredService)>, Vec<Remark>) {
     let mut remarks = Vec::new();
     if !facts.state.offers_services() {
         return (Vec::new(), remarks);
@@ -186,7 +155,7 @@ fn service(
     })
 }
 
-pub(super) fn id(facts: &Facts, rules: &Rules, port: Port) -> String {
+pub(crate) fn id(facts: &Facts, rules: &Rules, port: Port) -> String {
     let id = format!("{}:{}:{}", rules.hostname, facts.name, port.number);
     match port.protocol {
         Protocol::Tcp => id,
@@ -310,8 +279,10 @@ fn meta(
 
 #[cfg(test)]
 mod tests {
-    use super::{Rules, image_name, names, read, split_tags, wanted};
-    use crate::registration::{Binding, Facts};
+    use corediscover_base::container::facts::{Binding, Facts};
+
+    use super::{image_name, names, read, split_tags, wanted};
+    use crate::rules::Rules;
 
     #[test]
     fn the_service_name_is_the_last_part_of_the_image_without_tag() {

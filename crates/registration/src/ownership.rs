@@ -7,9 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use super::diff::RegisteredService;
-use super::service::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN};
-use crate::unit_file::template_of;
+use corediscover_base::container::parts_of;
+use corediscover_base::unit_file::template_of;
+
+use crate::registered::RegisteredService;
+use crate::service::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN};
 
 /// The data for deciding whether this registrator owns a service and may remove it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,7 +63,7 @@ impl Ownership {
 
     /// Whether the services of this container or unit must stay registered. `container` is `None` if the
     /// registry does not record it.
-    pub(super) fn keeps(&self, container: Option<&str>) -> bool {
+    pub(crate) fn keeps(&self, container: Option<&str>) -> bool {
         let Some(container) = container else { return self.only_units };
         let has = |name: &str| self.kept_containers.contains(name);
         let is_unit = container.ends_with(".service");
@@ -80,22 +82,11 @@ fn hostname_of<'a>(id: &'a str, owner: &'a str, held: &'a RegisteredService) -> 
     stored.or_else(configured).or_else(|| Some(parts_of(id)?.0))
 }
 
-/// Extracts the hostname and container name from a gliderlabs/registrator ID of the form
-/// `hostname:name:port[:udp]`.
-pub fn parts_of(id: &str) -> Option<(&str, &str)> {
-    let rest = [":udp", ":sctp"].into_iter().find_map(|protocol| id.strip_suffix(protocol)).unwrap_or(id);
-    let (rest, port) = rest.rsplit_once(':')?;
-    let (hostname, name) = rest.rsplit_once(':')?;
-    let is_name = name.len() > 1
-        && name.as_bytes()[0].is_ascii_alphanumeric()
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
-    let is_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    (!hostname.is_empty() && is_name && is_port).then_some((hostname, name))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN, Ownership, RegisteredService};
+    use super::Ownership;
+    use crate::registered::RegisteredService;
+    use crate::service::{META_HOSTNAME, META_OWNER, OWNER_UNKNOWN};
 
     #[test]
     fn ownership_survives_an_engine_id_change_but_excludes_other_machines() {

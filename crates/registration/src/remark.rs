@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use super::check_keys::Mistake;
-use super::confinement::Violation;
-use super::facts::Port;
+use corediscover_base::container::facts::Port;
+
+use crate::mistake::Mistake;
+use crate::violation::Violation;
 
 /// A reason why a port or setting is not registered as configured. The first variants use
 /// gliderlabs/registrator's messages.

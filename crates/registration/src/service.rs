@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_base::container::facts::Health;
 use serde::Serialize;
 
-use super::checks::{Check, CheckStatus, health_check, output_of, status_of, user_check_id};
-use super::drain::Hidden;
-use super::facts::Health;
+use crate::checks::{Check, CheckStatus, health_check, output_of, status_of, user_check_id};
+use crate::drain::Hidden;
 
-/// Metadata key that marks our services. Its value is the owner ([`super::Rules::owner`]).
+/// Metadata key that marks our services. Its value is the owner ([`crate::Rules::owner`]).
 pub const META_OWNER: &str = "corediscover-registrator";
 /// Placeholder owner for services in a registry that cannot store an owner.
 pub const OWNER_UNKNOWN: &str = "";
-/// Metadata key with the first part of our service IDs ([`super::Rules::hostname`]). It distinguishes our
+/// Metadata key with the first part of our service IDs ([`crate::Rules::hostname`]). It distinguishes our
 /// services from those of other machines even after the engine ID has changed.
 pub const META_HOSTNAME: &str = "corediscover-hostname";
 /// Metadata key with the short id of the service's container.

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{DesiredService, Facts, Registered, Remark, Rules, naming};
+use corediscover_base::container::facts::Facts;
+
+use crate::{DesiredService, Registered, Remark, Rules, naming};
 
 /// The desired and the actual registrations of one machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

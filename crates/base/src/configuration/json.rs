@@ -74,7 +74,7 @@ pub fn parse(text: &str, repeated: Repeated) -> Result<(Value, Lines), JsonError
     parse_with_line_ends(text, repeated, LineEnds::Any)
 }
 
-pub(crate) fn parse_with_line_ends(
+pub fn parse_with_line_ends(
     text: &str,
     repeated: Repeated,
     line_ends: LineEnds,

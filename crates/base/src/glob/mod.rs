@@ -1,6 +1,6 @@
 //! Matches names against shell-like patterns, with the rules of Go's `path.Match`.
 
-pub(crate) mod names;
+pub mod names;
 
 /// An element of a pattern.
 enum Part {

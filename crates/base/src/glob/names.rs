@@ -9,19 +9,19 @@ const BLOCK: usize = u128::BITS as usize;
 
 /// A set of names, by their positions in the list that [`Names::new`] received.
 #[derive(Clone, Default)]
-pub(crate) struct NameSet(Vec<u128>);
+pub struct NameSet(Vec<u128>);
 
 impl NameSet {
-    pub(crate) fn contains(&self, number: usize) -> bool {
+    pub fn contains(&self, number: usize) -> bool {
         self.0.get(number / BLOCK).is_some_and(|bits| (bits >> (number % BLOCK)) & 1 == 1)
     }
 
-    pub(crate) fn insert(&mut self, number: usize) {
+    pub fn insert(&mut self, number: usize) {
         self.0.resize(self.0.len().max(number / BLOCK + 1), 0);
         self.0[number / BLOCK] |= 1 << (number % BLOCK);
     }
 
-    pub(crate) fn add_all(&mut self, other: &Self) {
+    pub fn add_all(&mut self, other: &Self) {
         self.0.resize(self.0.len().max(other.0.len()), 0);
         self.0.iter_mut().zip(&other.0).for_each(|(ours, theirs)| *ours |= theirs);
     }
@@ -49,10 +49,10 @@ impl Column {
 }
 
 /// An index of names that contain no `/`.
-pub(crate) struct Names(Vec<Vec<Column>>);
+pub struct Names(Vec<Vec<Column>>);
 
 impl Names {
-    pub(crate) fn new(names: &[&str]) -> Self {
+    pub fn new(names: &[&str]) -> Self {
         let block = |names: &[&str]| {
             let longest = names.iter().map(|name| name.len()).max().unwrap_or_default();
             let mut columns = vec![Column::default(); longest + 1];
@@ -68,7 +68,7 @@ impl Names {
     }
 
     /// The names for which [`super::glob()`] is true.
-    pub(crate) fn matching(&self, pattern: &str) -> NameSet {
+    pub fn matching(&self, pattern: &str) -> NameSet {
         let Some(mut parts) = parse_pattern(pattern) else { return NameSet::default() };
         parts.dedup_by(|one, other| matches!((one, other), (Part::Star, Part::Star)));
         // Each state is an offset, with the names that the parts so far match up to that offset.
@@ -107,9 +107,8 @@ mod tests {
 
     #[test]
     fn index_agrees_with_matching_each_name() {
-        let mut chance = Chance::new(1);
-        let mut word =
-            |parts: &[&str]| -> String { (0..chance.below(7)).map(|_| chance.pick(parts)).collect() };
+        let mut rng = Chance::new(1);
+        let mut word = |parts: &[&str]| -> String { (0..rng.below(7)).map(|_| rng.pick(parts)).collect() };
         let names: Vec<String> = (0..300).map(|_| word(&["a", "b", "c", "é"])).collect();
         let index = Names::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
         for _ in 0..500 {

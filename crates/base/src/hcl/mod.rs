@@ -9,8 +9,8 @@ mod lexer;
 use serde_json::{Map, Number, Value};
 
 use self::lexer::{Lexer, Token};
-use super::lines::Lines;
-use super::text::LineEnds;
+use crate::lines::Lines;
+use crate::text::LineEnds;
 
 /// Maximum nesting depth, which bounds stack use. Real configurations have five levels.
 const DEPTH_MAX: usize = 64;
@@ -42,7 +42,7 @@ pub fn parse_with_lines(text: &str) -> Result<(Map<String, Value>, Lines), HclEr
     parse_with_line_ends(text, LineEnds::Any)
 }
 
-pub(crate) fn parse_with_line_ends(
+pub fn parse_with_line_ends(
     text: &str,
     line_ends: LineEnds,
 ) -> Result<(Map<String, Value>, Lines), HclError> {

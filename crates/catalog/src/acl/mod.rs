@@ -1,27 +1,25 @@
-//! Consul-compatible access control lists: rules, permissions and token secrets. Evaluating them needs no I/O.
+//! Consul-compatible access control lists: rules, permissions and identities. Evaluating them needs no I/O.
 //!
 //! A request carries a token secret. Servers resolve the secret to an [`Identity`], whose [`Permissions`]
 //! decide what the request may do. Client agents fetch the identity from a server and cache it.
 
 pub mod audit;
 mod enforcement;
-pub mod explain;
-pub mod login;
+pub mod jwt;
 mod machine_token;
 mod permissions;
 pub mod rules;
-mod secret;
 mod security;
 mod settings;
-pub(crate) mod syntax_version;
 pub mod templates;
 
+use corediscover_base::secret::SecretHash;
 use serde::{Deserialize, Serialize};
 
 pub use self::enforcement::{Announcement, Enforcement, Level, TAG_ACL_POLICY};
 pub use self::machine_token::MachineToken;
+pub(crate) use self::permissions::of_resource;
 pub use self::permissions::{DefaultPolicy, Kind, Permissions, Rules};
-pub use self::secret::{Secret, SecretHash, TokenGroup};
 pub use self::security::{SECURITY_PATH, SecurityMode, SecurityStatus, TAG_SECURE, discovery_rules};
 pub use self::settings::{DownPolicy, Settings, TAG_ACL_CACHE, Tokens};
 

@@ -232,7 +232,7 @@ impl Permissions {
     }
 }
 
-pub(super) fn of_resource(resource: Resource<'_>) -> (Kind, &str) {
+pub(crate) fn of_resource(resource: Resource<'_>) -> (Kind, &str) {
     match resource {
         Resource::Acl => (Kind::Acl, ""),
         Resource::Agent(name) => (Kind::Agent, name),
@@ -287,7 +287,7 @@ impl Rules {
     }
 
     /// Lists the rules of one kind, each as its name, whether it matches only that exact name, and its access.
-    pub(super) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&str, bool, Access)> {
+    pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&str, bool, Access)> {
         self.0.get(&kind).into_iter().flat_map(|names| {
             let exact = names.exact.iter().map(|(name, access)| (name.as_str(), true, *access));
             exact.chain(names.prefix.iter().map(|(name, access)| (name.as_str(), false, *access)))

@@ -3,14 +3,14 @@
 //!
 //! In the legacy syntax every name is a prefix. [`translate`] converts such rules to the current syntax.
 
+use corediscover_base::configuration::item::Item;
+use corediscover_base::configuration::json::{self, Repeated};
+use corediscover_base::hcl;
+use corediscover_base::lines::Lines;
+use corediscover_base::text::LineEnds;
 use serde_json::Value;
 
 use super::{Access, Kind, Rules};
-use crate::configuration::item::Item;
-use crate::configuration::json::{self, Repeated};
-use crate::hcl;
-use crate::lines::Lines;
-use crate::text::LineEnds;
 
 /// Resource kinds whose rules take a name, with their keywords.
 const NAMED: [(&str, Kind); 7] = [
@@ -94,7 +94,7 @@ pub fn for_storage(text: String) -> String {
 }
 
 /// Whether a stored policy has entries that are accepted without an effect.
-pub(super) fn has_ignored_entries(text: &str) -> bool {
+pub(crate) fn has_ignored_entries(text: &str) -> bool {
     written(text, LineEnds::LineFeed).is_ok_and(|parsed| !parsed.ignored.is_empty())
 }
 
@@ -175,7 +175,7 @@ pub fn translate(text: &str) -> Result<String, RulesError> {
 }
 
 /// Formats a rule as one line of HCL.
-pub(super) fn one_line(kind: Kind, name: &str, is_exact: bool, access: Access) -> String {
+pub(crate) fn one_line(kind: Kind, name: &str, is_exact: bool, access: Access) -> String {
     let access = word_of(access);
     let word = NAMED.into_iter().chain(SINGLE).find(|(_, known)| *known == kind).map_or("", |(word, _)| word);
     if SINGLE.contains(&(word, kind)) {
@@ -349,12 +349,12 @@ mod tests {
         ] {
             assert_eq!(permissions.allows(resource, access), allowed, "{resource:?} {access:?}");
         }
-        assert_eq!(parse(""), Ok(super::Rules::default()));
+        assert_eq!(parse(""), Ok(crate::acl::permissions::Rules::default()));
     }
 
     #[test]
     fn errors_name_the_line_and_rule() {
-        for (text, told) in [
+        for (text, expected_error) in [
             ("nope", "line 1, column"),
             (
                 "\nkey \"a\" {\n policy = \"zz\" }",
@@ -375,7 +375,7 @@ mod tests {
         ] {
             let error = parse(text).unwrap_err().to_string();
             assert!(
-                error.starts_with("Failed to parse ACL rules: ") && error.contains(told),
+                error.starts_with("Failed to parse ACL rules: ") && error.contains(expected_error),
                 "{text}: {error}"
             );
         }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use super::{DefaultPolicy, Secret};
-use crate::duration;
+use corediscover_base::duration;
+use corediscover_base::secret::Secret;
+
+use super::DefaultPolicy;
 
 /// The gossip tag with [`Settings::cache_summary`], which `doctor` compares. Agents with the defaults omit it.
 pub const TAG_ACL_CACHE: &str = "acl_cache";

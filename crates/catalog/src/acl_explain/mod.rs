@@ -1,6 +1,6 @@
 //! Finds the rule that decides a request, and the rules that it overrides.
 //!
-//! [`Permissions`](super::Permissions) merges a token's rules and discards their sources, so this module
+//! [`Permissions`](crate::acl::Permissions) merges a token's rules and discards their sources, so this module
 //! evaluates the unmerged rules. A property test checks that both reach the same verdict.
 
 mod sources;
@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 pub use self::sources::{RoleLink, Source, SourceKind, TokenRules};
-use super::permissions::of_resource;
-use super::{Access, DefaultPolicy, Kind, Resource, rules};
+use crate::acl::{Access, DefaultPolicy, Kind, Resource, of_resource, rules};
 
 /// One rule of a token. It is displayed as HCL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::templates::{NODE, SERVICE, Template};
 use crate::acl::{Rules, discovery_rules, rules};
-use crate::catalog::tables::acl::{Grants, Policy, Role, Token};
+use crate::state::tables::acl::{Grants, Policy, Role, Token};
 
 /// The origin of a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! Tests that explanations name the right rules, and agree with the permissions that agents enforce.
 
+use corediscover_base::protocol;
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any};
 use proptest::sample::{select, subsequence};
@@ -7,12 +8,11 @@ use proptest::sample::{select, subsequence};
 use super::{Precedence, TokenRules, decide};
 use crate::acl::templates::TEMPLATES;
 use crate::acl::{Access, DefaultPolicy, Kind, Permissions, ResolveToken, Resource, rules};
-use crate::catalog::tables::acl::{
+use crate::state::tables::acl::{
     AclPolicyCommand, AclRoleCommand, AclTokenCommand, Grants, Link, NodeIdentity, Policy, Role,
     ServiceIdentity, TemplatedPolicy, Token,
 };
-use crate::catalog::{Catalog, Command, TableCommand};
-use crate::protocol;
+use crate::state::{Catalog, Command, TableCommand};
 
 const NAMES: &[&str] = &["", "a", "aä", "ab", "aba", "b"];
 const LEVELS: &[Access] = &[Access::Deny, Access::Read, Access::List, Access::Write];

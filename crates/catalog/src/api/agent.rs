@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use corediscover_gossip::Member;
 use serde_json::Value;
 
-use super::fields::Table;
-use super::{ApiError, catalog, health, json};
-use crate::catalog::tables::coordinates::vivaldi::Coordinate;
-use crate::catalog::{Check, Service, Status};
+use super::{ApiError, catalog, health};
+use crate::encoding::fields::Table;
+use crate::encoding::json;
 use crate::health::is_maintenance;
-use crate::membership::Member;
+use crate::state::tables::coordinates::vivaldi::Coordinate;
+use crate::state::{Check, Service, Status};
 use crate::sync::agent_meta;
 
 const UPDATE: Table = Table { type_name: "agent.checkUpdate", names: &["Status", "Output"], aliases: &[] };

@@ -4,9 +4,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::ApiError;
-use super::fields::Table;
 use crate::acl::DefaultPolicy;
-use crate::catalog::tables::config_entries::ConfigEntries;
+use crate::encoding::fields::Table;
+use crate::state::tables::config_entries::ConfigEntries;
 
 const REQUEST: Table = Table {
     type_name: "structs.ConnectAuthorizeRequest",

@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corediscover_base::duration;
 use serde_json::{Map, Value};
 
-use super::fields::{DecodeError, Fields, Table, is_zero};
+use super::ApiError;
 use super::mesh::decode_mesh;
 use super::ports::decode_ports;
 use super::service_definition::{WEIGHTS, is_any_address};
-use super::{ApiError, json};
-use crate::catalog::{
+use crate::encoding::fields::{DecodeError, Fields, Table, is_zero};
+use crate::encoding::json;
+use crate::state::{
     Catalog, Check, Deregistration, Instance, Node, NodeRegistration, NodeRow, Registration, Service,
     ServiceAddress, Status, Weights,
 };
-use crate::duration;
 
 const REGISTER: Table = Table {
     type_name: "structs.RegisterRequest",
@@ -60,7 +61,7 @@ pub(super) const SERVICE: Table = Table {
     aliases: &[],
 };
 
-pub(crate) const CHECK: Table = Table {
+pub const CHECK: Table = Table {
     type_name: "structs.HealthCheck",
     names: &[
         "Node",
@@ -173,7 +174,7 @@ pub fn decode_register(value: &Value) -> Result<Addressed<Registration>, ApiErro
     Ok((Registration { node, skip_node_update, service, checks }, datacenter))
 }
 
-pub(crate) fn decode_node_service(value: &Value) -> Result<Service, ApiError> {
+pub fn decode_node_service(value: &Value) -> Result<Service, ApiError> {
     let fields = SERVICE.take(value)?;
     let meta = fields.text_map("Meta")?;
     let (port, tagged_addresses) = decode_ports(&fields)?;
@@ -209,7 +210,7 @@ fn decode_weights(fields: &Fields<'_>) -> Result<Weights, DecodeError> {
     Ok(Weights { passing: weight(passing, 1), warning: weight(warning, 0) })
 }
 
-pub(crate) fn decode_health_check(value: &Value) -> Result<Check, ApiError> {
+pub fn decode_health_check(value: &Value) -> Result<Check, ApiError> {
     let fields = CHECK.take(value)?;
     let name = fields.text("Name")?;
     let check_id = Some(fields.text("CheckID")?).filter(|id| !id.is_empty()).unwrap_or_else(|| name.clone());

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::fields::{Fields, Table};
-use super::{ApiError, DecodeError};
-use crate::catalog::Status;
+use super::ApiError;
+use crate::encoding::fields::{DecodeError, Fields, Table};
 use crate::health::{CheckDefinition, CheckKind, ProbeTls};
+use crate::state::Status;
 use crate::sync::CheckRegistration;
 
 /// Shortest interval between two runs of a check. Shorter ones are raised to it, as in Consul.
@@ -299,8 +299,8 @@ mod tests {
     use serde_json::json;
 
     use super::decode_check;
-    use crate::catalog::Status;
     use crate::health::{CheckKind, ProbeTls};
+    use crate::state::Status;
 
     #[test]
     fn the_id_defaults_to_the_name_and_numbers_are_nanoseconds() {

@@ -1,11 +1,11 @@
 //! Decodes and renders configuration entries.
 
+use corediscover_base::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX};
 use serde_json::{Map, Value};
 
-use super::fields::{DecodeError, Table, is_zero};
-use super::json;
-use crate::catalog::tables::config_entries::ConfigEntry;
-use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX};
+use crate::encoding::fields::{DecodeError, Table, is_zero};
+use crate::encoding::json;
+use crate::state::tables::config_entries::ConfigEntry;
 
 const SERVICE_DEFAULTS: &str = "service-defaults";
 const PROXY_DEFAULTS: &str = "proxy-defaults";

@@ -1,7 +1,8 @@
 //! JSON for `/v1/health`: checks, and service instances with their checks.
 
-use super::{catalog, json};
-use crate::catalog::{Check, Instance};
+use super::catalog;
+use crate::encoding::json;
+use crate::state::{Check, Instance};
 
 /// Writes the leading fields that all check formats share, up to `ServiceName`.
 pub(super) fn begin_check(out: &mut Vec<u8>, check: &Check) {

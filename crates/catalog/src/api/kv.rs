@@ -1,7 +1,8 @@
 //! JSON for `/v1/kv`: entries, with their values in base64.
 
-use super::{catalog, json};
-use crate::catalog::{KvEntry, KvRows};
+use super::catalog;
+use crate::encoding::json;
+use crate::state::{KvEntry, KvRows};
 
 /// Writes one entry.
 pub fn entry(out: &mut Vec<u8>, entry: &KvEntry) {

@@ -3,9 +3,10 @@
 
 use serde_json::{Map, Value};
 
-use super::fields::{DecodeError, Fields, Table, is_zero};
-use super::{ApiError, json};
-use crate::catalog::Mesh;
+use super::ApiError;
+use crate::encoding::fields::{DecodeError, Fields, Table, is_zero};
+use crate::encoding::json;
+use crate::state::Mesh;
 
 /// The service kind of a sidecar proxy.
 const CONNECT_PROXY: &str = "connect-proxy";
@@ -171,10 +172,8 @@ fn mesh(mut proxy: Option<Value>, connect: Option<&Value>, locality: Option<&Val
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::api::catalog::decode_node_service;
     use crate::api::decode_service;
-    use crate::catalog::Mesh;
-    use crate::import::agent_files;
+    use crate::state::Mesh;
 
     #[test]
     fn empty_mesh_fields_are_ignored() {
@@ -210,22 +209,6 @@ mod tests {
             })
         );
         assert_eq!(read(&service.mesh.locality), json!({"Region": "r1"}));
-    }
-
-    #[test]
-    fn native_is_stored_in_one_form_from_the_agent_the_catalog_and_the_files_of_consul() {
-        // Consul writes its files itself, always with this spelling.
-        let file = json!({"Service": {"Service": "a", "Connect": {"Native": true, "SidecarService": null}}});
-        for connect in [json!({"native": true}), json!({"Native": true, "SidecarService": null})] {
-            let row = json!({"Service": "a", "Connect": connect});
-            for service in [
-                decode_service(&json!({"Name": "a", "Connect": connect})).unwrap().service,
-                decode_node_service(&row).unwrap(),
-                agent_files::service(&file).unwrap().service,
-            ] {
-                assert_eq!(service.mesh.connect, r#"{"Native":true}"#);
-            }
-        }
     }
 
     #[test]

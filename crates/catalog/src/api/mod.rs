@@ -1,8 +1,8 @@
 //! Decodes and encodes Consul's JSON, with one file per group of API paths.
 //!
-//! Requests are parsed into a [`serde_json::Value`] ([`syntax`]), which a field table turns into a validated
-//! type ([`fields`] and the per-path modules). Responses are either serde types written by [`go`], or rows
-//! that append their own bytes ([`json`]). This module does not deal with sockets or status codes.
+//! Requests are parsed into a [`serde_json::Value`], which a field table turns into a validated type. Responses are
+//! either serde types, or rows that append their own bytes. Both directions build on [`crate::encoding`]. This
+//! module does not deal with sockets or status codes.
 
 pub mod acl;
 pub mod agent;
@@ -11,11 +11,8 @@ pub mod catalog;
 pub mod check_definition;
 pub mod config_entry;
 pub mod debug_config;
-pub mod fields;
 pub mod filter;
-pub mod go;
 pub mod health;
-pub mod json;
 pub mod kv;
 pub mod mesh;
 pub mod ports;
@@ -25,12 +22,11 @@ mod properties;
 pub mod service_definition;
 pub mod session;
 pub mod summary;
-pub mod syntax;
 pub mod txn;
 
 pub use self::check_definition::decode_check;
-pub use self::fields::DecodeError;
 pub use self::service_definition::decode_service;
+use crate::encoding::fields::DecodeError;
 
 /// Why a request body was rejected. The messages are Consul's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use super::ApiError;
-use super::fields::{Fields, Table};
 use super::service_definition::{decode_tagged_addresses, port};
-use crate::catalog::ServiceAddress;
+use crate::encoding::fields::{Fields, Table};
+use crate::state::ServiceAddress;
 
 /// The fields of an element of `Ports`.
 pub const NAMED_PORT: Table =

@@ -1,15 +1,15 @@
 //! Decodes prepared query definitions and validates them by Consul's rules. Responses serialize the catalog's
 //! type directly.
 
+use corediscover_base::duration;
 use serde_json::Value;
 
-use super::fields::{Fields, Table};
+use super::ApiError;
 use super::service_definition::validate_meta_filter;
-use super::{ApiError, DecodeError};
-use crate::catalog::tables::prepared_queries::{
+use crate::encoding::fields::{DecodeError, Fields, Table};
+use crate::state::tables::prepared_queries::{
     DnsOptions, Failover, FailoverTarget, HIDDEN, PreparedQuery, ServiceQuery, Template,
 };
-use crate::duration;
 
 // Clients may send a response back unchanged, so the indexes are accepted too.
 const QUERY: Table = Table {
@@ -166,7 +166,7 @@ mod tests {
     use serde_json::json;
 
     use super::{decode, validate};
-    use crate::api::go;
+    use crate::encoding::go;
 
     #[test]
     fn a_definition_is_returned_as_consul_returns_it() {

@@ -1,10 +1,11 @@
 //! Property tests for the JSON decoders and encoders.
 
+use corediscover_base::duration;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::{catalog, decode_check, decode_service, filter, go, json as write, syntax};
-use crate::duration;
+use super::{catalog, decode_check, decode_service, filter};
+use crate::encoding::{go, json as write, syntax};
 
 fn any_json() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![

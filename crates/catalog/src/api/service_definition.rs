@@ -5,15 +5,17 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use corediscover_base::meta_limits::{
+    META_KEY_BYTES_MAX, META_PAIRS_MAX, META_RESERVED_PREFIX, META_VALUE_BYTES_MAX,
+};
 use serde_json::Value;
 
 use super::ApiError;
 use super::check_definition::decode_service_checks;
-use super::fields::{DecodeError, Fields, Table};
 use super::mesh::decode_agent_mesh;
 use super::ports::decode_ports;
-use crate::catalog::{Service, ServiceAddress, Weights};
-use crate::meta_limits::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_RESERVED_PREFIX, META_VALUE_BYTES_MAX};
+use crate::encoding::fields::{DecodeError, Fields, Table};
+use crate::state::{Service, ServiceAddress, Weights};
 use crate::sync::ServiceRegistration;
 
 /// The fields of a service.
@@ -200,7 +202,7 @@ mod tests {
     use serde_json::json;
 
     use super::decode_service;
-    use crate::catalog::{ServiceAddress, Weights};
+    use crate::state::{ServiceAddress, Weights};
 
     #[test]
     fn a_registration_sent_by_registrator_is_decoded() {

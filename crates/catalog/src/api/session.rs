@@ -1,12 +1,12 @@
 //! JSON for `/v1/session`.
 
+use corediscover_base::duration;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::{DecodeError, Fields, Table};
-use crate::catalog::SERF_HEALTH;
-use crate::catalog::tables::sessions::{Behavior, Session};
-use crate::duration;
+use crate::encoding::fields::{DecodeError, Fields, Table};
+use crate::state::SERF_HEALTH;
+use crate::state::tables::sessions::{Behavior, Session};
 
 const SESSION: Table = Table {
     type_name: "struct { LockDelay interface {}; *structs.Alias }",
@@ -187,7 +187,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::{SessionRow, decode_session};
-    use crate::api::go;
+    use crate::encoding::go;
 
     fn answer(body: &Value) -> String {
         match decode_session(body, "u".to_owned(), "n1") {

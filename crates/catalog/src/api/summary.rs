@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::catalog::{Catalog, Instance, NodeRow, ServiceRow, Status};
+use crate::state::{Catalog, Instance, NodeRow, ServiceRow, Status};
 
 /// Instance and check counts for one service.
 #[derive(Debug, Serialize)]

@@ -3,14 +3,15 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use corediscover_base::names::is_uuid;
 use serde_json::Value;
 
-use super::fields::{DecodeError, Fields, Table};
-use super::{ApiError, catalog, health, json, kv};
-use crate::catalog::{
+use super::{ApiError, catalog, health, kv};
+use crate::encoding::fields::{DecodeError, Fields, Table};
+use crate::encoding::json;
+use crate::state::{
     Condition, KvDelete, KvRead, KvWrite, NodeRegistration, RowVerb, TxnAnswer, TxnOp, TxnRow,
 };
-use crate::names::is_uuid;
 
 /// Consul's limit on the number of operations in a transaction.
 pub const OPERATIONS_MAX: usize = 128;

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_base::duration::{self, DurationError};
 use serde_json::Value;
-
-use crate::duration::{self, DurationError};
 
 /// Numeric durations are nanoseconds. No check needs a duration below this value, so smaller numbers were
 /// meant as seconds.
@@ -254,7 +253,7 @@ fn text_of(name: &'static str, value: &Value) -> Result<String, DecodeError> {
     }
 }
 
-pub(crate) fn is_zero(value: &Value) -> bool {
+pub fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(value) => !value,

@@ -294,7 +294,7 @@ mod tests {
         // serde_json escapes quotes and control characters itself, so this compares every one of them.
         let text: String = ('\0'..='\u{7f}').chain("é–\u{2028}\u{2029}x".chars()).collect();
         let mut written = Vec::new();
-        crate::api::json::text(&mut written, &text);
+        crate::encoding::json::text(&mut written, &text);
         assert_eq!(compact(&text).as_bytes(), written);
         assert_eq!(compact(&BTreeMap::from([("a<b", "&")])), r#"{"a\u003cb":"\u0026"}"#);
     }

@@ -1,13 +1,11 @@
-//! The rules for several datacenters: which clusters may join, which rows they exchange, and how those rows are translated.
+//! The rows and reports that datacenters exchange, and the translation of their addresses.
 
-mod record;
 mod report;
 mod rows;
 #[cfg(test)]
 mod tests;
 mod translate;
 
-pub use self::record::{DATACENTERS_MAX, Record, Refusal, SERVERS_MAX, WanServer};
 pub use self::report::{DatacenterView, IS_FEDERATED, PATH, Problem, ReplicationStatus, Report, ServerView};
 pub use self::rows::{RemoteRow, RemoteRows};
 pub use self::translate::translate_json;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::tables::coordinates::vivaldi::Coordinate;
-use crate::catalog::tables::datacenters::Mode;
+use crate::state::tables::coordinates::vivaldi::Coordinate;
+use crate::state::tables::datacenters::Mode;
 
 /// The route that returns a [`Report`].
 pub const PATH: &str = "/v1/operator/federation";

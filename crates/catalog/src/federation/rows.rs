@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::translate::WAN_TAGS;
-use crate::catalog::{Check, Instance, Node, NodeRow, Service};
+use crate::state::{Check, Instance, Node, NodeRow, Service};
 
 /// The result of a lookup.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -1,18 +1,20 @@
 //! Tests of joining, failover, address translation and ACL replication.
 
+use corediscover_base::names::ClusterId;
+use corediscover_base::protocol;
+use corediscover_base::secret::Secret;
 use serde_json::json;
 
-use super::{DATACENTERS_MAX, Record, Refusal, WanServer, translate_json};
-use crate::acl::Secret;
-use crate::catalog::tables::acl::{
+use super::translate_json;
+use crate::state::tables::acl::{
     AclPolicies, AclPolicyCommand, AclReplication, AclTokenCommand, AclTokens, Policy, ReplicationCommand,
     Token,
 };
-use crate::catalog::tables::datacenters::{Datacenters, DatacentersCommand, Mode};
-use crate::catalog::tables::prepared_queries::Failover;
-use crate::catalog::{Catalog, Command, Reply, TableCommand};
-use crate::names::ClusterId;
-use crate::protocol;
+use crate::state::tables::datacenters::{
+    DATACENTERS_MAX, Datacenters, DatacentersCommand, Mode, Record, Refusal, WanServer,
+};
+use crate::state::tables::prepared_queries::Failover;
+use crate::state::{Catalog, Command, Reply, TableCommand};
 
 fn apply(catalog: &mut Catalog, command: TableCommand) -> Reply {
     catalog.apply(catalog.index() + 1, &Command::Table(command)).result.unwrap()

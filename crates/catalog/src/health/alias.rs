@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::catalog::{Check, Status};
+use crate::state::{Check, Status};
 
 /// Computes the result of an alias check, with Consul's messages. `checks` are those of the aliased service
 /// and its node. `node` is empty for the local node.
@@ -29,7 +29,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::alias_result;
-    use crate::catalog::{Check, Status};
+    use crate::state::{Check, Status};
 
     #[test]
     fn alias_takes_the_status_of_the_worst_check_and_names_it() {

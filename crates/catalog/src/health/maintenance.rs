@@ -1,7 +1,7 @@
 //! Maintenance mode, implemented as a critical check that keeps a node or service out of DNS until the check
 //! is removed.
 
-use crate::catalog::{Check, Status};
+use crate::state::{Check, Status};
 
 /// The check ID for a node in maintenance mode.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::catalog::Status;
-use crate::duration;
+use corediscover_base::duration;
+
+use crate::state::Status;
 
 /// Default limit for the output of a check, in bytes (Consul's `check_output_max_size`).
 pub const OUTPUT_BYTES_MAX: usize = 4096;
@@ -164,7 +165,7 @@ mod tests {
         Failure, Tail, cap_head, connected, dial_failure, exit_status, http_answer, http_failure,
         http_status, timed_out,
     };
-    use crate::catalog::Status;
+    use crate::state::Status;
 
     #[test]
     fn long_reports_are_truncated_with_a_note() {

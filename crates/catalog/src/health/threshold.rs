@@ -3,7 +3,7 @@
 //! The rules are Consul's (`SuccessBeforePassing`, `FailuresBeforeWarning`, `FailuresBeforeCritical`).
 
 use super::CheckDefinition;
-use crate::catalog::Status;
+use crate::state::Status;
 
 /// Counts the results of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,8 +55,8 @@ mod tests {
     use std::time::Duration;
 
     use super::Thresholds;
-    use crate::catalog::Status;
     use crate::health::{CheckDefinition, CheckKind};
+    use crate::state::Status;
 
     /// Each letter is a result or status: `p`assing, `w`arning or `c`ritical; `-` means no change.
     #[track_caller]

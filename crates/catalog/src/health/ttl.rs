@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::output::cap_head;
-use crate::catalog::Status;
+use crate::state::Status;
 
 /// The timer of one TTL check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ mod tests {
     use std::time::Duration;
 
     use super::Ttl;
-    use crate::catalog::Status;
+    use crate::state::Status;
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)

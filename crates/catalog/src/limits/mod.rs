@@ -13,13 +13,7 @@ pub use self::registration::{
     CHECKS_MAX, check_definition, check_operation, check_registration, check_session, service_definition,
 };
 pub use self::response::Repeats;
-pub(crate) use self::scheduler::short_line;
 pub use self::scheduler::{bound_report, prepare_changes};
-
-/// Overhead of a string in bytes: its header in memory, or its quotes and indentation in JSON.
-const STRING_COST: usize = 24;
-/// The length of the longest JSON escape, such as `\u003c`.
-const ESCAPE_BYTES: usize = 6;
 
 /// A request exceeds a limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,10 +41,4 @@ pub enum LimitError {
         /// The service or node with the most repeated data.
         largest: String,
     },
-}
-
-/// An upper estimate of the bytes that a string takes in memory or in a response.
-pub fn cost_of(text: &str) -> usize {
-    let is_escaped = |byte: &u8| matches!(byte, ..0x20 | b'"' | b'\\' | b'<' | b'>' | b'&');
-    STRING_COST + text.len() + text.bytes().filter(is_escaped).count() * (ESCAPE_BYTES - 1)
 }

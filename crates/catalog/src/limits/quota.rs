@@ -1,13 +1,12 @@
 //! Limits on the number of rows in a table. The leader checks them, because only it sees all concurrent writes.
 
-use crate::acl::login::RULES_MAX;
-use crate::catalog::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclTokens, Token};
-use crate::catalog::tables::datacenters::{Datacenters, DatacentersCommand};
-use crate::catalog::tables::prepared_queries::{PreparedQueries, PreparedQuery, PreparedQueryCommand};
-use crate::catalog::{Catalog, Command, TableCommand};
-use crate::federation::DATACENTERS_MAX;
-use crate::scheduler::change::Change;
-use crate::scheduler::{Schedule, ScheduleCommand, UNITS_MAX};
+use crate::login::RULES_MAX;
+use crate::schedule::change::Change;
+use crate::schedule::{Schedule, ScheduleCommand, UNITS_MAX};
+use crate::state::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclTokens, Token};
+use crate::state::tables::datacenters::{DATACENTERS_MAX, Datacenters, DatacentersCommand};
+use crate::state::tables::prepared_queries::{PreparedQueries, PreparedQuery, PreparedQueryCommand};
+use crate::state::{Catalog, Command, TableCommand};
 
 /// Maximum number of unexpired tokens from logins with the same JWT.
 const TOKENS_PER_JWT_MAX: usize = 1024;

@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use super::LimitError;
 use crate::api::service_definition::SERVICE;
-use crate::catalog::tables::sessions::Session;
-use crate::catalog::{Catalog, Check, NodeRegistration, Registration, RowVerb, TxnOp};
+use crate::state::tables::sessions::Session;
+use crate::state::{Catalog, Check, NodeRegistration, Registration, RowVerb, TxnOp};
 use crate::sync::CheckRegistration;
 
 /// Maximum number of checks in one registration or session.

@@ -8,8 +8,9 @@
 
 use std::sync::Arc;
 
-use super::{LimitError, cost_of};
-use crate::catalog::{Check, Instance, Node, NodeRow};
+use super::LimitError;
+use crate::cost::cost_of;
+use crate::state::{Check, Instance, Node, NodeRow};
 
 /// Maximum amount of repeated data in one response, as measured by [`cost_of`].
 pub(super) const REPEATED_COST_MAX: usize = 64 << 20;

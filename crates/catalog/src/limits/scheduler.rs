@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use corediscover_base::unit_file::resolve_specifiers;
+
 use super::LimitError;
-use crate::scheduler::change::Change;
-use crate::scheduler::messages::Report;
-use crate::scheduler::rows::SignedUnit;
-use crate::scheduler::validation::check_name;
-use crate::scheduler::{UNIT_BYTES_MAX, UNITS_MAX};
-use crate::unit_file::resolve_specifiers;
+use crate::schedule::change::Change;
+use crate::schedule::detail::{short_line, truncate};
+use crate::schedule::messages::Report;
+use crate::schedule::rows::SignedUnit;
+use crate::schedule::validation::check_name;
+use crate::schedule::{UNIT_BYTES_MAX, UNITS_MAX};
 
 /// Maximum size of a unit after `%n` and the other specifiers are replaced.
 const EXPANDED_BYTES_MAX: usize = 2 * UNIT_BYTES_MAX;
@@ -16,8 +18,6 @@ const EXPANDED_BYTES_MAX: usize = 2 * UNIT_BYTES_MAX;
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Maximum size of a unit's rules and service names, which the planner and every overview read.
 const PARSED_BYTES_MAX: usize = 8 << 10;
-/// Maximum length of a problem or a reason. An overview repeats them for many units.
-const MESSAGE_BYTES_MAX: usize = 1024;
 /// Maximum length of the explanation of a unit's health, which may include the output of a check.
 const DETAIL_BYTES_MAX: usize = 4096;
 const NAME_BYTES_MAX: usize = 256;
@@ -88,19 +88,6 @@ pub fn bound_report(report: &mut Report) -> Result<(), LimitError> {
         bound_names(&mut state.services);
     }
     Ok(())
-}
-
-/// Turns a message into one line of limited length, which is safe in a log and in a list.
-pub(crate) fn short_line(mut message: String) -> String {
-    truncate(&mut message, MESSAGE_BYTES_MAX);
-    message.replace(char::is_control, " ")
-}
-
-fn truncate(text: &mut String, limit: usize) {
-    const MARK: &str = " (truncated)";
-    if text.len() > limit {
-        *text = [&text[..text.floor_char_boundary(limit - MARK.len())], MARK].concat();
-    }
 }
 
 fn bound_names(names: &mut BTreeSet<String>) {

@@ -3,16 +3,17 @@
 //! Claims are only compared and inserted into names. They are never parsed as a selector, as `${…}` or as ACL
 //! rules, and a name is validated after the claims have been inserted.
 
-use super::{Attributes, Bindings, JwtConfig, LoginError};
+use super::Bindings;
+use crate::acl::jwt::{Attributes, JwtConfig, LoginError};
 use crate::acl::templates::Template;
 use crate::api::acl::is_identity;
 use crate::api::filter::{Filter, Shape, Work};
-use crate::catalog::Catalog;
-use crate::catalog::tables::acl::{
+use crate::state::Catalog;
+use crate::state::tables::acl::{
     AclAuthMethods, AclPolicies, AclRoles, BindingRule, Grants, Link, NodeIdentity, ServiceIdentity,
     TemplatedPolicy, builtin,
 };
-use crate::catalog::tables::prepared_queries::interpolation::{Scope, fill};
+use crate::state::tables::prepared_queries::interpolation::{Scope, fill};
 
 /// Maximum number of binding rules of an auth method. Every login evaluates all of them.
 pub const RULES_MAX: usize = 1024;

@@ -2,14 +2,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use corediscover_base::names::uuid_text;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::LoginError;
-use crate::catalog::key_of;
-use crate::names::uuid_text;
+use crate::acl::jwt::LoginError;
+use crate::state::key_of;
 
 /// A JWT whose signature has not been verified. Does not implement `Debug`, because it is a credential.
 pub struct Jwt {

@@ -1,11 +1,9 @@
 //! The rules for exchanging a JWT for an ACL token.
 //!
-//! The leader verifies the signature. This module decides everything else: whether the claims are acceptable,
-//! and which permissions the binding rules grant for them.
+//! The leader verifies the signature, and [`crate::acl::jwt`] decides whether the claims are acceptable. This module
+//! parses the JWT, and determines which permissions the binding rules grant for its claims.
 
 mod binding;
-mod claims;
-mod config;
 mod jwt;
 #[cfg(test)]
 mod tests;
@@ -13,10 +11,8 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use self::binding::{RULES_MAX, bind, check_rule};
-pub use self::claims::Attributes;
-pub use self::config::{JwtConfig, KEYS_MAX, KeySource};
 pub use self::jwt::Jwt;
-use crate::catalog::tables::acl::{Grants, Link};
+use crate::state::tables::acl::{Grants, Link};
 
 /// The properties of the token that a verified JWT is exchanged for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,25 +22,4 @@ pub struct Bindings {
     pub revision: u64,
     pub roles: Vec<Link>,
     pub grants: Grants,
-}
-
-/// Why a login failed. Anybody can read these messages, so they contain neither the JWT nor the auth method's
-/// configuration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum LoginError {
-    #[error("ACL not found: auth method {0:?} not found")]
-    NoMethod(String),
-    /// The JWT is invalid, or grants nothing.
-    #[error("Permission denied: {0}")]
-    Denied(String),
-    #[error("The auth method's signing keys are unavailable. The leader's log has the cause.")]
-    NoKeys,
-    #[error("Too many logins are in progress. Retry in a second.")]
-    Busy,
-}
-
-impl LoginError {
-    pub fn denied(reason: impl Into<String>) -> Self {
-        Self::Denied(reason.into())
-    }
 }

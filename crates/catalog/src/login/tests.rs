@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Bindings, JwtConfig, LoginError, bind, check_rule};
-use crate::catalog::tables::acl::{
+use super::{Bindings, bind, check_rule};
+use crate::acl::jwt::{JwtConfig, LoginError};
+use crate::state::tables::acl::{
     AclAuthMethodCommand, AclError, AclPolicyCommand, AclRoleCommand, AuthMethod, BindingRule,
     GLOBAL_READ_ONLY, Role, Token, builtin,
 };
-use crate::catalog::{Catalog, CatalogError, Command, Reply, TableCommand};
+use crate::state::{Catalog, CatalogError, Command, Reply, TableCommand};
 
 const NOW: Duration = Duration::from_secs(1000);
 const CONFIG: &str = r#"{"JWTValidationPubKeys": "k", "ListClaimMappings": {"groups": "groups"},

@@ -1,10 +1,10 @@
 //! Every launched unit that is not known to work has an alarm.
 
-use crate::scheduler::alarms;
-use crate::scheduler::detail::{FINISHED, with_log};
-use crate::scheduler::messages::{Health, UnitState};
-use crate::scheduler::overview::{CopyView, MachineView, Overview, UnitView};
-use crate::scheduler::rows::{Phase, Presence};
+use crate::schedule::alarms;
+use crate::schedule::detail::{FINISHED, with_log};
+use crate::schedule::messages::{Health, UnitState};
+use crate::schedule::overview::{CopyView, MachineView, Overview, UnitView};
+use crate::schedule::rows::{Phase, Presence};
 
 fn launched(hash: &str, health: Health) -> UnitView {
     let state = UnitState { health, ..UnitState::default() };

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_base::shell::{command_line, quote};
+use corediscover_base::unit_file::template_of;
+
 use super::messages::Health;
 use super::overview::{Alarm, Overview, UnitView};
 use super::pins::PinView;
 use super::rows::{Drain, Phase, Presence};
-use crate::shell::{command_line, quote};
-use crate::unit_file::template_of;
 
 /// The length of a hash in `fleet list-unit-files`.
 const HASH_CHARS: usize = 7;

@@ -23,7 +23,7 @@ struct Host {
     pinned: Vec<usize>,
 }
 
-pub(super) struct Board<'a> {
+pub struct Board<'a> {
     table: &'a Schedule,
     /// The units that need a machine or have a pin, sorted by name.
     units: Vec<(&'a str, &'a Requirements)>,
@@ -37,7 +37,7 @@ pub(super) struct Board<'a> {
 }
 
 impl<'a> Board<'a> {
-    pub(super) fn new(table: &'a Schedule) -> Self {
+    pub fn new(table: &'a Schedule) -> Self {
         let wanted = || table.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive);
         let pinned = wanted().filter(|(name, unit)| table.pin_of(name).is_some() || table.needs_pin(unit));
         let mut board = Self {
@@ -88,7 +88,7 @@ impl<'a> Board<'a> {
         self.rivals.get_or_init(|| Rivals::new(&self.units))
     }
 
-    pub(super) fn set(&mut self, name: &str, node: &str, role: Role) {
+    pub fn set(&mut self, name: &str, node: &str, role: Role) {
         let (Some(number), Some(host)) = (self.number(name), self.hosts.get_mut(node)) else { return };
         let weight = usize::from(!self.units[number].1.global);
         if host.copies.remove(&number).is_some() {
@@ -100,16 +100,16 @@ impl<'a> Board<'a> {
         }
     }
 
-    pub(super) fn role(&self, name: &str, node: &str) -> Option<Role> {
+    pub fn role(&self, name: &str, node: &str) -> Option<Role> {
         self.hosts.get(node)?.copies.get(&self.number(name)?).copied()
     }
 
     /// The number of units on a machine that are not global.
-    pub(super) fn load(&self, node: &str) -> usize {
+    pub fn load(&self, node: &str) -> usize {
         self.hosts[node].load
     }
 
-    pub(super) fn is_pinned(&self, name: &str) -> bool {
+    pub fn is_pinned(&self, name: &str) -> bool {
         self.pinned.contains(name)
     }
 
@@ -119,14 +119,14 @@ impl<'a> Board<'a> {
     }
 
     /// Whether either unit conflicts with the other.
-    pub(super) fn conflict(&self, one: &str, other: &str) -> bool {
+    pub fn conflict(&self, one: &str, other: &str) -> bool {
         self.number(one)
             .zip(self.number(other))
             .is_some_and(|(one, other)| self.rivals().conflict(one, other))
     }
 
     /// Whether the machine has a unit that this one replaces.
-    pub(super) fn has_replaced(&self, name: &str, node: &str) -> bool {
+    pub fn has_replaced(&self, name: &str, node: &str) -> bool {
         self.number(name).is_some_and(|number| {
             self.hosts[node]
                 .copies
@@ -136,7 +136,7 @@ impl<'a> Board<'a> {
     }
 
     /// The rule other than `MachineOf=` that excludes the machine.
-    pub(super) fn exclusion(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
+    pub fn exclusion(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
         let report = &self.table.machines[node].report;
         if let Some(reason) = rules.objection(&report.machine_id, &report.metadata) {
             let is_other = rules.machine_id.as_ref().is_some_and(|id| !report.machine_id.starts_with(id));
@@ -158,7 +158,7 @@ impl<'a> Board<'a> {
     }
 
     /// The reason why a copy on this machine must stop.
-    pub(super) fn violation(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
+    pub fn violation(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
         if self.table.machines[node].drain == Drain::Force {
             return Some(DRAINED.to_owned());
         }
@@ -188,7 +188,7 @@ impl<'a> Board<'a> {
     }
 
     /// The reason why a copy should leave this machine if it can.
-    pub(super) fn pressure(&self, rules: &Requirements, node: &str) -> Option<String> {
+    pub fn pressure(&self, rules: &Requirements, node: &str) -> Option<String> {
         if self.table.machines[node].drain != Drain::Off && !rules.global {
             return Some(DRAINED.to_owned());
         }
@@ -197,7 +197,7 @@ impl<'a> Board<'a> {
     }
 
     /// The reason why this machine cannot receive a new copy.
-    pub(super) fn objection(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
+    pub fn objection(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
         let machine = &self.table.machines[node];
         if machine.presence != Presence::Online {
             return Some(format!("its state is {}", machine.presence.word()));

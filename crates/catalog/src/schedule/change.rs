@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{Drain, ParsedUnit, Phase, Placement, SignedUnit, Slot, Unit};
 use super::validation::parse_unit;
 use super::{Schedule, UNITS_MAX};
-use crate::unit_name::is_template;
 
 /// Twice the size of a signature with an RSA key of 8,192 bits.
 const SIGNATURE_BYTES_MAX: usize = 6 << 10;
@@ -145,7 +145,7 @@ pub fn check_room(count: usize, changes: &[Change]) -> Result<(), String> {
 
 impl Schedule {
     /// Applies one change. After an error, the caller must discard the table.
-    pub(crate) fn change(&mut self, change: &Change) -> Result<(), ChangeError> {
+    pub fn change(&mut self, change: &Change) -> Result<(), ChangeError> {
         match change {
             Change::Put(submission) => self.put(submission)?,
             Change::SetState { name, desired } => self.unit_mut(name)?.desired = *desired,

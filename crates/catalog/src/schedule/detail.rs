@@ -124,6 +124,22 @@ impl Overview {
     }
 }
 
+/// Maximum length of a problem or a reason. An overview repeats them for many units.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+/// Turns a message into one line of limited length, which is safe in a log and in a list.
+pub(crate) fn short_line(mut message: String) -> String {
+    truncate(&mut message, MESSAGE_BYTES_MAX);
+    message.replace(char::is_control, " ")
+}
+
+pub(crate) fn truncate(text: &mut String, limit: usize) {
+    const MARK: &str = " (truncated)";
+    if text.len() > limit {
+        *text = [&text[..text.floor_char_boundary(limit - MARK.len())], MARK].concat();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{cause, journal_messages, log_block, with_log};

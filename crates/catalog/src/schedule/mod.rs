@@ -1,36 +1,33 @@
-//! The logic of the scheduler, which keeps units running when machines fail.
+//! The scheduler's table [`Schedule`]: its rows, the validation of changes to it, and the views of it.
 //!
-//! Operators write signed units to the catalog's table [`Schedule`]. The leader tracks the machines' heartbeats
-//! ([`liveness`]) and assigns units to them ([`planner`]). Each machine's [`executor`] receives its assignments in
-//! the response to its heartbeat.
+//! Operators write signed units to the table. The code that assigns them to machines and runs them is in the crate
+//! `corediscover-scheduler`.
 
+#[cfg(test)]
+mod alarm_tests;
 pub mod alarms;
-mod board;
+pub mod board;
 pub mod change;
-pub mod companions;
 pub mod detail;
-pub mod executor;
-pub mod forecast;
-pub mod liveness;
 pub mod messages;
 pub mod overview;
 pub mod pins;
-pub mod planner;
 mod renewal;
 pub mod requirements;
 mod rivals;
 pub mod rows;
 pub mod services;
 pub mod signer;
-#[cfg(test)]
-mod tests;
+mod table;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod validation;
-pub mod volumes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use crate::catalog::tables::schedule::{Schedule, ScheduleCommand};
+pub(crate) use self::table::PROTOCOL;
+pub use self::table::{Decision, Schedule, ScheduleCommand, is_outage};
 
 /// Metadata of a machine, for `MachineMetadata=`.
 pub type Metadata = BTreeMap<String, String>;

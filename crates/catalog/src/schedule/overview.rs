@@ -6,12 +6,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::board::Board;
-use super::liveness::is_outage;
 use super::messages::{Health, UnitState};
 use super::pins::PinView;
 use super::rows::{Drain, Machine, Move, Phase, Presence, Role, SignedUnit, Unit};
+use super::table::is_outage;
 use super::{Metadata, Schedule};
-use crate::limits::short_line;
+use crate::schedule::detail::short_line;
 
 /// The number of unit files that one request may read.
 pub const NAMES_MAX: usize = 64;

@@ -67,7 +67,7 @@ pub struct PinView {
 }
 
 impl Pin {
-    pub(super) fn new(node: &str, report: &Report, epoch: u64) -> Self {
+    pub fn new(node: &str, report: &Report, epoch: u64) -> Self {
         let markers = Markers { system: report.markers.system, ..Markers::default() };
         Self { node: node.to_owned(), machine_id: report.machine_id.clone(), markers, epoch }
     }
@@ -120,7 +120,7 @@ impl Pin {
 
 impl Schedule {
     /// The pin that binds a unit. The pin of an earlier version does not bind a global unit.
-    pub(crate) fn pin_of(&self, name: &str) -> Option<&Pin> {
+    pub fn pin_of(&self, name: &str) -> Option<&Pin> {
         self.pins.get(name).filter(|_| self.units.get(name).is_none_or(|unit| !unit.parsed.rules.global))
     }
 
@@ -138,7 +138,7 @@ impl Schedule {
     }
 
     /// Removes a unit's pin, or replaces it with a pin to the machine `to`.
-    pub(super) fn unpin(&mut self, name: &str, to: Option<&str>) -> Result<(), ChangeError> {
+    pub fn unpin(&mut self, name: &str, to: Option<&str>) -> Result<(), ChangeError> {
         let epoch = self.epoch + 1;
         if let Some(node) = to {
             let machine = self.machines.get(node).ok_or_else(|| ChangeError::NoMachine(node.to_owned()))?;
@@ -163,7 +163,7 @@ impl Schedule {
     }
 
     /// Pins the units that need it to the machines of their copies, and returns the pins that have changed.
-    pub(super) fn update_pins(&mut self) -> Vec<(String, Option<Pin>)> {
+    pub fn update_pins(&mut self) -> Vec<(String, Option<Pin>)> {
         let update = |(name, unit): (&String, &Arc<Unit>)| {
             let first = || {
                 let placement = self.placements.get(name).filter(|_| self.needs_pin(unit))?;
@@ -187,7 +187,7 @@ impl Schedule {
         changes
     }
 
-    pub(crate) fn set_pin(&mut self, name: &str, pin: Option<Pin>) {
+    pub fn set_pin(&mut self, name: &str, pin: Option<Pin>) {
         match pin {
             Some(pin) => self.pins.insert(name.to_owned(), pin),
             None => self.pins.remove(name),

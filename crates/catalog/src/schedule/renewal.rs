@@ -28,8 +28,8 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::{Heartbeat, Schedule};
-    use crate::scheduler::messages::{Report, UnitState};
-    use crate::scheduler::rows::{Placement, Slot};
+    use crate::schedule::messages::{Report, UnitState};
+    use crate::schedule::rows::{Placement, Slot};
 
     /// A table in epoch 20, whose exclusive unit was assigned to `node` in the epoch `token`.
     fn table(node: &str, token: u64) -> Schedule {

@@ -2,14 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use crate::glob::{glob, is_pattern};
-use crate::unit_file::unit_options;
-pub use crate::unit_file::{resolve_specifiers, template_of, words};
-
+use corediscover_base::glob::glob;
+use corediscover_base::unit_file::{resolve_specifiers, unit_options, words};
+use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
 
 use super::Metadata;
-use crate::unit_name::is_template;
 
 /// The metadata key whose value is a machine's node name, unless the operator sets another value.
 pub const HOSTNAME_KEY: &str = "hostname";
@@ -160,8 +158,8 @@ pub(super) fn is_true(value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::Requirements;
-    use crate::scheduler::Metadata;
-    use crate::scheduler::tests::parse_metadata;
+    use crate::schedule::Metadata;
+    use crate::schedule::testing::parse_metadata;
 
     fn read(section: &str) -> Requirements {
         Requirements::read("web@1.service", &format!("[Service]\nGlobal=true\n[X-Fleet]\n{section}")).unwrap()
@@ -182,7 +180,7 @@ mod tests {
 
     #[test]
     fn rejects_contradictory_requirements_with_fleet_messages() {
-        for (section, said) in [
+        for (section, expected) in [
             ("MachineID=a\nMachineOf=b\n", "MachineID cannot be used with Peers"),
             ("MachineID=a\nConflicts=b\n", "MachineID cannot be used with Conflicts"),
             ("MachineID=a\nGlobal=true\n", "MachineID cannot be used with Global"),
@@ -200,7 +198,7 @@ mod tests {
             ),
         ] {
             let error = Requirements::read("a.service", &format!("[X-Fleet]\n{section}")).unwrap_err();
-            assert_eq!(error.to_string(), said);
+            assert_eq!(error.to_string(), expected);
         }
         assert!(Requirements::read("a.service", "[X-Fleet]\nGlobal=true\nConflicts=b\n").is_ok());
     }

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_base::glob::names::{NameSet, Names};
+
 use super::requirements::Requirements;
-use crate::glob::names::{NameSet, Names};
 
 /// Units are identified by their positions in the list that [`Rivals::new`] received.
 pub(super) struct Rivals {

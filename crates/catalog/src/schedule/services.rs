@@ -4,12 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::registration::ownership::parts_of;
-use crate::registration::unit;
-use crate::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
+use corediscover_base::container::{parts_of, unit};
+use corediscover_base::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
 
 /// The characters that systemd allows before the program of a command.
-pub(super) const COMMAND_PREFIXES: [char; 5] = ['-', '@', ':', '+', '!'];
+pub const COMMAND_PREFIXES: [char; 5] = ['-', '@', ':', '+', '!'];
 
 /// A container that a unit runs.
 pub struct Container {

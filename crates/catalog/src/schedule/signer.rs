@@ -5,9 +5,8 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use corediscover_base::unit_file::lines;
 use ring::digest::{SHA256, digest};
-
-use crate::unit_file::lines;
 
 /// The namespace of `ssh-keygen -Y sign`, which keeps signatures for other purposes from being valid here.
 pub const NAMESPACE: &str = "corediscover-unit";

@@ -8,14 +8,15 @@ use std::time::Duration;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Holder, Table, pairs};
-use crate::catalog::{Catalog, CatalogError, Changes, Reply};
-use crate::scheduler::GRACE;
-use crate::scheduler::change::Change;
-use crate::scheduler::messages::{Assignment, Plan, Report};
-use crate::scheduler::pins::{self, Pin};
-use crate::scheduler::rows::{Machine, Placement, Presence, Role, Unit};
+use super::GRACE;
+use super::change::Change;
+use super::messages::{Assignment, Plan, Report};
+use super::pins::{self, Pin};
+use super::rows::{Drain, Machine, Placement, Presence, Role, Unit};
+use crate::encoding::pairs;
 
+/// The protocol version that introduced the scheduler.
+pub(crate) const PROTOCOL: u32 = 6;
 /// More epochs than the log entries that a recovery can lose.
 const RECOVERY_EPOCHS: u64 = 1 << 24;
 
@@ -83,7 +84,7 @@ impl ScheduleCommand {
         match self {
             Self::Change(changes) if changes.iter().any(Change::uses_pins) => pins::PROTOCOL,
             Self::Decide(decision) if !decision.pins.is_empty() => pins::PROTOCOL,
-            _ => Schedule::PROTOCOL,
+            _ => PROTOCOL,
         }
     }
 }
@@ -140,7 +141,7 @@ impl Schedule {
 
     /// The table after a snapshot restore. A cluster that has units keeps them: its machines would refuse older
     /// versions, and old assignments could start a second copy of an exclusive unit.
-    pub(super) fn restored(&self, mut saved: Self) -> Self {
+    pub(crate) fn restored(&self, mut saved: Self) -> Self {
         if !self.units.is_empty() || !self.placements.is_empty() || saved.units.is_empty() {
             return self.clone();
         }
@@ -154,7 +155,7 @@ impl Schedule {
     }
 
     /// Keeps fencing tokens increasing after log entries may have been lost.
-    fn skip_lost_epochs(&mut self) {
+    pub(crate) fn skip_lost_epochs(&mut self) {
         if self.epoch > 0 {
             self.epoch = self.epoch.min(u64::MAX / 2) + RECOVERY_EPOCHS;
         }
@@ -166,7 +167,7 @@ impl Schedule {
         }
     }
 
-    fn decide(&mut self, decision: &Decision) {
+    pub(crate) fn decide(&mut self, decision: &Decision) {
         for (node, presence) in &decision.machines {
             match (self.machines.get_mut(node), presence) {
                 (Some(machine), Some(presence)) => machine.presence = *presence,
@@ -185,73 +186,17 @@ impl Schedule {
         self.unplanned = false;
     }
 
-    fn storable(&self, report: &Report) -> Arc<Report> {
+    pub(crate) fn storable(&self, report: &Report) -> Arc<Report> {
         Arc::new(Report { markers: self.storable_markers(report), ..report.clone() })
     }
 }
 
-impl Table for Schedule {
-    type Command = ScheduleCommand;
-
-    // Unit files can contain secrets, so a client receives only those of its own machine.
-    const HOLDER: Holder = Holder::Servers;
-    const PROTOCOL: u32 = 6;
-
-    fn apply(
-        &mut self,
-        command: &ScheduleCommand,
-        catalog: &mut Catalog,
-        _changes: &mut Changes,
-    ) -> Result<Applied, CatalogError> {
-        let applied = |changed| Ok(Applied { reply: Reply::Bool(changed), changed });
-        match command {
-            ScheduleCommand::Change(changes) => {
-                let mut next = self.clone();
-                changes.iter().try_for_each(|change| next.change(change))?;
-                if next == *self {
-                    return applied(false);
-                }
-                *self = Self { unplanned: true, ..next };
-            }
-            ScheduleCommand::Attend { node, report } => {
-                if self.cluster.is_empty() {
-                    self.cluster = catalog.cluster().map(ToString::to_string).unwrap_or_default();
-                }
-                // Global and pinned units must be assigned again before the machine gets a plan, or it would stop them.
-                self.unplanned |= self.machines.get(node).is_none_or(|old| old.presence == Presence::Dead);
-                let report = self.storable(report);
-                let machine = self.machines.entry(node.clone()).or_default();
-                (machine.presence, machine.report) = (Presence::Online, report);
-            }
-            ScheduleCommand::Report { node, report } => {
-                let report = self.storable(report);
-                let Some(machine) = self.machines.get_mut(node).filter(|machine| machine.report != report)
-                else {
-                    return applied(false);
-                };
-                // The epoch stays the same, or frequent reports could keep all decisions from taking effect.
-                // New markers are the exception, because they can change the machine's plan.
-                if std::mem::replace(&mut machine.report, report).markers == machine.report.markers {
-                    return applied(true);
-                }
-            }
-            ScheduleCommand::Leave { node } => {
-                if self.machines.remove(node).is_none() {
-                    return applied(false);
-                }
-                self.unplanned = true;
-            }
-            ScheduleCommand::Decide(decision) if decision.epoch == self.epoch => self.decide(decision),
-            ScheduleCommand::Decide(_) => return applied(false),
-        }
-        self.epoch += 1;
-        applied(true)
-    }
-}
-
-impl Catalog {
-    /// Prepares the table for the successor of a cluster that has lost its quorum.
-    pub(in crate::catalog) fn recover_schedule(&mut self) {
-        self.tables.schedule.rows.skip_lost_epochs();
-    }
+/// Whether more than half of the machines in service are silent. The fault is then probably in the network, and the
+/// other machines could not carry all units.
+pub fn is_outage(table: &Schedule, is_silent: impl Fn(&str, &Machine) -> bool) -> bool {
+    let machines = table.machines.iter();
+    let (silent, others): (Vec<_>, Vec<_>) = machines
+        .filter(|(_, machine)| machine.presence != Presence::Dead && machine.drain == Drain::Off)
+        .partition(|(node, machine)| is_silent(node, machine));
+    silent.len() > others.len()
 }

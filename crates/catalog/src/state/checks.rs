@@ -122,7 +122,7 @@ impl FromIterator<Arc<Check>> for CheckRows {
 #[cfg(test)]
 mod tests {
     use super::CheckRows;
-    use crate::catalog::Check;
+    use crate::state::Check;
 
     #[test]
     fn checks_of_a_service_are_current_and_sorted_by_id() {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use corediscover_base::names::ClusterId;
+use corediscover_base::protocol;
 use serde::{Deserialize, Serialize};
 
 use super::kv::{KvDelete, KvWrite};
@@ -14,8 +16,6 @@ use super::tables::prepared_queries::PreparedQueryError;
 use super::tables::sessions::Sessions;
 use super::tables::{Holder, Table as _, TableCommand};
 use super::txn::{self, TxnAnswer, TxnOp};
-use crate::names::ClusterId;
-use crate::protocol;
 
 /// One change to the catalog. The only input of [`super::Catalog::apply`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub enum Command {
     Servers(ServersCommand),
     /// Raises the cluster's protocol version.
     Protocol {
-        /// See [`crate::protocol`].
+        /// See [`corediscover_base::protocol`].
         number: u32,
     },
     /// Changes one of the tables in [`super::tables`].
@@ -110,7 +110,7 @@ impl Command {
             Self::Protocol { number } => *number,
             Self::Table(TableCommand::Schedule(command)) => command.protocol(),
             Self::Table(TableCommand::ClusterCa(command)) => command.protocol(),
-            Self::Table(command) => command.protocol().max(crate::acl::syntax_version::of(command)),
+            Self::Table(command) => command.protocol().max(crate::state::syntax_version::of(command)),
             Self::Batch(commands) => commands.iter().map(Self::protocol).max().unwrap_or(protocol::FIRST),
             Self::KvWrite(write) if write.condition.is_lock() => Sessions::PROTOCOL,
             Self::Txn(ops) if ops.iter().any(TxnOp::is_lookup_by_id) => txn::PROTOCOL_WITH_NODE_IDS,
@@ -258,5 +258,5 @@ pub enum CatalogError {
     Acl(#[from] AclError),
     /// A change to the scheduler's table was rejected.
     #[error(transparent)]
-    Schedule(#[from] crate::scheduler::change::ChangeError),
+    Schedule(#[from] crate::schedule::change::ChangeError),
 }

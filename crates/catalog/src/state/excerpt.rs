@@ -112,7 +112,7 @@ impl Catalog {
     }
 
     /// Takes all nodes, services and checks of `whole`, without copying them.
-    pub(crate) fn share_discovery(&mut self, whole: &Self) {
+    pub fn share_discovery(&mut self, whole: &Self) {
         self.nodes.clone_from(&whole.nodes);
         self.nodes_by_id.clone_from(&whole.nodes_by_id);
         self.services.clone_from(&whole.services);

@@ -170,7 +170,7 @@ mod tests {
     use proptest::prelude::*;
 
     use crate::acl::{Access, DefaultPolicy, Kind, Permissions, Resource, Rules};
-    use crate::catalog::{Catalog, Command, Condition, Depth, KvDelete, KvQuery, KvRows, KvWrite};
+    use crate::state::{Catalog, Command, Condition, Depth, KvDelete, KvQuery, KvRows, KvWrite};
 
     /// Strings that share many prefixes, with the characters at which [`super::first_after`] must take care.
     fn name(parts_max: usize) -> impl Strategy<Value = String> {

@@ -18,6 +18,7 @@ mod server_query;
 mod servers;
 mod shared_tags;
 mod snapshot;
+mod syntax_version;
 pub mod tables;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,8 @@ mod visible;
 
 use std::sync::Arc;
 
+use corediscover_base::names::ClusterId;
+use corediscover_base::protocol;
 use imbl::OrdMap;
 
 pub use self::change::{Changes, Outcome};
@@ -44,13 +47,12 @@ pub use self::servers::{
 };
 pub use self::shared_tags::SharedTags;
 pub use self::snapshot::{Depth, SnapshotError};
+pub use self::syntax_version::LENIENT_SYNTAX;
 use self::tables::Tables;
 pub use self::tables::{Applied, Holder, Indexed, Listed, Table, TableCommand, TableName};
 pub use self::txn::{KvRead, RowVerb, TxnAnswer, TxnError, TxnOp, TxnRow};
 pub use self::txn_result::TXN_RESULT_BYTES_MAX;
 pub use self::visible::{Extent, Visible};
-use crate::names::ClusterId;
-use crate::protocol;
 
 /// Id of the check that reflects a member's gossip state. The leader maintains it.
 pub const SERF_HEALTH: &str = "serfHealth";

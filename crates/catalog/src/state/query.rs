@@ -194,7 +194,7 @@ impl Catalog {
     }
 
     /// The instances whose service, checks or node differ from `old`, as pairs of old and new instances.
-    pub(crate) fn instances_changed_since<'a>(
+    pub fn instances_changed_since<'a>(
         &'a self,
         old: &'a Self,
     ) -> impl Iterator<Item = (Option<Instance<'a>>, Option<Instance<'a>>)> {

@@ -336,7 +336,7 @@ impl Catalog {
         changes.node_table = true;
         changes.nodes.insert(key.clone());
         self.end_sessions_of_node(key, changes);
-        self.tell_tables_of_removed_node(key, changes);
+        self.notify_tables_of_removed_node(key, changes);
     }
 
     fn drop_instance(&mut self, service: &Key, node: &Key, id: &str, changes: &mut Changes) {

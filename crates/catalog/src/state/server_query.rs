@@ -12,8 +12,8 @@ use super::tables::cluster_ca::{CaRoot, ClusterCa};
 use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, ResolveToken};
-use crate::scheduler::Schedule;
-use crate::scheduler::overview::{ScheduleQuery, ScheduleRows};
+use crate::schedule::Schedule;
+use crate::schedule::overview::{ScheduleQuery, ScheduleRows};
 
 /// Size limit for the response to [`ServerQuery::Together`]. No more results are added once their values
 /// reach this many bytes.
@@ -209,8 +209,8 @@ impl Catalog {
                     Err(changed) => ServerAnswer { index: u64::MAX, rows: ServerRows::TokenChanged(changed) },
                 }
             }
-            ServerQuery::WhoIs(asked) => {
-                let identity = self.who_is(asked).map(Box::new);
+            ServerQuery::WhoIs(request) => {
+                let identity = self.who_is(request).map(Box::new);
                 ServerAnswer { index: self.acl_index(), rows: ServerRows::Identity(identity) }
             }
             ServerQuery::Schedule(query) => {

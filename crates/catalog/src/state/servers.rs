@@ -5,10 +5,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use corediscover_base::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Changes};
-use crate::names::ClusterId;
 
 /// Maximum number of retired Raft ids to keep. They take 8 bytes each, and this many cover years of
 /// replacements.
@@ -346,11 +346,12 @@ impl ServerTable {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::names::ClusterId;
+
     use super::{
         Autopilot, Departure, HISTORY_MAX, Purpose, RETIRED_MAX, ServerTable, ServersCommand, Settlement,
     };
-    use crate::catalog::{Catalog, Command, Depth};
-    use crate::names::ClusterId;
+    use crate::state::{Catalog, Command, Depth};
 
     fn nominate(node: &str) -> ServersCommand {
         let purpose = Purpose::Replace { id: 7, node: "old".into(), why: Departure::Dead };

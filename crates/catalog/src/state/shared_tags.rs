@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::limits::cost_of;
+use crate::cost::cost_of;
 
 /// A list of tags that is cheap to clone. It is serialized and compared like a `Vec<String>`.
 #[derive(Clone, Default, PartialEq, Eq)]

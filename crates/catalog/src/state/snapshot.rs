@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::sync::Arc;
 
+use corediscover_base::names::ClusterId;
+use corediscover_base::protocol;
 use imbl::OrdMap;
 use rmp_serde::decode::ReadSlice;
 use serde::{Deserialize, Serialize};
@@ -12,8 +14,6 @@ use super::rows::{Check, Node, Service};
 use super::servers::ServerTable;
 use super::tables::Tables;
 use super::{Catalog, CheckRows, NodeRow, ServiceRow, TableIndexes, key_of};
-use crate::names::ClusterId;
-use crate::protocol;
 
 /// The format version of snapshots for client replicas. It never changes, because clients of earlier releases
 /// must be able to read these snapshots. They skip unknown fields.
@@ -206,7 +206,7 @@ impl Catalog {
 
     /// Like [`Catalog::from_bytes`], for bytes that are not in memory in one piece. It is not generic, because each
     /// reader type would compile the decoders of all tables again.
-    pub(crate) fn from_reader(reader: &mut dyn Read) -> Result<Self, SnapshotError> {
+    pub fn from_reader(reader: &mut dyn Read) -> Result<Self, SnapshotError> {
         Self::decode(rmp_serde::Deserializer::new(reader))
     }
 

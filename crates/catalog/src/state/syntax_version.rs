@@ -5,16 +5,16 @@
 //!
 //! Copies from a primary datacenter are exempt, because a replication that waits would also delay revocations.
 
+use corediscover_base::protocol;
 use serde_json::Value;
 
-use super::login::JwtConfig;
-use super::rules;
-use crate::catalog::TableCommand;
-use crate::catalog::tables::acl::{AclAuthMethodCommand, AclPolicyCommand};
-use crate::protocol;
+use crate::acl::jwt::JwtConfig;
+use crate::acl::rules;
+use crate::state::TableCommand;
+use crate::state::tables::acl::{AclAuthMethodCommand, AclPolicyCommand};
 
 /// The protocol version that accepts identity rules, empty rules, empty OIDC keys, and leeways without a unit.
-const LENIENT_SYNTAX: u32 = 10;
+pub const LENIENT_SYNTAX: u32 = 10;
 
 /// The protocol version that a server needs to parse the source text in `command`.
 pub(crate) fn of(command: &TableCommand) -> u32 {
@@ -36,8 +36,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::{AclAuthMethodCommand, AclPolicyCommand, JwtConfig, LENIENT_SYNTAX, TableCommand, rules};
-    use crate::catalog::Command;
-    use crate::catalog::tables::acl::{AclAuthMethods, AclPolicies, AuthMethod, Policy};
+    use crate::state::Command;
+    use crate::state::tables::acl::{AuthMethod, Policy};
 
     #[test]
     fn ignored_rules_grant_nothing_and_need_the_newer_protocol() {
@@ -82,23 +82,5 @@ mod tests {
             error.contains("'OIDCClientSecret' must not be set") && !error.contains("hunter2"),
             "{error}"
         );
-    }
-
-    #[test]
-    fn a_migration_keeps_policies_and_auth_methods_with_the_newer_syntax() {
-        let text = "operator = \"\"\nidentity_prefix \"\" { policy = \"read\" }";
-        let policy = json!({ "ID": "aaaaaaaa-0000-4000-8000-000000000001", "Name": "app", "Rules": text });
-        let config = json!({ "JWTValidationPubKeys": ["k"], "OIDCClientID": "", "ClockSkewLeeway": 60 });
-        let method = json!({ "Name": "nomad", "Type": "jwt", "TokenNameFormat": "x", "Config": config });
-        let mut state = rmp_serde::to_vec(&json!({ "LastIndex": 1 })).unwrap();
-        for (record_type, record) in [(19, policy), (27, method)] {
-            state.push(record_type);
-            state.extend(rmp_serde::to_vec(&record).unwrap());
-        }
-        let (catalog, report) = crate::import::convert(&state[..]).unwrap();
-        assert!(report.left_out.is_empty());
-        assert_eq!(catalog.table::<AclPolicies>().named("app").unwrap().rules, text);
-        assert!(catalog.table::<AclAuthMethods>().revision("nomad").is_some());
-        assert!(catalog.protocol() >= LENIENT_SYNTAX);
     }
 }

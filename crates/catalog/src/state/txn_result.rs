@@ -67,7 +67,7 @@ fn size_of_row(row: &TxnRow) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use crate::catalog::{
+    use crate::state::{
         Catalog, Command, Condition, KvRead, KvWrite, NodeRegistration, Reply, RowVerb, TxnOp,
     };
 

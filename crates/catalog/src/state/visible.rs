@@ -233,7 +233,7 @@ mod tests {
 
     use super::{Extent, Selection, Visible};
     use crate::acl::{Access, DefaultPolicy, Kind, Permissions, Rules};
-    use crate::catalog::{
+    use crate::state::{
         Catalog, Check, Command, Deregistration, NodeRegistration, Registration, Service, Status,
     };
 

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use crate::acl::{ANONYMOUS, Secret};
-use crate::catalog::tables::acl::{
+use corediscover_base::names::uuid_text;
+use corediscover_base::secret::Secret;
+
+use crate::acl::ANONYMOUS;
+use crate::state::tables::acl::{
     AclPolicies, AclPolicyCommand, AclTokenCommand, AclTokens, GLOBAL_MANAGEMENT, Grants, Link, Token,
     builtin,
 };
-use crate::catalog::{Catalog, Command, TableCommand};
-use crate::names::uuid_text;
+use crate::state::{Catalog, Command, TableCommand};
 
 /// Returns the commands that are needed now. `management` is the configured secret of the initial management
 /// token, whose accessor id is generated from `random`. `now` is in nanoseconds since 1970.
@@ -67,11 +69,13 @@ fn configured(token: Token, manages: bool) -> TableCommand {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_base::names::uuid_text;
+    use corediscover_base::secret::Secret;
+
     use super::{next_expiry, plan_acl};
-    use crate::acl::{Access, DefaultPolicy, ResolveToken, Resource, Secret};
-    use crate::catalog::tables::acl::{AclTokenCommand, AclTokens, Token};
-    use crate::catalog::{Catalog, Command, TableCommand};
-    use crate::names::uuid_text;
+    use crate::acl::{Access, DefaultPolicy, ResolveToken, Resource};
+    use crate::state::tables::acl::{AclTokenCommand, AclTokens, Token};
+    use crate::state::{Catalog, Command, TableCommand};
 
     /// Applies the planned commands and returns how many there were.
     fn apply_plan(catalog: &mut Catalog, management: &str, now: u64) -> usize {
@@ -89,8 +93,8 @@ mod tests {
         assert_eq!(apply_plan(&mut catalog, "m", 1), 3);
         assert_eq!(apply_plan(&mut catalog, "m", 2), 0);
         let (secret, datacenter) = (Secret::from("m").hash(), "dc1".to_owned());
-        let asked = ResolveToken { secret, default_policy: DefaultPolicy::Deny, datacenter, now: 0 };
-        assert!(catalog.who_is(&asked).unwrap().permissions.allows(Resource::Acl, Access::Write));
+        let request = ResolveToken { secret, default_policy: DefaultPolicy::Deny, datacenter, now: 0 };
+        assert!(catalog.who_is(&request).unwrap().permissions.allows(Resource::Acl, Access::Write));
         assert!(
             catalog.table::<AclTokens>().bootstrapped() > 0,
             "a configured management token disables ACL bootstrap"

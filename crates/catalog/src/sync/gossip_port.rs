@@ -6,7 +6,7 @@
 use std::fmt;
 
 use super::one_check;
-use crate::catalog::{Check, Command, NodeRow, Status};
+use crate::state::{Check, Command, NodeRow, Status};
 
 /// The id of the check.
 pub const GOSSIP_PORT_CHECK: &str = "gossipPort";
@@ -110,7 +110,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::{Blocked, GOSSIP_PORT_CHECK, GossipPort, plan_gossip_port};
-    use crate::catalog::{Catalog, Command, NodeRegistration, Registration, Status};
+    use crate::state::{Catalog, Command, NodeRegistration, Registration, Status};
     use crate::sync::{Owned, Scope, plan};
 
     #[test]

@@ -7,14 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_gossip::{Member, MemberList, MemberStatus};
+
 use super::one_check::{self, present};
 use super::plan::batches;
 use super::rows::agent_node;
-use crate::catalog::{
+use crate::state::{
     CONSUL_SERVICE, Catalog, Check, Command, Deregistration, Key, NodeRegistration, NodeRow, Registration,
     SERF_HEALTH, Service, Status, key_of,
 };
-use crate::membership::{Member, MemberList, MemberStatus};
 
 const SERF_HEALTH_NAME: &str = "Serf Health Status";
 const ALIVE: &str = "Agent alive and reachable";
@@ -230,12 +231,13 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;
 
+    use corediscover_base::names::ClusterId;
+    use corediscover_gossip::{Member, MemberStatus};
+
     use super::{LeaderView, dead_nodes, plan_members};
-    use crate::catalog::{
+    use crate::state::{
         Catalog, Check, Command, NodeRegistration, Registration, SERF_HEALTH, Service, Status, key_of,
     };
-    use crate::membership::{Member, MemberStatus};
-    use crate::names::ClusterId;
 
     fn member(name: &str, role: &str, status: MemberStatus) -> Member {
         let tags = [

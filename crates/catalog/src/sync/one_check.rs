@@ -1,6 +1,6 @@
 //! Builds commands that change one check of a node and leave the rest of the node unchanged.
 
-use crate::catalog::{Check, Command, Deregistration, NodeRegistration, NodeRow, Registration};
+use crate::state::{Check, Command, Deregistration, NodeRegistration, NodeRow, Registration};
 
 /// Adds a check, or replaces the one with its id.
 pub(super) fn put(row: &NodeRow, check: Check) -> Command {

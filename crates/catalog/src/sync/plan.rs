@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::gossip_port::GOSSIP_PORT_CHECK;
-use crate::catalog::{
+use crate::state::{
     CONSUL_SERVICE, Check, Command, Deregistration, NodeRegistration, NodeRow, Registration, SERF_HEALTH,
     Service,
 };

@@ -1,11 +1,11 @@
 //! Services and checks as registered with an agent: over HTTP, in configuration files, or from its data
 //! directory.
 
+use corediscover_base::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Secret;
-use crate::catalog::{Service, Status};
 use crate::health::CheckDefinition;
+use crate::state::{Service, Status};
 
 /// A service to register, already validated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

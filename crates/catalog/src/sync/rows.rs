@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use corediscover_base::duration;
+use corediscover_base::version::CONSUL_VERSION;
+
 use super::CheckRegistration;
-use crate::catalog::{Check, NodeRegistration, Service, Status};
-use crate::duration;
-use crate::version::CONSUL_VERSION;
+use crate::state::{Check, NodeRegistration, Service, Status};
 
 /// Metadata key that every agent's node carries: Consul's network segment, always the default one here.
 const SEGMENT_META: &str = "consul-network-segment";
@@ -88,10 +89,11 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
+    use corediscover_base::secret::Secret;
+
     use super::{agent_node, check_row};
-    use crate::acl::Secret;
-    use crate::catalog::{Check, Service, Status};
     use crate::health::{CheckDefinition, CheckKind};
+    use crate::state::{Check, Service, Status};
     use crate::sync::CheckRegistration;
 
     #[test]

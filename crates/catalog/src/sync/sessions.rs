@@ -10,8 +10,9 @@ use std::time::Duration;
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 
-use crate::catalog::tables::sessions::{Session, SessionCommand, Sessions};
-use crate::duration;
+use corediscover_base::duration;
+
+use crate::state::tables::sessions::{Session, SessionCommand, Sessions};
 
 /// Maximum interval between two polls of the sessions.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -170,8 +171,8 @@ mod tests {
     use std::time::Duration;
 
     use super::{NotTimerOwner, Timekeeper};
-    use crate::catalog::tables::sessions::{Session, SessionCommand, Sessions};
-    use crate::catalog::{Catalog, Command, NodeRegistration, Registration, TableCommand};
+    use crate::state::tables::sessions::{Session, SessionCommand, Sessions};
+    use crate::state::{Catalog, Command, NodeRegistration, Registration, TableCommand};
 
     const ID: &str = "cccccccc-1111-4111-8111-111111111111";
 

@@ -4,7 +4,7 @@
 //! services stay healthy.
 
 use super::one_check;
-use crate::catalog::{CONSUL_SERVICE, Check, Command, NodeRow, Status};
+use crate::state::{CONSUL_SERVICE, Check, Command, NodeRow, Status};
 
 /// The id of the check.
 pub const STORAGE_CHECK: &str = "serverStorage";
@@ -35,7 +35,7 @@ pub fn plan_storage(row: &NodeRow, full: Option<&str>) -> Option<Command> {
 #[cfg(test)]
 mod tests {
     use super::{STORAGE_CHECK, plan_storage};
-    use crate::catalog::{CONSUL_SERVICE, Catalog, Command, NodeRegistration, Registration, Service, Status};
+    use crate::state::{CONSUL_SERVICE, Catalog, Command, NodeRegistration, Registration, Service, Status};
     use crate::sync::{Owned, Scope, plan};
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{BATCH_COMMANDS_MAX, Owned, Scope, agent_node, overridden_tags, plan};
-use crate::catalog::{Catalog, Check, Command, NodeRegistration, Registration, Service, Status};
+use crate::state::{Catalog, Check, Command, NodeRegistration, Registration, Service, Status};
 
 fn node() -> NodeRegistration {
     agent_node("id-1", "m1", "10.0.0.1".parse().unwrap(), "dc1", &BTreeMap::new())
@@ -181,14 +181,14 @@ fn node_name_held_by_another_id_is_claimed_before_other_writes() {
 #[test]
 fn output_only_change_can_be_deferred_until_the_status_changes() {
     let catalog = catalog(vec![], vec![check("disk", "", Status::Passing)]);
-    let said = Check { output: "97 %".to_owned(), ..check("disk", "", Status::Passing) };
+    let with_output = Check { output: "97 %".to_owned(), ..check("disk", "", Status::Passing) };
     let waits = BTreeSet::from(["disk".to_owned()]);
     let plan_with = |check: &Check, waits: &BTreeSet<String>| {
         lines(&plan(&owned(&[], std::slice::from_ref(check)), &node(), catalog.node("m1"), Scope::All, waits))
     };
-    assert_eq!(plan_with(&said, &waits), Vec::<String>::new());
-    assert_eq!(plan_with(&said, &BTreeSet::new()), ["register m1 check disk"]);
-    let failed = Check { status: Status::Critical, ..said };
+    assert_eq!(plan_with(&with_output, &waits), Vec::<String>::new());
+    assert_eq!(plan_with(&with_output, &BTreeSet::new()), ["register m1 check disk"]);
+    let failed = Check { status: Status::Critical, ..with_output };
     assert_eq!(plan_with(&failed, &waits), ["register m1 check disk"]);
 }
 

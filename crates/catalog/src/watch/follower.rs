@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::rows::{CheckRow, Entry, EventRow, Instance, NodeRow};
 use super::{Question, Target, Watch};
-use crate::api::go;
+use crate::encoding::go;
 
 /// Backoff after the first failure (Consul's value). It grows with the square of the number of failures.
 const RETRY: Duration = Duration::from_secs(5);

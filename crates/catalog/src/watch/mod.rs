@@ -192,7 +192,7 @@ mod tests {
     use super::{Parameters, Watch};
 
     /// Parameters as in `type=key key=a`.
-    pub(super) fn parameters(text: &str) -> Parameters {
+    pub(crate) fn parameters(text: &str) -> Parameters {
         let mut given = Parameters::default();
         for (name, value) in text.split_whitespace().filter_map(|pair| pair.split_once('=')) {
             let value = value.to_owned();

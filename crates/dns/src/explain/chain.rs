@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use corediscover_base::count::roughly;
+use corediscover_base::names::{DNS_LABEL_BYTES_MAX, is_dns_label};
+use corediscover_base::url::escape;
+use corediscover_catalog::state::{CONSUL_SERVICE, Instance, NodeRow, Service};
+use corediscover_registration::address::is_loopback;
+
 use super::instances::{FoundInstance, container_of};
 use super::report::{Chain, Link, State, Step};
 use super::{Facts, check};
-use crate::catalog::{CONSUL_SERVICE, Instance, NodeRow, Service};
-use crate::count::roughly;
-use crate::dns;
-use crate::names::{DNS_LABEL_BYTES_MAX, is_dns_label};
-use crate::registration::address::is_loopback;
-use crate::url::escape;
+use crate::model;
 
 /// The kind of DNS lookup, which determines which instances are in the answer.
 pub(super) enum LookupKind<'a> {
@@ -30,7 +31,7 @@ pub(super) enum LookupKind<'a> {
 }
 
 /// Builds the chain of an instance.
-pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, asked: &LookupKind<'_>) -> Chain {
+pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, requested: &LookupKind<'_>) -> Chain {
     let service = found.service;
     let container = container_of(service);
     let address: &str = match &found.listed {
@@ -42,9 +43,9 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, asked: &
     links.extend(container.map(|id| Link::fine(Step::Container, format!("{id} on {}", found.node))));
     links.push(registration(facts, found));
     let mut checks = check::of_instance(facts, found);
-    let is_found = match asked {
+    let is_found = match requested {
         LookupKind::Service(_) => {
-            found.listed.is_some_and(|instance| dns::is_healthy(&facts.view, &instance))
+            found.listed.is_some_and(|instance| model::is_healthy(&facts.view, &instance))
         }
         LookupKind::Query { found: all, .. } => all.contains(&(found.node, service.id.as_str())),
     };
@@ -57,7 +58,7 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, asked: &
     if found.listed.is_some() {
         links.push(replica(facts));
     }
-    links.push(match asked {
+    links.push(match requested {
         LookupKind::Service(_)
             if found.listed.is_some() && !dns_reads(facts, found.node, Some(&service.id)) =>
         {
@@ -116,9 +117,9 @@ pub(super) fn of_node(facts: &Facts<'_>, row: &NodeRow) -> Chain {
 
 /// Whether a DNS lookup of the service returns this instance.
 pub(super) fn is_in_dns(facts: &Facts<'_>, instance: &Instance<'_>) -> bool {
-    dns::is_healthy(&facts.view, instance)
-        && dns::is_host_address(instance.address())
-        && can_be_asked_for(&instance.service.name)
+    model::is_healthy(&facts.view, instance)
+        && model::is_host_address(instance.address())
+        && can_be_queried(&instance.service.name)
         && dns_reads(facts, &instance.node().node, Some(&instance.service.id))
 }
 
@@ -138,7 +139,7 @@ fn forbidden() -> Link {
 }
 
 /// Whether the service name fits into one label of a DNS query, which may contain any character.
-fn can_be_asked_for(service: &str) -> bool {
+fn can_be_queried(service: &str) -> bool {
     (1..=DNS_LABEL_BYTES_MAX).contains(&service.len()) && !service.contains('.')
 }
 
@@ -218,7 +219,7 @@ fn replica(facts: &Facts<'_>) -> Link {
 /// Returns the reason why DNS omits an instance from its service's answer, or `None` if it is included.
 fn in_service(service: &Service, tag: Option<&str>, is_found: bool) -> Option<Link> {
     let name = &service.name;
-    if !can_be_asked_for(name) {
+    if !can_be_queried(name) {
         return Some(Link::missing(
             Step::Dns,
             format!("`{name}` is not a valid DNS label: a label has at most 63 bytes and no dots"),
@@ -247,7 +248,7 @@ fn reachable(address: &str, row: Option<&NodeRow>) -> Link {
         }
         return Link::fine(Step::Dns, format!("clients get {address}"));
     }
-    if !dns::is_host_address(address) {
+    if !model::is_host_address(address) {
         let text = format!("`{address}` is neither an IP address nor a host name");
         return Link::missing(
             Step::Dns,

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use corediscover_base::shell::quote;
+use corediscover_base::url::escape;
+use corediscover_catalog::health::{NODE_MAINTENANCE, maintenance_id};
+use corediscover_catalog::state::{Check, SERF_HEALTH, Status, key_of};
+use corediscover_registration::Hidden;
+use corediscover_registration::checks::health_check_id;
+
 use super::Facts;
 use super::instances::{FoundInstance, container_of};
 use super::report::{Link, Step};
-use crate::catalog::{Check, SERF_HEALTH, Status, key_of};
-use crate::health::{NODE_MAINTENANCE, maintenance_id};
-use crate::registration::Hidden;
-use crate::registration::checks::health_check_id;
-use crate::shell::quote;
-use crate::url::escape;
 
 /// The default address of an agent's HTTP API, as seen from its own machine.
 const DEFAULT_API: &str = "http://127.0.0.1:8500";

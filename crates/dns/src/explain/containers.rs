@@ -1,12 +1,14 @@
 //! Adds one machine's Docker containers to an explanation. This needs data from Docker, because the agent has
 //! no record of unregistered containers.
 
+use corediscover_base::container::facts::{Facts, State};
+use corediscover_base::shell::quote;
+use corediscover_registration::metadata::misspelt;
+use corediscover_registration::naming::names;
+use corediscover_registration::{Remark, Survey};
+
 use super::instances::is_id;
 use super::report::{Chain, Explanation, Kind, Link, Step};
-use crate::registration::metadata::misspelt;
-use crate::registration::naming::names;
-use crate::registration::{Facts, Remark, State, Survey};
-use crate::shell::quote;
 
 /// A machine with Docker.
 #[derive(Debug, Clone, Copy)]
@@ -115,8 +117,8 @@ fn unregistered(explanation: &mut Explanation, machine: &Machine<'_>, facts: &Fa
         let (text, remedy) = reason(remark);
         chain(machine, facts, vec![runs.clone(), Link::missing(Step::Registration, text, remedy)])
     }));
-    let is_asked_for = |value: &str| value.eq_ignore_ascii_case(&explanation.subject);
-    let unread = misspelt(facts).find(|(_, value)| is_named(explanation, facts) || is_asked_for(value));
+    let is_requested = |value: &str| value.eq_ignore_ascii_case(&explanation.subject);
+    let unread = misspelt(facts).find(|(_, value)| is_named(explanation, facts) || is_requested(value));
     missing.extend(unread.map(|(key, value)| {
         let text = format!("`{key}` is ignored: the name must be in upper case");
         let remedy = format!("start the container with `{}={value}`", key.to_ascii_uppercase());

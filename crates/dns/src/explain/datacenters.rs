@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use corediscover_base::count::counted;
+use corediscover_base::dns::{Name, RecordType};
+use corediscover_base::shell::quote;
+use corediscover_catalog::federation::RemoteRows;
+use corediscover_catalog::state::{Catalog, NodeRow};
+
 use super::{Explanation, Kind, describe, record_type};
-use crate::catalog::{Catalog, NodeRow};
-use crate::count::counted;
-use crate::dns::{Name, Policy, Question, RecordType, Target, View, Zones, answer_remote, datacenter_in};
-use crate::federation::RemoteRows;
-use crate::shell::quote;
+use crate::model::{Policy, Question, Target, View, Zones, answer_remote, datacenter_in};
 
 impl Explanation {
     /// Whether the name is a prepared query for which DNS has no instances.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use corediscover_base::container::parts_of;
+use corediscover_catalog::state::{Catalog, Check, Instance, Service, key_of};
+use corediscover_registration::service::META_CONTAINER;
+
 use super::Facts;
-use crate::catalog::{Catalog, Check, Instance, Service, key_of};
-use crate::registration::ownership::parts_of;
-use crate::registration::service::META_CONTAINER;
 
 /// Minimum length of a container ID prefix. Shorter prefixes would match ordinary words.
 const ID_CHARACTERS_MIN: usize = 4;
@@ -63,10 +64,10 @@ pub(super) fn of_id<'a>(facts: &Facts<'a>, id: &str) -> Vec<FoundInstance<'a>> {
 }
 
 /// Returns the instances of the container with this name or ID prefix.
-pub(super) fn of_container<'a>(facts: &Facts<'a>, asked: &str) -> Vec<FoundInstance<'a>> {
+pub(super) fn of_container<'a>(facts: &Facts<'a>, requested: &str) -> Vec<FoundInstance<'a>> {
     that_fit(facts, |service| {
-        let has_name = || parts_of(&service.id).is_some_and(|(_, name)| name == asked);
-        container_of(service).is_some_and(|id| is_id(id, asked) || has_name())
+        let has_name = || parts_of(&service.id).is_some_and(|(_, name)| name == requested);
+        container_of(service).is_some_and(|id| is_id(id, requested) || has_name())
     })
 }
 
@@ -81,7 +82,7 @@ pub(super) fn container_of(service: &Service) -> Option<&str> {
     service.meta.get(META_CONTAINER).map(String::as_str).filter(|id| !id.is_empty())
 }
 
-/// Whether `asked` is the container's full or abbreviated ID.
-pub(super) fn is_id(id: &str, asked: &str) -> bool {
-    asked.len() >= ID_CHARACTERS_MIN && (id.starts_with(asked) || asked.starts_with(id))
+/// Whether `requested` is the container's full or abbreviated ID.
+pub(super) fn is_id(id: &str, requested: &str) -> bool {
+    requested.len() >= ID_CHARACTERS_MIN && (id.starts_with(requested) || requested.starts_with(id))
 }

@@ -21,15 +21,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_base::count::counted;
+use corediscover_base::dns::{Answer, Name, RecordType};
+use corediscover_catalog::state::{Catalog, Check, Service};
+use corediscover_gossip::MemberList;
+
 use self::chain::LookupKind;
 use self::instances::FoundInstance;
 pub use self::report::{Chain, Explanation, Kind, Link, Lookup, State, Step, Suggestion};
 pub use self::subject::service_in;
 use self::subject::{Subject, SubjectReport};
-use crate::catalog::{Catalog, Check, Service};
-use crate::count::counted;
-use crate::dns::{Answer, Name, Question, RecordType, Target, View, answer};
-use crate::membership::MemberList;
+use crate::model::{Question, Target, View, answer};
 
 /// Maximum number of chains in one response.
 const CHAINS_MAX: usize = 100;
@@ -58,29 +60,29 @@ pub struct Facts<'a> {
     pub api: &'a str,
 }
 
-/// Explains `asked`: a service, node, query or container name, a service ID, or a full DNS name. If it is
+/// Explains `requested`: a service, node, query or container name, a service ID, or a full DNS name. If it is
 /// empty, explains all instances that are not in DNS. `kind` is the DNS record type to look up, by default
 /// `ANY`.
-pub fn explain(facts: &Facts<'_>, asked: &str, kind: Option<RecordType>) -> Explanation {
-    let asked = asked.trim();
-    if asked.is_empty() {
+pub fn explain(facts: &Facts<'_>, requested: &str, kind: Option<RecordType>) -> Explanation {
+    let requested = requested.trim();
+    if requested.is_empty() {
         return everything(facts);
     }
-    let record = record_type(asked, kind);
-    let (subject, name) = Subject::find(facts, asked, record);
+    let record = record_type(requested, kind);
+    let (subject, name) = Subject::find(facts, requested, record);
     let SubjectReport { kind, subject: named, summary, mut chains } = subject.meaning(facts);
     let suggestions = match &subject {
         Subject::Target(target @ Target::Service { tag: Some(_), .. }) => {
-            wrong_name::suggest(facts, asked, target)
+            wrong_name::suggest(facts, requested, target)
         }
-        Subject::Target(target) if kind == Kind::Nothing => wrong_name::suggest(facts, asked, target),
+        Subject::Target(target) if kind == Kind::Nothing => wrong_name::suggest(facts, requested, target),
         _ => Vec::new(),
     };
     chains.sort_by_key(|chain| chain.in_dns);
     let omitted = chains.len().saturating_sub(CHAINS_MAX);
     chains.truncate(CHAINS_MAX);
     Explanation {
-        name: asked.to_owned(),
+        name: requested.to_owned(),
         kind,
         subject: named,
         summary,
@@ -92,8 +94,8 @@ pub fn explain(facts: &Facts<'_>, asked: &str, kind: Option<RecordType>) -> Expl
 }
 
 /// Defaults to SRV for RFC 2782 names, because some of them have no other records.
-fn record_type(asked: &str, kind: Option<RecordType>) -> RecordType {
-    let usual = if asked.starts_with('_') { RecordType::SRV } else { RecordType::ANY };
+fn record_type(requested: &str, kind: Option<RecordType>) -> RecordType {
+    let usual = if requested.starts_with('_') { RecordType::SRV } else { RecordType::ANY };
     kind.unwrap_or(usual)
 }
 

@@ -1,13 +1,15 @@
 //! Determines which service, node, query or container a user means by a name.
 
+use corediscover_base::count::counted;
+use corediscover_base::dns::{Name, RecordType};
+use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, Source};
+use corediscover_catalog::state::{Catalog, key_of};
+
 use super::chain::{self, LookupKind};
 use super::instances::{self, FoundInstance, container_of};
 use super::report::{Chain, Kind};
 use super::{Facts, wrong_name};
-use crate::catalog::tables::prepared_queries::{PreparedQueries, Source};
-use crate::catalog::{Catalog, key_of};
-use crate::count::counted;
-use crate::dns::{Name, Question, RecordType, Target, Zones};
+use crate::model::{Question, Target, Zones};
 
 /// The object that a name refers to.
 pub(super) enum Subject<'a> {
@@ -26,46 +28,48 @@ pub(super) struct SubjectReport {
 }
 
 impl<'a> Subject<'a> {
-    /// Resolves `asked` to a subject, and returns the subject with the DNS name to look up.
-    pub(super) fn find(facts: &Facts<'a>, asked: &str, record: RecordType) -> (Self, Option<Name>) {
+    /// Resolves `requested` to a subject, and returns the subject with the DNS name to look up.
+    pub(super) fn find(facts: &Facts<'a>, requested: &str, record: RecordType) -> (Self, Option<Name>) {
         let (catalog, zones) = (facts.view.catalog, facts.view.zones);
-        let under = |word: &str| zones.primary.under(&format!("{asked}.{word}"));
-        let service = || Target::Service { name: asked.to_lowercase(), tag: None };
-        if !instances::of_service(facts, asked).is_empty() {
-            return (Self::Target(service()), service_name(facts, asked));
+        let under = |word: &str| zones.primary.under(&format!("{requested}.{word}"));
+        let service = || Target::Service { name: requested.to_lowercase(), tag: None };
+        if !instances::of_service(facts, requested).is_empty() {
+            return (Self::Target(service()), service_name(facts, requested));
         }
         // The searches below visit the whole catalog, which the DNS name of a service does not need.
-        if let Some((name, target)) = as_service_name(catalog, zones, asked)
-            && !wrong_name::has_domain_inside(facts, asked)
+        if let Some((name, target)) = as_service_name(catalog, zones, requested)
+            && !wrong_name::has_domain_inside(facts, requested)
         {
             return (Self::Target(target), Some(name));
         }
-        if catalog.node(asked).is_some() {
-            return (Self::Target(Target::Node(asked.to_lowercase())), under("node"));
+        if catalog.node(requested).is_some() {
+            return (Self::Target(Target::Node(requested.to_lowercase())), under("node"));
         }
-        if catalog.table::<PreparedQueries>().all().any(|query| query.name.eq_ignore_ascii_case(asked)) {
-            return (Self::Target(Target::Query(asked.to_lowercase())), under("query"));
+        if catalog.table::<PreparedQueries>().all().any(|query| query.name.eq_ignore_ascii_case(requested)) {
+            return (Self::Target(Target::Query(requested.to_lowercase())), under("query"));
         }
-        let by_id = (Kind::Service, instances::of_id(facts, asked));
-        let by_container = || (Kind::Container, instances::of_container(facts, asked));
+        let by_id = (Kind::Service, instances::of_id(facts, requested));
+        let by_container = || (Kind::Container, instances::of_container(facts, requested));
         let (kind, found) = if by_id.1.is_empty() { by_container() } else { by_id };
         if let Some(first) = found.first() {
             let name = service_name(facts, &first.service.name);
             return (Self::Instances(kind, found), name);
         }
-        match asked.parse::<Name>() {
-            Ok(name) if asked.contains('.') => {
+        match requested.parse::<Name>() {
+            Ok(name) if requested.contains('.') => {
                 let target = match Question::parse(&name, record, zones).target {
                     // Otherwise `web.service.consul.service.consul` would parse as a tag of the service
                     // `consul`.
-                    Target::Service { tag: Some(_), .. } if wrong_name::has_domain_inside(facts, asked) => {
+                    Target::Service { tag: Some(_), .. }
+                        if wrong_name::has_domain_inside(facts, requested) =>
+                    {
                         Target::Nothing
                     }
                     target => target,
                 };
                 (Self::Target(target), Some(name))
             }
-            _ => (Self::Target(service()), service_name(facts, asked)),
+            _ => (Self::Target(service()), service_name(facts, requested)),
         }
     }
 
@@ -136,21 +140,21 @@ impl<'a> Subject<'a> {
 }
 
 /// Parses the full DNS name of a service that is in the catalog.
-fn as_service_name(catalog: &Catalog, zones: &Zones, asked: &str) -> Option<(Name, Target)> {
-    let name: Name = asked.parse().ok()?;
+fn as_service_name(catalog: &Catalog, zones: &Zones, requested: &str) -> Option<(Name, Target)> {
+    let name: Name = requested.parse().ok()?;
     let target = Question::parse(&name, RecordType::A, zones).target;
     let exists = matches!(&target, Target::Service { name, .. } if catalog.service(name).is_some());
     exists.then_some((name, target))
 }
 
-/// The service in the catalog that `asked` refers to, by its name or its DNS name. Explaining that name visits only
+/// The service in the catalog that `requested` refers to, by its name or its DNS name. Explaining that name visits only
 /// the instances of this service.
-pub fn service_in(catalog: &Catalog, zones: &Zones, asked: &str) -> Option<String> {
-    let asked = asked.trim();
-    if catalog.service(asked).is_some() {
-        return Some(asked.to_owned());
+pub fn service_in(catalog: &Catalog, zones: &Zones, requested: &str) -> Option<String> {
+    let requested = requested.trim();
+    if catalog.service(requested).is_some() {
+        return Some(requested.to_owned());
     }
-    match as_service_name(catalog, zones, asked)? {
+    match as_service_name(catalog, zones, requested)? {
         (_, Target::Service { name, .. }) => Some(name),
         _ => None,
     }
@@ -169,8 +173,8 @@ fn count(what: &str, chains: &[Chain]) -> String {
 }
 
 fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[FoundInstance<'_>]) -> SubjectReport {
-    let asked = LookupKind::Service(None);
-    let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
+    let requested = LookupKind::Service(None);
+    let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &requested)).collect();
     let subject = found.first().map(|found| match kind {
         Kind::Container => container_of(found.service).unwrap_or_default(),
         _ => found.service.name.as_str(),
@@ -191,8 +195,8 @@ fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<Subjec
     if found.iter().any(fits) {
         found.retain(fits);
     }
-    let asked = LookupKind::Service(tag);
-    let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
+    let requested = LookupKind::Service(tag);
+    let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &requested)).collect();
     let what = tag.map_or_else(|| format!("`{subject}`"), |tag| format!("`{subject}` with the tag `{tag}`"));
     Some(SubjectReport { kind: Kind::Service, summary: count(&what, &chains), subject, chains })
 }
@@ -207,10 +211,10 @@ fn of_query(facts: &Facts<'_>, name: &str) -> Result<SubjectReport, String> {
     let mut run = query.run(view.catalog, &source);
     run.retain(|instance| !view.hidden.contains(&key_of(&instance.node().node)));
     let found = run.iter().map(|instance| (instance.node().node.as_str(), instance.service.id.as_str()));
-    let asked = LookupKind::Query { name, has_token: !query.token.is_empty(), found: found.collect() };
+    let requested = LookupKind::Query { name, has_token: !query.token.is_empty(), found: found.collect() };
     let service = &query.service.service;
     let all = instances::of_service(facts, service);
-    let chains: Vec<Chain> = all.iter().map(|found| chain::of_instance(facts, found, &asked)).collect();
+    let chains: Vec<Chain> = all.iter().map(|found| chain::of_instance(facts, found, &requested)).collect();
     let what = format!("the query `{name}` for the service `{service}`");
     Ok(SubjectReport { kind: Kind::Query, subject: name.to_owned(), summary: count(&what, &chains), chains })
 }

@@ -4,17 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_base::container::facts as docker;
+use corediscover_base::container::facts::Binding;
+use corediscover_base::names::uuid_text;
+use corediscover_base::protocol;
+use corediscover_catalog::health::maintenance_check;
+use corediscover_catalog::state::tables::prepared_queries::{
+    PreparedQuery, PreparedQueryCommand, ServiceQuery,
+};
+use corediscover_catalog::state::{
+    Catalog, Check, Command, NodeRegistration, Registration, Service, TableCommand,
+};
+use corediscover_gossip::{Member, MemberList, MemberStatus};
+use corediscover_registration::service::META_CONTAINER;
+use corediscover_registration::{Hidden, Registered, RegisteredService, Rules, Survey};
+
 use super::containers::{self, Machine};
 use super::{Explanation, Facts, Kind, Link, State, Step, explain};
-use crate::catalog::tables::prepared_queries::{PreparedQuery, PreparedQueryCommand, ServiceQuery};
-use crate::catalog::{Catalog, Check, Command, NodeRegistration, Registration, Service, TableCommand};
-use crate::dns::{Policy, View, Zones};
-use crate::health::maintenance_check;
-use crate::membership::{Member, MemberList, MemberStatus};
-use crate::names::uuid_text;
-use crate::protocol;
-use crate::registration::service::META_CONTAINER;
-use crate::registration::{self as docker, Binding, Hidden, Registered, RegisteredService, Rules, Survey};
+use crate::model::{Policy, View, Zones};
 
 /// The service ID of a paused container.
 const PAUSED: &str = "vm:cache-box:6379";
@@ -110,7 +117,7 @@ impl World {
         self.catalog.apply(index + 2, &Command::Table(create)).result.unwrap();
     }
 
-    fn explain(&self, asked: &str) -> Explanation {
+    fn explain(&self, requested: &str) -> Explanation {
         let facts = Facts {
             view: View {
                 catalog: &self.catalog,
@@ -131,15 +138,15 @@ impl World {
             last_contact: Duration::from_secs(200),
             api: "http://127.0.0.1:8500",
         };
-        explain(&facts, asked, None)
+        explain(&facts, requested, None)
     }
 
     /// Returns the first failed link of an instance.
     #[track_caller]
-    fn missing(&self, asked: &str, id: &str) -> Link {
-        let found = self.explain(asked);
+    fn missing(&self, requested: &str, id: &str) -> Link {
+        let found = self.explain(requested);
         let chain = found.chains.iter().find(|chain| chain.id == id);
-        let chain = chain.unwrap_or_else(|| panic!("{asked} does not show {id}: {found:#?}"));
+        let chain = chain.unwrap_or_else(|| panic!("{requested} does not show {id}: {found:#?}"));
         assert!(!chain.in_dns, "{chain:#?}");
         chain.missing().unwrap().clone()
     }
@@ -174,7 +181,7 @@ fn healthy_instance_passes_every_step_and_is_in_dns() {
 #[test]
 fn each_failed_step_has_a_description_and_a_hint() {
     let world = World::new();
-    for (asked, id, step, text, remedy) in [
+    for (requested, id, step, text, remedy) in [
         ("web", "web-2", Step::Check, "`alive` is critical", "the agent on m2 runs this check"),
         ("web-2", "web-2", Step::Check, "`alive` is critical", "the agent on m2 runs this check"),
         ("db", "db-1", Step::Check, "m3 is unreachable", "`corediscover force-leave m3`"),
@@ -186,10 +193,10 @@ fn each_failed_step_has_a_description_and_a_hint() {
         ("web.v9", "dots", Step::Dns, "`web.v9` is not a valid DNS label", "another name"),
         ("v7.web.service.consul", "web-1", Step::Dns, "the tag `v7`", "query without the tag"),
     ] {
-        let link = world.missing(asked, id);
-        assert_eq!(link.step, step, "{asked}: {link:?}");
-        assert!(link.text.contains(text), "{asked}: {link:?}");
-        assert!(link.remedy.contains(remedy), "{asked}: {link:?}");
+        let link = world.missing(requested, id);
+        assert_eq!(link.step, step, "{requested}: {link:?}");
+        assert!(link.text.contains(text), "{requested}: {link:?}");
+        assert!(link.remedy.contains(remedy), "{requested}: {link:?}");
     }
     assert_eq!(world.missing("web", "web-2").output, "connection refused");
     assert_eq!(world.missing("mail", "mail-1").output, "disk swap");
@@ -240,8 +247,8 @@ fn explains_nodes_prepared_queries_and_other_names() {
 #[test]
 fn acl_restrictions_are_reported_for_services_and_prepared_queries() {
     let world = World { dns: Some(Catalog::default()), ..World::new() };
-    for asked in ["web", "shop"] {
-        let link = world.missing(asked, "web-1");
+    for requested in ["web", "shop"] {
+        let link = world.missing(requested, "web-1");
         assert_eq!(
             (link.step, link.text.as_str()),
             (Step::Dns, "hidden by ACLs: the token used for DNS lacks read permission")
@@ -252,7 +259,7 @@ fn acl_restrictions_are_reported_for_services_and_prepared_queries() {
 #[test]
 fn suggests_the_correct_name_for_common_mistakes() {
     let world = World::new();
-    for (asked, name, why) in [
+    for (requested, name, why) in [
         ("web.service.consul.consul", "web.service.consul", "twice"),
         ("web.service.consul.service.consul", "web.service.consul", "twice"),
         ("web.service.consul.example.com", "web.service.consul", "`example.com` follows the domain"),
@@ -270,10 +277,10 @@ fn suggests_the_correct_name_for_common_mistakes() {
         ("m2.service.consul", "m2.node.consul", "a machine"),
         ("web.query.consul", "web.service.consul", "a service"),
     ] {
-        let found = world.explain(asked);
-        let first = found.suggestions.first().unwrap_or_else(|| panic!("{asked}: {found:#?}"));
-        assert_eq!(first.name, name, "{asked}: {found:#?}");
-        assert!(first.why.contains(why), "{asked}: {first:?}");
+        let found = world.explain(requested);
+        let first = found.suggestions.first().unwrap_or_else(|| panic!("{requested}: {found:#?}"));
+        assert_eq!(first.name, name, "{requested}: {found:#?}");
+        assert!(first.why.contains(why), "{requested}: {first:?}");
     }
     for right in ["web", "web.service.consul", "v1.web.service.dc1.consul", "shop.query.consul", "db"] {
         assert!(world.explain(right).suggestions.is_empty(), "{right}");
@@ -284,8 +291,8 @@ fn suggests_the_correct_name_for_common_mistakes() {
 fn name_with_unusual_characters_is_in_dns_with_a_warning() {
     let mut world = World::new();
     world.register("m2", "10.0.0.2", service("a+b", "plus"), None);
-    for asked in ["a+b", "a+b.service.consul"] {
-        let found = world.explain(asked);
+    for requested in ["a+b", "a+b.service.consul"] {
+        let found = world.explain(requested);
         assert_eq!(found.summary, "`a+b`: 1 of 1 instance in DNS");
         assert_eq!(found.chains[0].links.last().unwrap().state, State::Doubtful);
         assert_eq!(found.dns.unwrap().records.len(), 1);
@@ -303,8 +310,8 @@ fn address_must_be_an_ip_address_or_a_host_name() {
             Service { address: address.to_owned(), ..service("odd", "odd") },
             None,
         );
-        for asked in ["odd", ""] {
-            let chains = world.explain(asked).chains;
+        for requested in ["odd", ""] {
+            let chains = world.explain(requested).chains;
             let mut links = chains.iter().flat_map(|chain| &chain.links);
             let objects = links.any(|link| link.text.contains("neither an IP address nor a host name"));
             assert_eq!(objects, invalid.contains(&address), "{address}");
@@ -315,14 +322,14 @@ fn address_must_be_an_ip_address_or_a_host_name() {
 #[test]
 fn unknown_datacenter_is_named_only_if_the_name_is_well_formed() {
     let world = World::new();
-    for (asked, is_named) in [
+    for (requested, is_named) in [
         ("other.service.dc9.consul", true),
         ("m9.node.dc9.dc.consul", true),
         ("web.service.dc2.consul", false),
         ("web.service.consul.consul", false),
         ("web.consul", false),
     ] {
-        let mut found = world.explain(asked);
+        let mut found = world.explain(requested);
         found.note_unknown_datacenter(&world.zones, &["dc2"]);
         assert_eq!(found.summary.starts_with("there is no datacenter"), is_named, "{found:?}");
     }
@@ -340,9 +347,9 @@ fn nginx() -> docker::Facts {
     }
 }
 
-/// Explains `asked` on m1, where Docker has this container.
+/// Explains `requested` on m1, where Docker has this container.
 fn with_container(
-    asked: &str,
+    requested: &str,
     facts: docker::Facts,
     registered: &[&str],
     has_registrator: bool,
@@ -352,7 +359,7 @@ fn with_container(
     let services = registered.iter().map(|id| ((*id).to_owned(), RegisteredService::default()));
     let registered = Registered { services: services.collect(), ..Registered::default() };
     let survey = Survey::of(vec![facts], &rules, registered);
-    let mut found = World::new().explain(asked);
+    let mut found = World::new().explain(requested);
     containers::add(&mut found, &Machine { node: "m1", survey: &survey, has_registrator });
     found
 }
@@ -384,11 +391,11 @@ fn explains_why_a_container_is_not_registered() {
             "`docker start box`",
         ),
     ] {
-        for asked in ["nginx", "nginx.service.consul", "box", "fedcba98"] {
-            let found = with_container(asked, facts.clone(), &[], true);
-            assert_eq!(found.kind, Kind::Container, "{asked}: {found:#?}");
+        for requested in ["nginx", "nginx.service.consul", "box", "fedcba98"] {
+            let found = with_container(requested, facts.clone(), &[], true);
+            assert_eq!(found.kind, Kind::Container, "{requested}: {found:#?}");
             let link = found.chains[0].missing().unwrap();
-            assert!(link.text.contains(text) && link.remedy.contains(remedy), "{asked}: {link:?}");
+            assert!(link.text.contains(text) && link.remedy.contains(remedy), "{requested}: {link:?}");
         }
     }
     let idle = with_container("nginx", nginx(), &[], false);

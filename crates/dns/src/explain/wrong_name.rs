@@ -1,18 +1,20 @@
 //! Suggests corrections for a name that does not resolve.
 
+use corediscover_base::dns::{Name, RecordType};
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
+
 use super::Facts;
 use super::report::Suggestion;
-use crate::catalog::tables::prepared_queries::PreparedQueries;
-use crate::dns::{Name, Question, RecordType, Target};
+use crate::model::{Question, Target};
 
 /// Maximum number of suggestions for one name.
 const SUGGESTIONS_MAX: usize = 3;
 /// The keywords that go between a name and the domain.
 const WORDS: [&str; 3] = ["service", "node", "query"];
 
-/// Suggests names for `asked`, which parses to `target`.
-pub(super) fn suggest(facts: &Facts<'_>, asked: &str, target: &Target) -> Vec<Suggestion> {
-    let labels = labels_of(asked);
+/// Suggests names for `requested`, which parses to `target`.
+pub(super) fn suggest(facts: &Facts<'_>, requested: &str, target: &Target) -> Vec<Suggestion> {
+    let labels = labels_of(requested);
     if let Some(found) = misplaced_domain(facts, &labels) {
         return vec![found];
     }
@@ -27,8 +29,8 @@ pub(super) fn suggest(facts: &Facts<'_>, asked: &str, target: &Target) -> Vec<Su
 }
 
 /// Whether the domain appears in the middle of the name.
-pub(super) fn has_domain_inside(facts: &Facts<'_>, asked: &str) -> bool {
-    misplaced_domain(facts, &labels_of(asked)).is_some()
+pub(super) fn has_domain_inside(facts: &Facts<'_>, requested: &str) -> bool {
+    misplaced_domain(facts, &labels_of(requested)).is_some()
 }
 
 fn suggestion(name: String, why: impl Into<String>) -> Suggestion {
@@ -176,11 +178,11 @@ fn wrong_form(facts: &Facts<'_>, labels: &[String]) -> Vec<Suggestion> {
         .collect()
 }
 
-/// Returns the names that are similar to `asked`, closest first, each with a description of the difference.
-fn similar<'a>(asked: &str, names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, &'static str)> {
+/// Returns the names that are similar to `requested`, closest first, each with a description of the difference.
+fn similar<'a>(requested: &str, names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, &'static str)> {
     let plain = |name: &str| name.to_lowercase().replace('_', "-");
     let is_port = |end: &str| end.strip_prefix('-').is_some_and(|port| port.parse::<u16>().is_ok());
-    let wanted = plain(asked);
+    let wanted = plain(requested);
     // Allow up to a third of the characters to differ; beyond that it is a different word.
     let distance_max = wanted.chars().count() / 3;
     let compared = names.filter_map(|name| {

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use super::name::Name;
+use corediscover_base::dns::Name;
 
 /// Parses an address as the target of a CNAME or SRV record. Returns `None` for strings that fit into a DNS name but
 /// cannot name a host, such as `10.0.0.1:80`, `10.0.0.256` and URLs.

@@ -2,10 +2,10 @@
 
 use std::collections::HashSet;
 
-use super::answer::Answer;
+use corediscover_base::dns::wire::{Head, encode};
+use corediscover_base::dns::{Answer, Record, RecordType};
+
 use super::policy::{Policy, UDP_ANSWERS_MAX};
-use super::record::{Record, RecordType};
-use super::wire::{Head, encode};
 
 /// Size of a UDP answer for a client without EDNS (RFC 1035 §2.3.4).
 const UDP_BYTES: usize = 512;

@@ -1,11 +1,15 @@
 //! Answers `NAME.query.consul` with the instances that a prepared query finds, nearest first.
 
-use super::answer::{Answer, Rcode, View, nothing, of_instances};
+use corediscover_base::dns::{Answer, Rcode};
+use corediscover_base::duration;
+use corediscover_catalog::state::tables::prepared_queries::{
+    NEAR_CLIENT, PreparedQueries, PreparedQuery, Source,
+};
+use corediscover_catalog::state::{Catalog, key_of};
+
+use super::answer::{View, nothing, of_instances};
 use super::policy::seconds;
 use super::question::{Question, Target};
-use crate::catalog::tables::prepared_queries::{NEAR_CLIENT, PreparedQueries, PreparedQuery, Source};
-use crate::catalog::{Catalog, key_of};
-use crate::duration;
 
 /// Whether the answer varies by client, because the query sorts instances by proximity to the client.
 pub fn depends_on_client(catalog: &Catalog, question: &Question) -> bool {

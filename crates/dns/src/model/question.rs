@@ -2,8 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::name::Name;
-use super::record::RecordType;
+use corediscover_base::dns::{Name, RecordType};
 
 /// The zones that we serve.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,11 +1,13 @@
 //! Answers questions about other datacenters, from rows that the agent has fetched.
 
+use corediscover_base::dns::Answer;
+use corediscover_base::duration;
+use corediscover_base::shuffle::shuffle;
+use corediscover_catalog::state::NodeRow;
+
 use super::answer::{has_tag_below, nothing, of_instances, of_node};
 use super::policy::seconds;
-use super::{Answer, Question, Target, View, is_healthy};
-use crate::catalog::NodeRow;
-use crate::duration;
-use crate::shuffle::shuffle;
+use super::{Question, Target, View, is_healthy};
 
 /// The label in the position of the datacenter, in lower case, if the name means nothing in the local datacenter.
 pub fn datacenter_in(question: &Question) -> Option<String> {

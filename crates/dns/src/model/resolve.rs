@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use super::answer::{Rcode, RecursorQuery, View, answer_at_depth};
+use corediscover_base::dns::{Name, Rcode, Record, RecordData, RecordType, RecursorQuery};
+use corediscover_catalog::state::Node;
+
+use super::answer::{View, answer_at_depth};
 use super::host_address::host_name;
-use super::name::Name;
 use super::question::Question;
-use super::record::{Record, RecordData, RecordType};
-use crate::catalog::Node;
 
 /// Maximum number of CNAMEs to follow within our zone, as in Consul.
 const NAMES_FOLLOWED_MAX: usize = 3;
@@ -58,10 +58,10 @@ pub(super) fn host_of(
     Some((name, records))
 }
 
-/// Whether a record of type `found` answers a question of type `asked`. As in Consul, other question types
+/// Whether a record of type `found` answers a question of type `requested`. As in Consul, other question types
 /// such as TXT also match address records.
-pub(super) fn answers(asked: RecordType, found: RecordType) -> bool {
-    !matches!(asked, RecordType::A | RecordType::AAAA | RecordType::CNAME) || asked == found
+pub(super) fn answers(requested: RecordType, found: RecordType) -> bool {
+    !matches!(requested, RecordType::A | RecordType::AAAA | RecordType::CNAME) || requested == found
 }
 
 pub(super) fn address_record(name: &Name, ttl: u32, address: IpAddr) -> Record {

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::answer::{Answer, Rcode, RecursorQuery, View, not_ours, nothing};
-use super::name::Name;
+use corediscover_base::dns::{Answer, Name, Rcode, Record, RecordData, RecordType, RecursorQuery};
+use corediscover_catalog::state::{Catalog, Instance, Key, NodeRow, key_of};
+
+use super::answer::{View, not_ours, nothing};
 use super::policy::seconds;
 use super::question::{Network, Question};
-use super::record::{Record, RecordData, RecordType};
 use super::resolve::node_name;
-use crate::catalog::{Catalog, Instance, Key, NodeRow, key_of};
 
 /// The nodes and services of a catalog by address. Each lookup first applies the changes since the last one.
 #[derive(Debug, Default)]

@@ -6,21 +6,19 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use corediscover_base::dns::wire::{Edns, Head, encode, parse_query};
+use corediscover_base::dns::{Name, Rcode, RecordType, RecursorQuery};
+use corediscover_base::names::uuid_text;
+use corediscover_base::protocol;
+use corediscover_catalog::api::prepared_query;
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
+use corediscover_catalog::state::{
+    Catalog, Check, Command, NodeRegistration, Registration, Service, Status, TableCommand, Weights,
+};
 use proptest::prelude::*;
 
 use super::limit::bytes_max;
-use super::wire::{Edns, Head, encode, parse_query};
-use super::{
-    Name, Network, Policy, Question, Rcode, RecordType, RecursorQuery, Target, Transport, View, Zones,
-    answer, fit,
-};
-use crate::api::prepared_query;
-use crate::catalog::tables::prepared_queries::PreparedQueryCommand;
-use crate::catalog::{
-    Catalog, Check, Command, NodeRegistration, Registration, Service, Status, TableCommand, Weights,
-};
-use crate::names::uuid_text;
-use crate::protocol;
+use super::{Network, Policy, Question, Target, Transport, View, Zones, answer, fit};
 
 /// The state of one scenario. Set-up lines change it; `dig` lines query it.
 struct World {
@@ -267,7 +265,7 @@ fn every_scenario_has_the_expected_answers() {
         let wanted = std::fs::read_to_string(&path).unwrap();
         let found = replay(&wanted);
         if std::env::var_os("UPDATE_EXPECT").is_some() {
-            crate::testing::regenerate(&path, &found);
+            corediscover_base::testing::regenerate(&path, &found);
         } else {
             assert_eq!(found, wanted, "{}", path.display());
         }
@@ -359,7 +357,7 @@ fn names_keep_their_case_and_invalid_names_are_rejected() {
 fn an_encoded_question_can_be_parsed() {
     let name: Name = "Web.Service.Consul".parse().unwrap();
     let head = head_of(&name, RecordType::SRV, Some(4096));
-    let mut bytes = encode(&super::Answer::empty(Rcode::NoError), &head, true);
+    let mut bytes = encode(&corediscover_base::dns::Answer::empty(Rcode::NoError), &head, true);
     bytes[2] = 1;
     bytes[3] = 0;
     let query = parse_query(&bytes).unwrap();
@@ -399,7 +397,7 @@ proptest! {
         let mut message = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1];
         message.extend(&bytes);
         let _ = parse_query(&message);
-        let _ = super::wire::question_end(&message);
+        let _ = corediscover_base::dns::wire::question_end(&message);
     }
 
     #[test]
@@ -461,8 +459,8 @@ fn rejects_question_with_overlong_name() {
     };
     // 255 bytes, including the length bytes and the root.
     let longest = question(61);
-    assert_eq!(super::wire::question_end(&longest), Some(longest.len()));
+    assert_eq!(corediscover_base::dns::wire::question_end(&longest), Some(longest.len()));
     assert!(parse_query(&longest).is_some());
-    assert_eq!(super::wire::question_end(&question(62)), None);
+    assert_eq!(corediscover_base::dns::wire::question_end(&question(62)), None);
     assert!(parse_query(&question(62)).is_none());
 }

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use corediscover_base::names::ClusterId;
+
 use super::{BirthReply, BirthRequest, GossipAction, GossipBirth, Settling};
-use crate::election::certificate::Certificate;
-use crate::election::claim::Incarnation;
-use crate::names::ClusterId;
+use crate::certificate::Certificate;
+use crate::claim::Incarnation;
 
 impl GossipBirth {
     /// Handles another server's request. Every promise is written to disk before the reply.
@@ -37,7 +38,7 @@ impl GossipBirth {
                 );
             }
             if matches!(request, BirthRequest::Proclaim { .. }) {
-                self.be_born(actions);
+                self.complete_bootstrap(actions);
             }
             return BirthReply::Accepted {
                 cluster_id: certificate.cluster_id.clone(),
@@ -136,7 +137,7 @@ impl GossipBirth {
         self.proposal.as_ref().is_some_and(|proposal| proposal.certificate.cluster_id == *cluster_id)
     }
 
-    pub(super) fn be_born(&mut self, actions: &mut Vec<GossipAction>) {
+    pub(super) fn complete_bootstrap(&mut self, actions: &mut Vec<GossipAction>) {
         self.settling = None;
         if !self.record.born {
             self.record.born = true;

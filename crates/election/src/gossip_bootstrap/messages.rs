@@ -1,10 +1,10 @@
 //! The messages between servers that bootstrap a cluster over gossip, and each server's events and actions.
 
+use corediscover_base::names::{ClusterId, MachineId};
 use serde::{Deserialize, Serialize};
 
-use crate::election::certificate::{Certificate, InitialMember};
-use crate::election::claim::Incarnation;
-use crate::names::{ClusterId, MachineId};
+use crate::certificate::{Certificate, InitialMember};
+use crate::claim::Incarnation;
 
 /// A server as seen through gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]

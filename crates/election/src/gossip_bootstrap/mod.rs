@@ -13,7 +13,7 @@
 //! agent's RPC layer carries the requests and replies, and writes [`BirthRecord`] to disk before it sends a
 //! reply that depends on it.
 
-mod answering;
+mod acceptor;
 mod messages;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,10 +22,11 @@ use std::time::Duration;
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 
+use corediscover_base::names::ClusterId;
+
 pub use self::messages::{BirthRecord, BirthReply, BirthRequest, GossipAction, GossipEvent, SeenServer};
-use super::certificate::{Certificate, InitialMember};
-use super::claim::Incarnation;
-use crate::names::ClusterId;
+use crate::certificate::{Certificate, InitialMember};
+use crate::claim::Incarnation;
 
 /// Time until a proposal without all acceptances is dropped: several round trips of a slow network.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -212,7 +213,7 @@ impl GossipBirth {
         }
         let Some(proposal) = self.proposal.take() else { return };
         self.record.accepted = Some(proposal.certificate.clone());
-        self.be_born(actions);
+        self.complete_bootstrap(actions);
         self.proclaim(&proposal.certificate, actions);
     }
 
@@ -250,7 +251,7 @@ impl GossipBirth {
         let accepted = settling.accepted.clone();
         let others = self.others(&certificate);
         if born || others.iter().all(|other| accepted.contains(&other.incarnation)) {
-            self.be_born(actions);
+            self.complete_bootstrap(actions);
             self.proclaim(&certificate, actions);
         }
     }
@@ -264,8 +265,8 @@ impl GossipBirth {
         }
     }
 
-    /// Drops our own proposal and tells the others, because they may have accepted it.
-    pub(super) fn drop_proposal(&mut self, now: Duration, random: u128, actions: &mut Vec<GossipAction>) {
+    /// Drops our own proposal and notifies the others, because they may have accepted it.
+    pub(crate) fn drop_proposal(&mut self, now: Duration, random: u128, actions: &mut Vec<GossipAction>) {
         if let Some(proposal) = self.proposal.take() {
             for to in self.others(&proposal.certificate) {
                 let request = BirthRequest::Withdraw {
@@ -275,8 +276,8 @@ impl GossipBirth {
                 actions.push(GossipAction::Send { to, request });
             }
         }
-        let chance = u32::try_from(random % 1000).unwrap_or(0);
-        self.next_proposal = now + PROPOSAL_PAUSE + PROPOSAL_PAUSE * chance / 1000;
+        let rng = u32::try_from(random % 1000).unwrap_or(0);
+        self.next_proposal = now + PROPOSAL_PAUSE + PROPOSAL_PAUSE * rng / 1000;
     }
 
     fn settle_if_stuck(&mut self, now: Duration, actions: &mut Vec<GossipAction>) {
@@ -413,7 +414,7 @@ impl GossipBirth {
             self.seen.values().filter_map(|server| server.cluster.clone()).collect();
         if let Some(accepted) = &self.record.accepted {
             if clusters.contains(&accepted.cluster_id) {
-                self.be_born(actions);
+                self.complete_bootstrap(actions);
             } else if !clusters.is_empty() {
                 self.settling.get_or_insert(Settling::starting(now)).urgent = true;
             }

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use corediscover_base::names::ClusterId;
+
 use super::{Action, Birth, Probe};
-use crate::election::certificate::{self, Certificate};
-use crate::election::claim::{Claim, Revision, View};
-use crate::election::record::RecordedRole;
-use crate::election::waiting::Waiting;
-use crate::names::ClusterId;
+use crate::certificate::{self, Certificate, View};
+use crate::claim::{Claim, Revision};
+use crate::record::RecordedRole;
+use crate::waiting::Waiting;
 
 impl Birth {
     /// Handles a store without a certificate when the disk belongs to no cluster.

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use corediscover_base::protocol;
+
 use super::{Action, Birth, Refusal};
-use crate::election::claim::{Claim, ClaimDetails, View};
-use crate::election::record::Record;
-use crate::election::waiting::Waiting;
-use crate::protocol;
+use crate::certificate::View;
+use crate::claim::{Claim, ClaimDetails};
+use crate::record::Record;
+use crate::waiting::Waiting;
 
 impl Birth {
     /// Writes our claim if it is missing or outdated. Returns the reason to wait if another claim or key is

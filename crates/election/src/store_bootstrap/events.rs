@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use crate::election::certificate::Certificate;
-use crate::election::claim::{ClaimDetails, Incarnation, Revision, View};
-use crate::election::record::{LocalState, Plan};
-use crate::election::waiting::Waiting;
-use crate::key_ring::{ClusterKey, KeyRing};
-use crate::names::{ClusterId, MachineId};
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::names::{ClusterId, MachineId};
+
+use crate::certificate::{Certificate, View};
+use crate::claim::{ClaimDetails, Incarnation, Revision};
+use crate::record::{LocalState, Plan};
+use crate::waiting::Waiting;
 
 /// This machine's data for its claim.
 #[derive(Debug, Clone)]

@@ -12,13 +12,14 @@ mod recorded;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use corediscover_base::key_ring::{KeyRing, PlainText};
+use corediscover_base::names::ClusterId;
+
 pub use self::events::{Action, BootstrapTimeouts, Event, Machine, Patience, Refusal};
-use super::certificate::Certificate;
-use super::claim::{Claim, Incarnation, Revision, View};
-use super::record::{JOIN_ADDRESSES_MAX, LocalState, Plan, Record, RecordedRole, Role};
-use super::waiting::Waiting;
-use crate::key_ring::{KeyRing, PlainText};
-use crate::names::ClusterId;
+use crate::certificate::{Certificate, View};
+use crate::claim::{Claim, Incarnation, Revision};
+use crate::record::{JOIN_ADDRESSES_MAX, LocalState, Plan, Record, RecordedRole, Role};
+use crate::waiting::Waiting;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Agent {
@@ -313,7 +314,7 @@ impl Birth {
             .collect()
     }
 
-    pub(super) fn enter_certificate(
+    pub(crate) fn enter_certificate(
         &mut self,
         view: &View,
         certificate: &Certificate,
@@ -335,7 +336,7 @@ impl Birth {
         self.enter(record, keys, actions);
     }
 
-    pub(super) fn create(&mut self, certificate: Certificate, actions: &mut Vec<Action>) {
+    pub(crate) fn create(&mut self, certificate: Certificate, actions: &mut Vec<Action>) {
         if !self.certificate_writing {
             self.certificate_writing = true;
             let certificate = self.with_our_keys(certificate);
@@ -343,7 +344,7 @@ impl Birth {
         }
     }
 
-    pub(super) fn swap(&mut self, revision: Revision, certificate: Certificate, actions: &mut Vec<Action>) {
+    pub(crate) fn swap(&mut self, revision: Revision, certificate: Certificate, actions: &mut Vec<Action>) {
         if !self.certificate_writing {
             self.certificate_writing = true;
             let certificate = self.with_our_keys(certificate);

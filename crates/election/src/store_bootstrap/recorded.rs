@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use corediscover_base::key_ring::{KeyRing, PlainText};
+use corediscover_base::names::ClusterId;
+
 use super::{Action, Agent, Birth};
-use crate::election::certificate::{self, Certificate};
-use crate::election::claim::{Claim, Revision, View};
-use crate::election::record::Record;
-use crate::election::waiting::Waiting;
-use crate::key_ring::{KeyRing, PlainText};
-use crate::names::ClusterId;
+use crate::certificate::{self, Certificate, View};
+use crate::claim::{Claim, Revision};
+use crate::record::Record;
+use crate::waiting::Waiting;
 
 impl Birth {
     /// Updates the certificate in the store, or leaves a cluster that was closed before it formed.

@@ -10,9 +10,9 @@ use histories::explore::{Histories, explore, guards};
 use histories::mutants::Mutant;
 
 use super::gossip_world::GossipWorld;
-use super::telling::{Names, tell_gossip_action};
+use super::transcript::{Names, describe_gossip_action};
 use super::world::Log;
-use crate::election::gossip_birth::GossipEvent;
+use crate::gossip_bootstrap::GossipEvent;
 
 /// Number of simulation runs in `make simulate`.
 const HISTORIES: u64 = 30_000;
@@ -65,16 +65,16 @@ struct Setup {
     clone: bool,
     wiping: bool,
     /// Bit mask of the servers that have `-bootstrap-expect`.
-    told: u8,
+    has_expect: u8,
 }
 
 impl Setup {
     fn of(seed: u64) -> Self {
-        let mut chance = Chance::new(!seed);
-        let expect = chance.pick(&[2, 3, 3, 4]);
-        let servers = expect + chance.below(2);
-        let clone = expect > 2 && chance.one_in(5);
-        Self { expect, servers, clone, wiping: chance.one_in(5), told: chance.byte() | 1 }
+        let mut rng = Chance::new(!seed);
+        let expect = rng.pick(&[2, 3, 3, 4]);
+        let servers = expect + rng.below(2);
+        let clone = expect > 2 && rng.one_in(5);
+        Self { expect, servers, clone, wiping: rng.one_in(5), has_expect: rng.byte() | 1 }
     }
 }
 
@@ -87,37 +87,37 @@ impl Histories for BootstrapSimulation {
 
     fn plan(&self, seed: u64) -> Vec<Step> {
         let setup = Setup::of(seed);
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let count = u8::try_from(setup.servers + usize::from(setup.clone)).unwrap();
-        let length = chance.pick(&[60, 100, 160, 250]);
-        let (faults, moving) = (chance.below(3), chance.one_in(4));
+        let length = rng.pick(&[60, 100, 160, 250]);
+        let (faults, moving) = (rng.below(3), rng.one_in(4));
         let mut steps = Vec::with_capacity(length);
         for _ in 0..length {
-            let server = chance.byte() % count;
-            let step = match chance.below(32) {
-                14..=19 => Step::See { server, mask: chance.byte() | chance.byte() },
-                20..=25 => Step::AdvanceTime { server, centiseconds: chance.byte() % 150 },
+            let server = rng.byte() % count;
+            let step = match rng.below(32) {
+                14..=19 => Step::See { server, mask: rng.byte() | rng.byte() },
+                20..=25 => Step::AdvanceTime { server, centiseconds: rng.byte() % 150 },
                 26 => Step::Form,
                 27 => Step::Start(server),
-                28 if faults > 0 => match chance.below(3) {
-                    0 => Step::Lose(chance.byte()),
-                    1 => Step::Double(chance.byte()),
-                    _ => Step::ArriveAndCrash { packet: chance.byte(), after_actions: chance.byte() % 3 },
+                28 if faults > 0 => match rng.below(3) {
+                    0 => Step::Lose(rng.byte()),
+                    1 => Step::Double(rng.byte()),
+                    _ => Step::ArriveAndCrash { packet: rng.byte(), after_actions: rng.byte() % 3 },
                 },
-                29 if faults > 0 => match chance.below(3) {
+                29 if faults > 0 => match rng.below(3) {
                     0 => Step::Crash(server),
-                    1 if setup.wiping && chance.one_in(3) => Step::Wipe(server),
+                    1 if setup.wiping && rng.one_in(3) => Step::Wipe(server),
                     _ => Step::Start(server),
                 },
-                30 if faults > 1 => match chance.below(3) {
+                30 if faults > 1 => match rng.below(3) {
                     0 => Step::Heal,
-                    _ => Step::Cut { from: server, to: chance.byte() % count },
+                    _ => Step::Cut { from: server, to: rng.byte() % count },
                 },
-                31 if faults > 1 && moving => match chance.below(3) {
-                    0 => Step::JumpClock { server, seconds: chance.byte() % 20 },
-                    _ => Step::ChangeAddress { server, to: chance.byte() % count },
+                31 if faults > 1 && moving => match rng.below(3) {
+                    0 => Step::JumpClock { server, seconds: rng.byte() % 20 },
+                    _ => Step::ChangeAddress { server, to: rng.byte() % count },
                 },
-                _ => Step::Arrive(chance.byte()),
+                _ => Step::Arrive(rng.byte()),
             };
             steps.push(step);
         }
@@ -135,8 +135,8 @@ impl Histories for BootstrapSimulation {
         let mut world = GossipWorld::new(seed, log);
         let mut names = Names::default();
         for number in 0..setup.servers {
-            let told = setup.told >> (number % 8) & 1 == 1;
-            world.add(&format!("s{number}"), told.then_some(setup.expect), false);
+            let has_expect = setup.has_expect >> (number % 8) & 1 == 1;
+            world.add(&format!("s{number}"), has_expect.then_some(setup.expect), false);
         }
         if setup.clone {
             world.add("s0", Some(setup.expect), false);
@@ -154,32 +154,32 @@ impl Histories for BootstrapSimulation {
             }
             take(&mut world, *step);
             if let Some(story) = &mut story {
-                tell(&mut world, &mut names, story);
+                transcribe(&mut world, &mut names, story);
             }
             check(&world, &setup);
         }
         calm(&mut world, &setup);
         if let Some(story) = &mut story {
             story.push("everything works again".to_owned());
-            tell(&mut world, &mut names, story);
+            transcribe(&mut world, &mut names, story);
         }
         let mut hash = DefaultHasher::new();
         (world.now, world.packets.len()).hash(&mut hash);
-        world.born.keys().for_each(|id| id.as_str().hash(&mut hash));
+        world.bootstrapped.keys().for_each(|id| id.as_str().hash(&mut hash));
         hash.finish()
     }
 }
 
-fn tell(world: &mut GossipWorld, names: &mut Names, story: &mut Vec<String>) {
+fn transcribe(world: &mut GossipWorld, names: &mut Names, story: &mut Vec<String>) {
     for (name, action) in std::mem::take(&mut world.log) {
-        story.push(names.replace(&format!("    {name}: {}", tell_gossip_action(&action))));
+        story.push(names.replace(&format!("    {name}: {}", describe_gossip_action(&action))));
     }
 }
 
 /// No disk may belong to two clusters. If no disk was lost, there must be one cluster at most.
 fn check(world: &GossipWorld, setup: &Setup) {
     world.check();
-    assert!(setup.wiping || world.born.len() <= 1, "two clusters were bootstrapped");
+    assert!(setup.wiping || world.bootstrapped.len() <= 1, "two clusters were bootstrapped");
 }
 
 fn take(world: &mut GossipWorld, step: Step) {
@@ -264,7 +264,7 @@ fn calm(world: &mut GossipWorld, setup: &Setup) {
     if limited {
         return;
     }
-    assert_eq!(world.born.len(), 1, "exactly one cluster is bootstrapped");
+    assert_eq!(world.bootstrapped.len(), 1, "exactly one cluster is bootstrapped");
     for server in &world.servers {
         assert!(server.cluster.is_some(), "{} is in no cluster: {:?}", server.name, server.record);
     }

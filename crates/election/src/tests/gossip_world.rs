@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_base::names::ClusterId;
 use histories::chance::Chance;
 
 use super::world::Log;
-use crate::election::certificate::Certificate;
-use crate::election::claim::Incarnation;
-use crate::election::gossip_birth::{
+use crate::certificate::Certificate;
+use crate::claim::Incarnation;
+use crate::gossip_bootstrap::{
     BirthRecord, BirthReply, BirthRequest, GossipAction, GossipBirth, GossipEvent, SeenServer,
 };
-use crate::names::ClusterId;
 
 #[derive(Clone)]
 pub(super) enum Packet {
@@ -35,12 +35,12 @@ pub(super) struct Server {
 pub(super) struct GossipWorld {
     keep: Log,
     pub(super) now: Duration,
-    pub(super) chance: Chance,
+    pub(super) rng: Chance,
     pub(super) servers: Vec<Server>,
     pub(super) packets: Vec<Packet>,
     /// Packets from the first server do not reach the second.
     pub(super) cuts: BTreeSet<(usize, usize)>,
-    pub(super) born: BTreeMap<ClusterId, Certificate>,
+    pub(super) bootstrapped: BTreeMap<ClusterId, Certificate>,
     pub(super) log: Vec<(String, GossipAction)>,
     processes: u64,
 }
@@ -50,18 +50,18 @@ impl GossipWorld {
         Self {
             keep,
             now: Duration::ZERO,
-            chance: Chance::new(seed),
+            rng: Chance::new(seed),
             servers: Vec::new(),
             packets: Vec::new(),
             cuts: BTreeSet::new(),
-            born: BTreeMap::new(),
+            bootstrapped: BTreeMap::new(),
             log: Vec::new(),
             processes: 0,
         }
     }
 
     pub(super) fn add(&mut self, name: &str, expect: Option<usize>, alone: bool) {
-        let incarnation = Incarnation::from_random(self.chance.bits());
+        let incarnation = Incarnation::from_random(self.rng.bits());
         self.servers.push(Server {
             name: name.to_owned(),
             address: format!("{name}.example"),
@@ -114,7 +114,7 @@ impl GossipWorld {
     }
 
     pub(super) fn wipe(&mut self, server: usize) {
-        let incarnation = Incarnation::from_random(self.chance.bits());
+        let incarnation = Incarnation::from_random(self.rng.bits());
         let it = &mut self.servers[server];
         it.process = None;
         it.incarnation = incarnation;
@@ -123,7 +123,7 @@ impl GossipWorld {
     }
 
     pub(super) fn step(&mut self, server: usize, event: GossipEvent, cut: Option<usize>) {
-        let random = self.chance.bits();
+        let random = self.rng.bits();
         let asker = match &event {
             GossipEvent::Request { number, .. } => usize::try_from(*number).unwrap(),
             _ => 0,
@@ -165,7 +165,7 @@ impl GossipWorld {
                     let cluster = &self.servers[server].cluster;
                     let other = cluster.as_ref().filter(|cluster| **cluster != certificate.cluster_id);
                     assert_eq!(other, None, "a member bootstraps another cluster");
-                    self.born.insert(certificate.cluster_id.clone(), certificate);
+                    self.bootstrapped.insert(certificate.cluster_id.clone(), certificate);
                 }
                 GossipAction::Join(cluster) => {
                     let own = &self.servers[server].cluster;
@@ -197,22 +197,22 @@ impl GossipWorld {
 
     /// Forms every cluster that has a running majority.
     pub(super) fn form(&mut self) {
-        let certificates: Vec<Certificate> = self.born.values().cloned().collect();
+        let certificates: Vec<Certificate> = self.bootstrapped.values().cloned().collect();
         for certificate in certificates {
             let id = certificate.cluster_id.clone();
-            let is_born = |server: &Server| {
+            let is_bootstrapped = |server: &Server| {
                 server.process.is_some()
                     && server.record.born
                     && server.record.accepted.as_ref().is_some_and(|accepted| accepted.cluster_id == id)
             };
-            let running = self.servers.iter().filter(|server| is_born(server)).count();
+            let running = self.servers.iter().filter(|server| is_bootstrapped(server)).count();
             if running < certificate.majority() {
                 continue;
             }
             for server in 0..self.servers.len() {
                 let it = &self.servers[server];
                 let joined = it.record.cluster.as_ref() == Some(&id);
-                if it.cluster.is_none() && (is_born(it) || (joined && it.process.is_some())) {
+                if it.cluster.is_none() && (is_bootstrapped(it) || (joined && it.process.is_some())) {
                     self.servers[server].cluster = Some(id.clone());
                     self.step(server, GossipEvent::Formed(id.clone()), None);
                 }
@@ -242,7 +242,7 @@ impl GossipWorld {
     /// Checks that no disk belongs to two clusters.
     pub(super) fn check(&self) {
         let mut owner: BTreeMap<&Incarnation, &ClusterId> = BTreeMap::new();
-        for certificate in self.born.values() {
+        for certificate in self.bootstrapped.values() {
             for member in &certificate.initial {
                 let before = owner.insert(&member.incarnation, &certificate.cluster_id);
                 assert!(before.is_none(), "{} belongs to two clusters", member.machine_id);

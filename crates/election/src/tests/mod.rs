@@ -5,5 +5,5 @@ mod gossip_simulation;
 mod gossip_world;
 mod scenarios;
 mod simulation;
-mod telling;
+mod transcript;
 mod world;

@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use super::gossip_world::{GossipWorld, Packet};
-use super::telling::{Names, tell_action, tell_gossip_action};
+use super::transcript::{Names, describe_action, describe_gossip_action};
 use super::world::{Log, World};
-use crate::election::birth::{Action, Event};
-use crate::election::gossip_birth::{GossipAction, GossipEvent};
+use crate::gossip_bootstrap::{GossipAction, GossipEvent};
+use crate::store_bootstrap::{Action, Event};
 
 /// A scenario must have no more actions after this many rounds.
 const ROUNDS_MAX: usize = 60;
@@ -24,55 +24,56 @@ fn every_scenario_has_the_expected_transcript() {
     assert!(!files.is_empty());
     for file in files {
         let written = std::fs::read_to_string(&file).unwrap();
-        let told = tell(&written, file.file_name().unwrap().to_str().unwrap().starts_with("gossip"));
+        let rendered =
+            transcribe(&written, file.file_name().unwrap().to_str().unwrap().starts_with("gossip"));
         if update {
-            std::fs::write(&file, &told).unwrap();
+            std::fs::write(&file, &rendered).unwrap();
         } else {
-            assert_eq!(told, written, "{} differs; UPDATE_EXPECT=1 rewrites it", file.display());
+            assert_eq!(rendered, written, "{} differs; UPDATE_EXPECT=1 rewrites it", file.display());
         }
     }
 }
 
 /// Runs the commands of a scenario, and returns the scenario with the actual actions filled in.
-fn tell(written: &str, gossip: bool) -> String {
+fn transcribe(written: &str, gossip: bool) -> String {
     let mut story: Box<dyn Story> =
         if gossip { Box::new(GossipStory::new()) } else { Box::new(StoreStory::new()) };
     let mut names = Names::default();
-    let mut told = String::new();
+    let mut rendered = String::new();
     let mut commands = Vec::new();
     let mut expected = false;
     for line in written.lines() {
         if expected {
             expected = !line.is_empty();
             if line.is_empty() {
-                told.push('\n');
+                rendered.push('\n');
             }
         } else if line == "----" {
             expected = true;
-            told.push_str("----\n");
+            rendered.push_str("----\n");
             for command in std::mem::take(&mut commands) {
                 story.play(command);
             }
             for (text, machine) in story.incarnations() {
                 names.know(&text, &machine);
             }
-            for line in story.tell() {
-                writeln!(told, "{}", names.replace(&line)).unwrap();
+            for line in story.transcribe() {
+                writeln!(rendered, "{}", names.replace(&line)).unwrap();
             }
         } else {
             if !line.is_empty() && !line.starts_with('#') {
                 commands.push(line);
             }
-            told.push_str(line);
-            told.push('\n');
+            rendered.push_str(line);
+            rendered.push('\n');
         }
     }
-    told
+    rendered
 }
 
 trait Story {
     fn play(&mut self, command: &str);
-    fn tell(&mut self) -> Vec<String>;
+    fn transcribe(&mut self) -> Vec<String>;
     fn incarnations(&self) -> Vec<(String, String)>;
 }
 
@@ -218,10 +219,10 @@ impl Story for StoreStory {
         self.world.check_one_cluster();
     }
 
-    fn tell(&mut self) -> Vec<String> {
+    fn transcribe(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         for (name, action) in std::mem::take(&mut self.world.log) {
-            let Some(text) = tell_action(&action) else { continue };
+            let Some(text) = describe_action(&action) else { continue };
             if matches!(action, Action::Persist(_))
                 && self.remembered.insert(name.clone(), text.clone()).as_ref() == Some(&text)
             {
@@ -314,10 +315,10 @@ impl Story for GossipStory {
         self.world.check();
     }
 
-    fn tell(&mut self) -> Vec<String> {
+    fn transcribe(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         for (name, action) in std::mem::take(&mut self.world.log) {
-            let text = tell_gossip_action(&action);
+            let text = describe_gossip_action(&action);
             if matches!(action, GossipAction::Persist(_))
                 && self.remembered.insert(name.clone(), text.clone()).as_ref() == Some(&text)
             {

@@ -9,9 +9,9 @@ use histories::chance::Chance;
 use histories::explore::{Histories, explore, finds};
 use histories::mutants::Mutant;
 
-use super::telling::{Names, tell_action};
+use super::transcript::{Names, describe_action};
 use super::world::{Log, World};
-use crate::election::birth::Event;
+use crate::store_bootstrap::Event;
 
 /// Number of simulation runs in `make simulate`.
 const HISTORIES: u64 = 60_000;
@@ -90,11 +90,11 @@ struct Setup {
 
 impl Setup {
     fn of(seed: u64) -> Self {
-        let mut chance = Chance::new(!seed);
-        let expect = chance.pick(&[1, 3, 3, 3, 5]);
-        let machines = expect + chance.below(4);
-        let clone = chance.one_in(4).then(|| chance.one_in(2));
-        Self { expect, machines, clone, keyed: chance.one_in(2) }
+        let mut rng = Chance::new(!seed);
+        let expect = rng.pick(&[1, 3, 3, 3, 5]);
+        let machines = expect + rng.below(4);
+        let clone = rng.one_in(4).then(|| rng.one_in(2));
+        Self { expect, machines, clone, keyed: rng.one_in(2) }
     }
 }
 
@@ -107,40 +107,40 @@ impl Histories for BootstrapSimulation {
 
     fn plan(&self, seed: u64) -> Vec<Step> {
         let setup = Setup::of(seed);
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let hosts = setup.machines + usize::from(setup.clone.is_some());
-        let length = chance.pick(&[80, 120, 160, 240, 400]);
+        let length = rng.pick(&[80, 120, 160, 240, 400]);
         // Each run has many faults of some kinds and none of the others, which finds more bugs than an even
         // mix.
-        let (crashing, network, storing) = (chance.below(3), chance.below(3), chance.below(3));
+        let (crashing, network, storing) = (rng.below(3), rng.below(3), rng.below(3));
         let mut steps = Vec::with_capacity(length);
         let mut down = false;
         for _ in 0..length {
-            let host = u8::try_from(chance.below(hosts)).unwrap();
-            let step = match chance.below(64) {
+            let host = u8::try_from(rng.below(hosts)).unwrap();
+            let step = match rng.below(64) {
                 18..=29 => Step::Write(host),
                 30..=42 => Step::Read(host),
-                43 | 44 => Step::AdvanceTime { seconds: chance.byte() % 12 },
+                43 | 44 => Step::AdvanceTime { seconds: rng.byte() % 12 },
                 45 => Step::Tick(host),
-                46 | 47 => Step::Form(chance.byte()),
-                48 | 49 => Step::Start { host, rebooted: chance.one_in(2) },
+                46 | 47 => Step::Form(rng.byte()),
+                48 | 49 => Step::Start { host, rebooted: rng.one_in(2) },
                 50 | 51 => Step::Probe(host),
-                52 | 53 if crashing > 0 => match chance.below(if crashing == 1 { 3 } else { 7 }) {
+                52 | 53 if crashing > 0 => match rng.below(if crashing == 1 { 3 } else { 7 }) {
                     0 => Step::Crash(host),
-                    1 | 2 => Step::DeliverAndCrash { host, after_actions: chance.byte() % 4 },
+                    1 | 2 => Step::DeliverAndCrash { host, after_actions: rng.byte() % 4 },
                     3 | 4 => Step::Wipe(host),
-                    5 => Step::ChangeAddress { host, to: chance.byte() % u8::try_from(hosts).unwrap() },
-                    _ => Step::JumpClock { host, minutes: chance.byte() },
+                    5 => Step::ChangeAddress { host, to: rng.byte() % u8::try_from(hosts).unwrap() },
+                    _ => Step::JumpClock { host, minutes: rng.byte() },
                 },
-                54..=57 if network > 0 => match chance.below(if network == 1 { 3 } else { 7 }) {
+                54..=57 if network > 0 => match rng.below(if network == 1 { 3 } else { 7 }) {
                     0 => Step::GiveUp(host),
                     1 => Step::Double(host),
-                    2 => Step::ArriveLate(chance.byte()),
-                    3 | 4 => Step::Cut { from: host, to: chance.byte() % u8::try_from(hosts).unwrap() },
-                    5 => Step::CutFromStore { host, outward: chance.one_in(2) },
+                    2 => Step::ArriveLate(rng.byte()),
+                    3 | 4 => Step::Cut { from: host, to: rng.byte() % u8::try_from(hosts).unwrap() },
+                    5 => Step::CutFromStore { host, outward: rng.one_in(2) },
                     _ => Step::Heal,
                 },
-                58..=60 if storing > 0 => match chance.below(if storing == 1 { 2 } else { 5 }) {
+                58..=60 if storing > 0 => match rng.below(if storing == 1 { 2 } else { 5 }) {
                     0 | 1 => Step::Expire(host),
                     _ if down => {
                         down = false;
@@ -191,7 +191,7 @@ impl Histories for BootstrapSimulation {
             }
             take(&mut world, *step);
             if let Some(story) = &mut story {
-                tell(&mut world, &mut names, story);
+                transcribe(&mut world, &mut names, story);
             }
             if self.emptied {
                 world.check_no_disk_serves_two();
@@ -205,7 +205,7 @@ impl Histories for BootstrapSimulation {
             }
             calm(&mut world, setup.machines);
             if let Some(story) = &mut story {
-                tell(&mut world, &mut names, story);
+                transcribe(&mut world, &mut names, story);
             }
         }
         let mut hash = DefaultHasher::new();
@@ -216,9 +216,9 @@ impl Histories for BootstrapSimulation {
     }
 }
 
-fn tell(world: &mut World, names: &mut Names, story: &mut Vec<String>) {
+fn transcribe(world: &mut World, names: &mut Names, story: &mut Vec<String>) {
     for (name, action) in std::mem::take(&mut world.log) {
-        if let Some(text) = tell_action(&action) {
+        if let Some(text) = describe_action(&action) {
             story.push(names.replace(&format!("    {name}: {text}")));
         }
     }
@@ -235,11 +235,11 @@ fn take(world: &mut World, step: Step) {
         Step::Double(host) => world.double(host.into()),
         Step::ArriveLate(pick) => world.arrive_late(pick.into()),
         Step::Read(host) => world.read(host.into()),
-        Step::Tick(host) => world.tell(host.into(), Event::Timer),
+        Step::Tick(host) => world.handle_event(host.into(), Event::Timer),
         Step::AdvanceTime { seconds } => world.now += Duration::from_secs(seconds.into()),
         Step::JumpClock { host, minutes } => {
             world.hosts[usize::from(host)].ahead += Duration::from_mins(minutes.into());
-            world.tell(host.into(), Event::Timer);
+            world.handle_event(host.into(), Event::Timer);
         }
         Step::Crash(host) => world.crash(host.into()),
         Step::Start { host, rebooted } => {

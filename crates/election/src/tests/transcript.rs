@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::election::birth::Action;
-use crate::election::certificate::Certificate;
-use crate::election::gossip_birth::{BirthReply, BirthRequest, GossipAction};
-use crate::election::record::Role;
-use crate::names::is_uuid;
+use corediscover_base::names::is_uuid;
+
+use crate::certificate::Certificate;
+use crate::gossip_bootstrap::{BirthReply, BirthRequest, GossipAction};
+use crate::record::Role;
+use crate::store_bootstrap::Action;
 
 /// Short names for UUIDs: `m1#1` for the first data directory of m1, `C1` for the first cluster.
 #[derive(Default)]
@@ -62,7 +63,7 @@ pub(super) fn describe(certificate: &Certificate) -> String {
 }
 
 /// Describes an action of the store-based bootstrap; `None` if it is left out of transcripts.
-pub(super) fn tell_action(action: &Action) -> Option<String> {
+pub(super) fn describe_action(action: &Action) -> Option<String> {
     Some(match action {
         Action::PutClaim { replaces: None, .. } => "claims".to_owned(),
         Action::PutClaim { details, .. } => match &details.cluster {
@@ -102,7 +103,7 @@ pub(super) fn tell_action(action: &Action) -> Option<String> {
 }
 
 /// Describes an action of the gossip-based bootstrap.
-pub(super) fn tell_gossip_action(action: &GossipAction) -> String {
+pub(super) fn describe_gossip_action(action: &GossipAction) -> String {
     match action {
         GossipAction::Persist(record) => {
             let accepted = record.accepted.as_ref().map_or("nothing accepted".to_owned(), |accepted| {

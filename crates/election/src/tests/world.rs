@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::names::{ClusterId, MachineId};
 use histories::chance::Chance;
 
-use crate::election::birth::{Action, Birth, BootstrapTimeouts, Event, Machine};
-use crate::election::certificate::Certificate;
-use crate::election::claim::{Claim, ClaimDetails, Incarnation, Revision, View};
-use crate::election::record::{LocalState, Plan, Role};
-use crate::key_ring::{ClusterKey, KeyRing};
-use crate::names::{ClusterId, MachineId};
+use crate::certificate::{Certificate, View};
+use crate::claim::{Claim, ClaimDetails, Incarnation, Revision};
+use crate::record::{LocalState, Plan, Role};
+use crate::store_bootstrap::{Action, Birth, BootstrapTimeouts, Event, Machine};
 
 /// State that survives a crash.
 #[derive(Clone)]
@@ -83,7 +84,7 @@ pub(super) struct World {
     /// Whether clusters are given an encryption key.
     pub(super) keyed: bool,
     pub(super) now: Duration,
-    pub(super) chance: Chance,
+    pub(super) rng: Chance,
     pub(super) expect: usize,
     pub(super) store: Store,
     pub(super) hosts: Vec<Host>,
@@ -115,7 +116,7 @@ impl World {
             keep,
             keyed: false,
             now: Duration::ZERO,
-            chance: Chance::new(seed),
+            rng: Chance::new(seed),
             expect,
             store: Store::default(),
             hosts: Vec::new(),
@@ -150,7 +151,7 @@ impl World {
 
     pub(super) fn blank_disk(&mut self) -> Disk {
         Disk {
-            incarnation: Incarnation::from_random(self.chance.bits()),
+            incarnation: Incarnation::from_random(self.rng.bits()),
             local: LocalState::default(),
             raft: None,
             served: None,
@@ -253,7 +254,7 @@ impl World {
 
     /// The machine handles its next event. With `cut`, it crashes after that many actions.
     pub(super) fn deliver(&mut self, host: usize, cut: Option<usize>) {
-        let random = self.chance.bits();
+        let random = self.rng.bits();
         let now = self.now + self.hosts[host].ahead;
         let Some(process) = &mut self.hosts[host].process else { return };
         let Some(event) = process.events.pop_front() else { return };
@@ -469,10 +470,10 @@ impl World {
         } else {
             Event::StoreChanged(self.view())
         };
-        self.tell(host, event);
+        self.handle_event(host, event);
     }
 
-    pub(super) fn tell(&mut self, host: usize, event: Event) {
+    pub(super) fn handle_event(&mut self, host: usize, event: Event) {
         if let Some(process) = &mut self.hosts[host].process {
             process.events.push_back(event);
         }
@@ -510,7 +511,7 @@ impl World {
             let cluster = theirs.plan.as_ref()?.cluster_id.clone()?;
             (number != host && self.hear_each_other(host, number)).then_some(cluster)
         });
-        self.tell(host, Event::Probed { cluster: found });
+        self.handle_event(host, Event::Probed { cluster: found });
     }
 
     /// Forms every cluster in which a majority is running and connected to the leader, and notifies its
@@ -566,7 +567,7 @@ impl World {
         for host in 0..self.hosts.len() {
             self.quiet(host);
             self.read(host);
-            self.tell(host, Event::Timer);
+            self.handle_event(host, Event::Timer);
             self.quiet(host);
         }
     }

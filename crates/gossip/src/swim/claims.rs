@@ -9,16 +9,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::chance::scatter;
-use super::codec::{MEMBERS_MAX, mark_of};
+use corediscover_base::rng::scatter;
+
+use super::Swim;
 use super::departure::Departure;
-use super::format_2;
-use super::interface::{Change, Event, Refusal};
-use super::message::{Claim, Evidence, Message, State};
-use super::record::{Record, ring_of};
-use super::suspicion::Suspicion;
-use super::swim::Swim;
-use super::tags::Tags;
+use crate::codec::{MEMBERS_MAX, mark_of};
+use crate::interface::{Change, Event, Refusal};
+use crate::message::{Claim, Evidence, Message, State};
+use crate::record::{Record, ring_of, supports_format_2};
+use crate::suspicion::Suspicion;
+use crate::tags::Tags;
 
 impl Swim {
     /// Applies one claim received through gossip.
@@ -116,7 +116,7 @@ impl Swim {
             return;
         }
         self.put(name, at, incarnation, tags, leaving);
-        let place = self.chance.below(self.rotation.len() + 1);
+        let place = self.rng.below(self.rotation.len() + 1);
         self.rotation.insert(place, name.to_owned());
         self.emit_change(Change::Joined, name);
     }
@@ -124,7 +124,7 @@ impl Swim {
     fn put(&mut self, name: &str, at: SocketAddr, incarnation: u64, tags: Tags, leaving: bool) {
         let claim =
             Claim::Alive { name: name.to_owned(), address: at, incarnation, tags: tags.clone(), leaving };
-        let (reads_format_2, keys) = (format_2::is_read_with(&tags), ring_of(&tags));
+        let (reads_format_2, keys) = (supports_format_2(&tags), ring_of(&tags));
         let record = Record {
             address: at,
             tags,
@@ -142,12 +142,12 @@ impl Swim {
         let is_passed_on = self.passes_on(name, &record);
         self.members.put(name, record);
         if is_passed_on {
-            self.tell(&claim);
+            self.broadcast(&claim);
         }
     }
 
     /// Whether another address may take over a name: when its holder has left, or has been failed for
-    /// [`Config::name_kept`](super::Config). The same machine may move its name to another address as soon as
+    /// [`Config::name_kept`](crate::Config). The same machine may move its name to another address as soon as
     /// it is marked as failed.
     fn may_take_over(&self, holder: &Record, tags: &Tags) -> bool {
         match holder.state {
@@ -179,7 +179,7 @@ impl Swim {
                 self.members.change(name, |known| known.incarnation = *incarnation);
             }
             if suspicion.accuse(accuser, *evidence, &self.config) {
-                self.tell(claim);
+                self.broadcast(claim);
             }
             return;
         }
@@ -192,7 +192,7 @@ impl Swim {
         self.suspicions.insert(name.clone(), Suspicion::new(self.now, accuser.clone(), *evidence));
         // The suspect's ring neighbours may have failed with it.
         self.probe_at = self.probe_at.min(self.next_turn());
-        self.tell(claim);
+        self.broadcast(claim);
         if *accuser == self.name {
             self.ask_to_confirm(name);
         } else if self.is_close_before(name) {
@@ -319,10 +319,10 @@ impl Swim {
         let claim = known.accusation(name);
         self.suspicions.remove(name);
         if let Some(claim) = claim {
-            self.tell(&claim);
+            self.broadcast(&claim);
         }
         if state == State::Pruned {
-            member.status = super::member::MemberStatus::Left;
+            member.status = crate::member::MemberStatus::Left;
         }
         self.emit(Event::Member { change, member });
     }

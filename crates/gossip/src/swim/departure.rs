@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::interface::{Change, Event};
-use super::member::MemberStatus;
-use super::message::State;
-use super::swim::Swim;
+use super::Swim;
+use crate::interface::{Change, Event};
+use crate::member::MemberStatus;
+use crate::message::State;
 
 /// Maximum time spent announcing that this member has left. Under packet loss, some members may not receive it.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(1);

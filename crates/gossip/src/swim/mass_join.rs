@@ -1,6 +1,6 @@
 //! Limits gossip about joins and tag changes in a large cluster, where hundreds of them may happen at once.
 //!
-//! Gossip makes every member send [`SENDINGS_MAX`](super::swim::SENDINGS_MAX) copies of each claim, so the
+//! Gossip makes every member send [`SENDINGS_MAX`](super::SENDINGS_MAX) copies of each claim, so the
 //! traffic for N joins grows with N². A client in a large cluster therefore sends its join or tag change to
 //! the servers, which gossip it only while such changes are rare. The other members notice from the digest in
 //! a ping that their member list differs, and fetch a server's list (`sync`), which delivers all changes in
@@ -11,10 +11,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::message::{Claim, Message, State};
-use super::record::Record;
-use super::swim::Swim;
-use crate::pace;
+use corediscover_base::pace;
+
+use super::Swim;
+use crate::message::{Claim, Message, State};
+use crate::record::Record;
 
 /// Maximum number of joins and tag changes gossiped per window. That costs about as much as one round of
 /// exchanges.

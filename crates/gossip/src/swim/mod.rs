@@ -4,37 +4,48 @@
 //! `sync`, leaving and reaping in `departure`, round trips in `round_trip`, user events in `user_event`, and
 //! encryption in `security`.
 
+mod claims;
+mod departure;
+mod mass_join;
+mod probe;
+mod round_trip;
+mod security;
+mod strangers;
+mod sync;
+mod user_event;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::awareness::Awareness;
-use super::broadcast::Broadcasts;
-use super::chance::Chance;
-use super::codec::{Datagram, decode_datagram, encode_claim};
-use super::config::Config;
-use super::departure::Departure;
-use super::interface::{Change, Event, Input, Output, Refusal};
-use super::mass_join::{RecentChanges, Source};
-use super::member::{Member, MemberStatus};
-use super::member_list::MemberList;
-use super::message::{Claim, Head, Message};
-use super::probe::{Probe, Relay};
-use super::roster::Roster;
-use super::round_trip::RoundTrips;
-use super::security::Security;
-use super::suspicion::Suspicion;
-use super::sync::{EncodedList, Exchange};
-use super::tags::Tags;
-use super::user_event::UserEvents;
-use crate::pace::MEMBERS_WITHOUT_PAUSE;
+use corediscover_base::pace::MEMBERS_WITHOUT_PAUSE;
+use corediscover_base::rng::Rng;
+
+use self::departure::Departure;
+use self::mass_join::{RecentChanges, Source};
+use self::probe::{Probe, Relay};
+use self::round_trip::RoundTrips;
+use self::security::Security;
+use self::sync::{EncodedList, Exchange};
+use self::user_event::UserEvents;
+use crate::awareness::Awareness;
+use crate::broadcast::Broadcasts;
+use crate::codec::{Datagram, decode_datagram, encode_claim};
+use crate::config::Config;
+use crate::interface::{Change, Event, Input, Output, Refusal};
+use crate::member::{Member, MemberStatus};
+use crate::member_list::MemberList;
+use crate::message::{Claim, Head, Message};
+use crate::roster::Roster;
+use crate::suspicion::Suspicion;
+use crate::tags::Tags;
 
 /// Timer lateness in this process that is treated as normal jitter.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(20);
 /// Maximum number of times that a member transmits a claim; the limit only takes effect above 63 members.
 /// Each member receives as many copies as it sends, whatever the cluster size. With 18 copies, only one in
 /// 60,000 changes misses any member of a cluster of a thousand.
-pub(super) const SENDINGS_MAX: u32 = 18;
+pub(crate) const SENDINGS_MAX: u32 = 18;
 /// Interval between scans for failed and left members to reap.
 const REAP_INTERVAL: Duration = Duration::from_mins(1);
 /// Minimum interval between reports of rejected agents, so that one misconfigured machine does not fill the
@@ -44,46 +55,46 @@ const REFUSAL_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// One member's protocol state and view of the cluster.
 #[derive(Debug)]
 pub struct Swim {
-    pub(super) config: Config,
-    pub(super) name: String,
-    pub(super) address: SocketAddr,
-    pub(super) tags: Tags,
-    pub(super) incarnation: u64,
-    pub(super) departure: Departure,
-    pub(super) now: Duration,
-    pub(super) chance: Chance,
-    pub(super) awareness: Awareness,
+    pub(crate) config: Config,
+    pub(crate) name: String,
+    pub(crate) address: SocketAddr,
+    pub(crate) tags: Tags,
+    pub(crate) incarnation: u64,
+    departure: Departure,
+    pub(crate) now: Duration,
+    pub(crate) rng: Rng,
+    pub(crate) awareness: Awareness,
     /// All other members, including failed and left ones that are still remembered.
-    pub(super) members: Roster,
-    pub(super) suspicions: BTreeMap<String, Suspicion>,
-    pub(super) news: Broadcasts,
-    pub(super) probes: BTreeMap<u32, Probe>,
-    pub(super) relays: BTreeMap<u32, Relay>,
+    pub(crate) members: Roster,
+    pub(crate) suspicions: BTreeMap<String, Suspicion>,
+    pub(crate) news: Broadcasts,
+    probes: BTreeMap<u32, Probe>,
+    relays: BTreeMap<u32, Relay>,
     /// See [`Swim::unanswered_since`].
-    pub(super) unanswered_since: Option<Duration>,
-    pub(super) exchanges: BTreeMap<u64, Exchange>,
-    pub(super) rotation: Vec<String>,
+    pub(crate) unanswered_since: Option<Duration>,
+    exchanges: BTreeMap<u64, Exchange>,
+    pub(crate) rotation: Vec<String>,
     /// The number of periodic probe rounds so far.
-    pub(super) probe_turns: u64,
-    pub(super) probe_at: Duration,
-    pub(super) sync_at: Duration,
-    pub(super) reconnect_at: Duration,
-    pub(super) stranger_at: Duration,
+    pub(crate) probe_turns: u64,
+    pub(crate) probe_at: Duration,
+    pub(crate) sync_at: Duration,
+    pub(crate) reconnect_at: Duration,
+    pub(crate) stranger_at: Duration,
     /// When an exchange was last started because lists differed.
-    pub(super) repaired: Option<Duration>,
+    pub(crate) repaired: Option<Duration>,
     /// Whether the list last fetched from a server had nothing new.
-    pub(super) fetched_in_vain: bool,
-    pub(super) recent_changes: RecentChanges,
+    pub(crate) fetched_in_vain: bool,
+    recent_changes: RecentChanges,
     /// The last push/pull reply, cached while it may be reused.
-    pub(super) encoded_list: Option<EncodedList>,
+    encoded_list: Option<EncodedList>,
     /// The source of the claims that are being processed.
-    pub(super) source: Source,
-    pub(super) outputs: Vec<Output>,
+    source: Source,
+    pub(crate) outputs: Vec<Output>,
     /// Whether the sender of the current input has an outdated view of this member.
-    pub(super) misjudged: bool,
-    pub(super) round_trips: RoundTrips,
-    pub(super) user_events: UserEvents,
-    pub(super) security: Security,
+    pub(crate) misjudged: bool,
+    round_trips: RoundTrips,
+    user_events: UserEvents,
+    security: Security,
     gossip_at: Duration,
     reap_at: Duration,
     refusal_report_at: Duration,
@@ -95,10 +106,10 @@ impl Swim {
     /// Creates a cluster of one member. `address` is where other members reach it; `seed` determines all
     /// random choices.
     pub fn new(config: Config, name: String, address: SocketAddr, tags: Tags, seed: u64) -> Self {
-        let mut chance = Chance::new(seed);
-        let probe_at = (config.probe_interval / 2).mul_f64(chance.fraction());
-        let sync_at = config.sync_interval.mul_f64(0.5 + chance.fraction());
-        let reconnect_at = config.reconnect_interval.mul_f64(0.5 + chance.fraction());
+        let mut rng = Rng::new(seed);
+        let probe_at = (config.probe_interval / 2).mul_f64(rng.fraction());
+        let sync_at = config.sync_interval.mul_f64(0.5 + rng.fraction());
+        let reconnect_at = config.reconnect_interval.mul_f64(0.5 + rng.fraction());
         let round_trips = RoundTrips::new(&config, seed);
         Self {
             round_trips,
@@ -111,8 +122,8 @@ impl Swim {
             incarnation: 1,
             departure: Departure::No,
             now: Duration::ZERO,
-            last_number: chance.next() >> 34,
-            chance,
+            last_number: rng.next_u64() >> 34,
+            rng,
             awareness: Awareness::default(),
             members: Roster::default(),
             suspicions: BTreeMap::new(),
@@ -188,7 +199,7 @@ impl Swim {
     }
 
     /// Whether the cluster is large enough that total cost matters more than the fastest possible detection.
-    pub(super) fn is_large(&self) -> bool {
+    pub(crate) fn is_large(&self) -> bool {
         self.members.living().len() >= MEMBERS_WITHOUT_PAUSE
     }
 
@@ -272,7 +283,7 @@ impl Swim {
         self.forget_strangers();
     }
 
-    pub(super) fn datagram(&mut self, from: SocketAddr, bytes: &[u8]) {
+    pub(crate) fn datagram(&mut self, from: SocketAddr, bytes: &[u8]) {
         // Arbitrary bytes can arrive on an open port, so this is not logged.
         let Ok((head, claims)) = decode_datagram(bytes, &self.members) else { return };
         if head.from == self.name && from != self.address && from.ip() != self.address.ip() {
@@ -322,7 +333,7 @@ impl Swim {
     }
 
     /// Sends a message with the claim `first` and as many queued claims as fit.
-    pub(super) fn send(&mut self, to: SocketAddr, message: Message, first: Option<&Claim>) {
+    pub(crate) fn send(&mut self, to: SocketAddr, message: Message, first: Option<&Claim>) {
         let mut datagram = Datagram::new(&self.name, message).within(self.security.datagram_bytes_max());
         if let Some(claim) = first {
             datagram.add(&encode_claim(claim));
@@ -340,7 +351,7 @@ impl Swim {
             self.news = Broadcasts::default();
             return;
         }
-        let chosen = self.chance.choose(living, self.config.gossip_fanout);
+        let chosen = self.rng.choose(living, self.config.gossip_fanout);
         for to in chosen.into_iter().map(|member| member.address).collect::<Vec<_>>() {
             if self.news.is_empty() {
                 break;
@@ -349,23 +360,23 @@ impl Swim {
         }
     }
 
-    pub(super) fn retransmit_limit(&self) -> u32 {
+    pub(crate) fn retransmit_limit(&self) -> u32 {
         let doublings = (self.members.len() + 1).checked_ilog2().unwrap_or(0) + 1;
         (self.config.retransmit_factor * doublings).min(SENDINGS_MAX)
     }
 
     /// Gossips a claim to all members.
-    pub(super) fn tell(&mut self, claim: &Claim) {
+    pub(crate) fn broadcast(&mut self, claim: &Claim) {
         self.news.add(claim);
     }
 
     /// Gossips this member's own state to all members.
-    pub(super) fn announce_self(&mut self) {
+    pub(crate) fn announce_self(&mut self) {
         let claim = self.own_claim();
-        self.tell(&claim);
+        self.broadcast(&claim);
     }
 
-    pub(super) fn own_claim(&self) -> Claim {
+    pub(crate) fn own_claim(&self) -> Claim {
         if self.departure.status() == MemberStatus::Left {
             let (name, address) = (self.name.clone(), self.address);
             return Claim::Left { name, address, incarnation: self.incarnation };
@@ -379,18 +390,18 @@ impl Swim {
         }
     }
 
-    pub(super) fn emit(&mut self, event: Event) {
+    pub(crate) fn emit(&mut self, event: Event) {
         self.outputs.push(Output::Event(event));
     }
 
-    pub(super) fn emit_change(&mut self, change: Change, name: &str) {
+    pub(crate) fn emit_change(&mut self, change: Change, name: &str) {
         if let Some(record) = self.members.get(name) {
             let member = record.member(name);
             self.emit(Event::Member { change, member });
         }
     }
 
-    pub(super) fn refuse(&mut self, name: &str, address: SocketAddr, refusal: Refusal) {
+    pub(crate) fn refuse(&mut self, name: &str, address: SocketAddr, refusal: Refusal) {
         if self.refusal_report_at <= self.now {
             self.refusal_report_at = self.now + REFUSAL_REPORT_INTERVAL;
             self.emit(Event::Refused { name: name.to_owned(), address, refusal });
@@ -398,7 +409,7 @@ impl Swim {
     }
 
     /// A number not used before by this member.
-    pub(super) fn next_number(&mut self) -> u64 {
+    pub(crate) fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }

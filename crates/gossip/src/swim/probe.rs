@@ -3,12 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_base::rng::scatter;
+
+use super::Swim;
 use super::departure::Departure;
-use super::interface::Output;
-use super::message::{Claim, Evidence, Frame, Message, State};
-use super::swim::Swim;
 use super::sync::Exchange;
-use super::{chance::scatter, codec::encode_frame};
+use crate::codec::encode_frame;
+use crate::interface::Output;
+use crate::message::{Claim, Evidence, Frame, Message, State};
 
 /// Maximum number of concurrent probes; reached only when half of a very large cluster fails at once.
 const PROBES_MAX: usize = 256;
@@ -30,7 +32,7 @@ pub(super) struct Probe {
     helpers: u32,
     nacks: u32,
     evidence: Evidence,
-    /// Whether [`Config::stall_grace`](super::Config) may still be added.
+    /// Whether [`Config::stall_grace`](crate::Config) may still be added.
     has_grace: bool,
 }
 
@@ -177,7 +179,7 @@ impl Swim {
         let others = self.members.iter();
         let others = others.filter(|(name, record)| record.state == State::Alive && &***name != target);
         let others: Vec<SocketAddr> = others.map(|(_, record)| record.address).collect();
-        let helpers = self.chance.choose(&others, self.config.indirect_probes);
+        let helpers = self.rng.choose(&others, self.config.indirect_probes);
         let timeout =
             self.awareness.scale(self.config.probe_interval.saturating_sub(self.config.probe_timeout));
         if let Some(probe) = self.probes.get_mut(&sequence) {
@@ -237,7 +239,7 @@ impl Swim {
         self.ping(address, own, target, suspicion.as_ref());
     }
 
-    /// Lifeguard's buddy system: the first packet to a suspect tells it of the suspicion.
+    /// Lifeguard's buddy system: the first packet to a suspect notifies it of the suspicion.
     fn accusation_of_suspect(&self, name: &str) -> Option<Claim> {
         let suspicion = self.suspicions.get(name)?;
         Some(Claim::Suspect {
@@ -268,10 +270,10 @@ impl Swim {
     fn next_in_rotation(&mut self) -> Option<String> {
         if self.rotation.is_empty() {
             self.rotation = self.members.living().iter().map(|member| member.name.to_string()).collect();
-            self.chance.shuffle(&mut self.rotation);
+            self.rng.shuffle(&mut self.rotation);
         }
         while let Some(name) = self.rotation.pop() {
-            if self.members.get(&name).is_some_and(super::record::Record::is_live) {
+            if self.members.get(&name).is_some_and(crate::record::Record::is_live) {
                 return Some(name);
             }
         }

@@ -5,57 +5,22 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::chance::Chance;
-use super::config::Config;
-use super::departure::Departure;
-use super::format_2::{self, Message, Packet, Unreadable};
-use super::interface::{Event, Output};
-use super::member::TAG_NODE_ID;
-use super::message::State;
-use super::swim::Swim;
+use corediscover_base::rng::Rng;
 
-/// Longest note in bytes; a network coordinate takes less than 100.
-pub const NOTE_BYTES_MAX: usize = 256;
+use super::Swim;
+use super::departure::Departure;
+use crate::config::Config;
+use crate::format_2::{self, Message, Packet, Unreadable};
+use crate::interface::{Event, Output};
+use crate::member::TAG_NODE_ID;
+use crate::message::State;
+use crate::record::supports_format_2;
+use crate::round_trip::{Note, RoundTrip};
+
 /// The factor by which the interval grows in a large cluster, where probes are less frequent too.
 const SLOWER_WHEN_LARGE: u32 = 3;
 /// Minimum interval between reports of datagrams with a later format version.
 const NEWER_REPORT_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Opaque bytes that a member sends with each measurement. The gossip layer does not interpret them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Note(Vec<u8>);
-
-/// The note given is longer than [`NOTE_BYTES_MAX`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the payload of a round-trip probe is {0} bytes long; the limit is {NOTE_BYTES_MAX}")]
-pub struct NoteTooLong(pub usize);
-
-impl Note {
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl TryFrom<&[u8]> for Note {
-    type Error = NoteTooLong;
-
-    fn try_from(bytes: &[u8]) -> Result<Self, NoteTooLong> {
-        if bytes.len() > NOTE_BYTES_MAX { Err(NoteTooLong(bytes.len())) } else { Ok(Self(bytes.to_vec())) }
-    }
-}
-
-/// One measured round trip.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RoundTrip {
-    /// Name of the other member.
-    pub name: String,
-    /// The node id from the other member's tags, if any.
-    pub node_id: Option<String>,
-    /// The time from sending the probe to reading the response.
-    pub time: Duration,
-    /// The other member's note.
-    pub note: Note,
-}
 
 /// A probe that is waiting for its response.
 #[derive(Debug)]
@@ -72,7 +37,7 @@ pub(super) struct RoundTrips {
     next_at: Duration,
     pending: Option<Pending>,
     /// A separate RNG, so that measurements do not change the failure detector's behaviour.
-    chance: Chance,
+    rng: Rng,
     newer_datagrams: u64,
     newer_report_at: Duration,
 }
@@ -80,12 +45,12 @@ pub(super) struct RoundTrips {
 impl RoundTrips {
     pub(super) fn new(config: &Config, seed: u64) -> Self {
         // Any transformation of the seed gives a different sequence from the main RNG's.
-        let mut chance = Chance::new(!seed);
+        let mut rng = Rng::new(!seed);
         Self {
             note: Note::default(),
-            next_at: config.round_trip_interval.mul_f64(chance.fraction()),
+            next_at: config.round_trip_interval.mul_f64(rng.fraction()),
             pending: None,
-            chance,
+            rng,
             newer_datagrams: 0,
             newer_report_at: Duration::ZERO,
         }
@@ -111,19 +76,19 @@ impl Swim {
         let interval = self.config.round_trip_interval * if self.is_large() { SLOWER_WHEN_LARGE } else { 1 };
         let state = &mut self.round_trips;
         state.pending = None;
-        state.next_at = self.now + interval.mul_f64(0.75 + state.chance.fraction() / 2.0);
-        if self.departure != Departure::No || !format_2::is_read_with(&self.tags) {
+        state.next_at = self.now + interval.mul_f64(0.75 + state.rng.fraction() / 2.0);
+        if self.departure != Departure::No || !supports_format_2(&self.tags) {
             return;
         }
         // Take the first eligible member after a random position. Counting the eligible members would touch
         // every record.
-        let (before, after) = self.members.living().split_at(state.chance.below(self.members.living().len()));
+        let (before, after) = self.members.living().split_at(state.rng.below(self.members.living().len()));
         let mut living =
             after.iter().chain(before).filter_map(|one| Some((&one.name, self.members.get(&one.name)?)));
         let found = living.find(|(_, one)| one.state == State::Alive && !one.leaving && one.reads_format_2);
         let Some((target, record)) = found else { return };
         let to = record.address;
-        let number = u32::try_from(state.chance.next() >> 32).unwrap_or_default();
+        let number = u32::try_from(state.rng.next_u64() >> 32).unwrap_or_default();
         state.pending = Some(Pending { number, target: target.to_string(), sent: self.now });
         let probe = Message::Probe { number, target: target.to_string(), note: state.note.clone() };
         self.send_format_2(to, probe);
@@ -191,10 +156,12 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use super::{Note, RoundTrip};
-    use crate::membership::simulator::Simulation;
-    use crate::membership::{Event, Input, Tags};
-    use crate::protocol;
+    use corediscover_base::protocol;
+
+    use crate::round_trip::{Note, RoundTrip};
+    use crate::simulator::Simulation;
+    use crate::tags::Tags;
+    use crate::{Event, Input};
 
     /// Four members: n4 runs release 0.1, and the others use their name as their note.
     fn mixed_cluster() -> Simulation {

@@ -9,19 +9,20 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::chance::Chance;
-use super::codec::{CodecError, DATAGRAM_BYTES_MAX, decode_frame, decode_frame_for, encode_frame};
-use super::format_2::{self, Message, Packet};
-use super::interface::{Event, JoinFailure, Output, Refusal};
-use super::message::Frame;
-use super::record::Record;
-use super::sealed::{EXTRA_BYTES, Opened, Sealer, is_sealed, open};
-use super::swim::Swim;
+use corediscover_base::cluster_key::{ClusterKey, KeyId};
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::rng::Rng;
+
+use super::Swim;
 use super::sync::Exchange;
-use crate::key_ring::{ClusterKey, KeyId, KeyRing};
+use crate::codec::{CodecError, DATAGRAM_BYTES_MAX, decode_frame, decode_frame_for, encode_frame};
+use crate::format_2::{self, Message, Packet};
+use crate::interface::{Event, JoinFailure, Output, Refusal, Secrets};
+use crate::message::Frame;
+use crate::record::Record;
+use crate::sealed::{EXTRA_BYTES, Opened, Sealer, is_sealed, open};
 
 /// Initial backoff between keyring offers. It doubles up to [`OFFER_PAUSE_MAX`], in case a member never
 /// adopts the keyring.
@@ -32,18 +33,6 @@ const OFFER_PAUSE_MAX: Duration = Duration::from_mins(1);
 const OFFER_PACE: Duration = Duration::from_millis(5);
 /// Maximum number of non-member addresses for which the key to try is remembered.
 const STRANGERS_MAX: usize = 1024;
-
-/// The gossip encryption settings.
-#[derive(Debug, Clone)]
-pub struct Secrets {
-    pub ring: Arc<KeyRing>,
-    /// Whether plaintext packets from agents without a key are accepted.
-    pub hears_plain: bool,
-    /// Whether plaintext packets are sent to agents without a key.
-    pub speaks_plain: bool,
-    /// 128 random bits that were never used before; otherwise the encryption can be broken.
-    pub random: u128,
-}
 
 /// The sender of the input that is being processed.
 #[derive(Debug, Clone, Copy)]
@@ -65,7 +54,7 @@ pub(super) struct Security {
     offer_at: Option<Duration>,
     offer_pause: Duration,
     /// A separate RNG, so that encryption does not change the failure detector's behaviour.
-    chance: Chance,
+    rng: Rng,
 }
 
 impl Security {
@@ -76,7 +65,7 @@ impl Security {
             strangers: BTreeMap::new(),
             offer_at: None,
             offer_pause: OFFER_PAUSE_MIN,
-            chance: Chance::new(seed.rotate_left(16)),
+            rng: Rng::new(seed.rotate_left(16)),
         }
     }
 
@@ -279,7 +268,7 @@ impl Swim {
             return;
         }
         let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
-        let soon = self.now + OFFER_PACE.saturating_mul(members).mul_f64(self.security.chance.fraction());
+        let soon = self.now + OFFER_PACE.saturating_mul(members).mul_f64(self.security.rng.fraction());
         self.security.offer_at = Some(self.security.offer_at.map_or(soon, |at| at.min(soon)));
     }
 
@@ -303,7 +292,7 @@ impl Swim {
         let messages = vec![Message::Ring((*secrets.ring).clone())];
         let packet = Packet { datacenter: String::new(), from: self.name.clone(), messages };
         let packet = format_2::encode(&packet);
-        for (to, key) in self.security.chance.choose(&outdated, self.config.gossip_fanout) {
+        for (to, key) in self.security.rng.choose(&outdated, self.config.gossip_fanout) {
             self.outputs.push(Output::Datagram { to: *to, bytes: sealer.seal(key, &packet) });
         }
         self.security.offer_at = Some(self.now + self.security.offer_pause);

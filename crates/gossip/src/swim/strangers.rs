@@ -3,14 +3,14 @@
 
 use std::net::SocketAddr;
 
-use super::interface::{Change, Event, JoinFailure, Refusal};
-use super::member::Member;
-use super::message::{Claim, Entry, State};
-use super::question::who_are_you;
-use super::record::Record;
-use super::swim::Swim;
+use super::Swim;
 use super::sync::Exchange;
-use super::tags::Tags;
+use crate::identify::who_are_you;
+use crate::interface::{Change, Event, JoinFailure, Refusal};
+use crate::member::Member;
+use crate::message::{Claim, Entry, State};
+use crate::record::Record;
+use crate::tags::Tags;
 
 impl Swim {
     /// Starts a push/pull with the agent at an address, which may be in another cluster. `join` is the id of
@@ -52,7 +52,7 @@ impl Swim {
         if self.members.get(name).is_some_and(is_it) {
             self.forget(name);
             let name = name.to_owned();
-            self.tell(&Claim::Alive { name, address: at, incarnation, tags, leaving: false });
+            self.broadcast(&Claim::Alive { name, address: at, incarnation, tags, leaving: false });
         }
         self.refuse(name, at, Refusal::OtherCluster);
     }

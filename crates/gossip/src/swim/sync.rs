@@ -4,17 +4,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::chance::{fingerprint, scatter};
-use super::codec::{MEMBERS_MAX, decode_frame_for, encode_frame};
+use corediscover_base::pace;
+use corediscover_base::rng::{fingerprint, scatter};
+
+use super::Swim;
 use super::departure::Departure;
-use super::format_2;
-use super::interface::{Change, Event, JoinFailure, Output, StreamFailure};
 use super::mass_join::Source;
-use super::message::{Claim, Entry, Evidence, Frame, State};
-use super::record::{Record, ring_of};
 use super::strangers::other_cluster;
-use super::swim::Swim;
-use crate::pace;
+use crate::codec::{MEMBERS_MAX, decode_frame_for, encode_frame};
+use crate::interface::{Change, Event, JoinFailure, Output, StreamFailure};
+use crate::message::{Claim, Entry, Evidence, Frame, State};
+use crate::record::{Record, ring_of, supports_format_2};
 
 /// Minimum interval between exchanges with unknown agents that ping this one.
 const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
@@ -121,14 +121,14 @@ impl Swim {
     fn postpone_exchanges(&mut self) {
         let interval = self.config.calm_sync_interval(self.members.living().len() + 1);
         self.repaired = Some(self.now);
-        self.sync_at = self.now + interval.mul_f64(0.5 + self.chance.fraction());
+        self.sync_at = self.now + interval.mul_f64(0.5 + self.rng.fraction());
     }
 
     /// Requests the member list from a live server, if there is one: servers learn of all new members
     /// (`mass_join`). The request contains only this member's own entry, which halves the work.
     fn fetch_from_a_server(&mut self) -> bool {
         let servers: Vec<SocketAddr> = self.members.servers().collect();
-        let Some(to) = self.chance.choose(&servers, 1).first().map(|to| **to) else { return false };
+        let Some(to) = self.rng.choose(&servers, 1).first().map(|to| **to) else { return false };
         let request = Frame::Sync { from: self.name.clone(), entries: vec![self.own_entry()] };
         self.start_exchange(to, Exchange::Fetch, encode_frame(&request));
         self.postpone_exchanges();
@@ -163,17 +163,17 @@ impl Swim {
             } else {
                 self.config.sync_interval
             };
-            self.sync_at = self.now + interval.mul_f64(0.75 + self.chance.fraction() / 2.0);
+            self.sync_at = self.now + interval.mul_f64(0.75 + self.rng.fraction() / 2.0);
             if let Some(to) = self.any_of(State::Alive) {
                 self.start_sync(to, Exchange::Sync);
             }
         }
         if self.reconnect_at <= self.now {
             self.reconnect_at =
-                self.now + self.config.reconnect_interval.mul_f64(0.75 + self.chance.fraction() / 2.0);
+                self.now + self.config.reconnect_interval.mul_f64(0.75 + self.rng.fraction() / 2.0);
             // As in Serf, the whole cluster makes one attempt per interval and failed member on average.
             let living = self.members.living().len() + 1;
-            if self.chance.below(living) < self.members.failed() {
+            if self.rng.below(living) < self.members.failed() {
                 // Another machine may have taken over the address.
                 if let Some(to) = self.any_of(State::Failed) {
                     self.approach(to, None);
@@ -185,7 +185,7 @@ impl Swim {
     fn any_of(&mut self, state: State) -> Option<SocketAddr> {
         let candidates = self.members.iter().filter(|(_, record)| record.state == state);
         let candidates: Vec<SocketAddr> = candidates.map(|(_, record)| record.address).collect();
-        self.chance.choose(&candidates, 1).first().map(|address| **address)
+        self.rng.choose(&candidates, 1).first().map(|address| **address)
     }
 
     /// Handles a TCP request.
@@ -416,7 +416,7 @@ impl Swim {
     /// update the catalog.
     fn remember_dead(&mut self, entry: Entry) {
         let age_then = Duration::from_secs(entry.age);
-        let (reads_format_2, keys) = (format_2::is_read_with(&entry.tags), ring_of(&entry.tags));
+        let (reads_format_2, keys) = (supports_format_2(&entry.tags), ring_of(&entry.tags));
         let record = Record {
             address: entry.address,
             tags: entry.tags,

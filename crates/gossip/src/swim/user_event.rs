@@ -4,80 +4,20 @@
 //! release 0.1 neither receive nor fire any. A member that is down while an event spreads misses it.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::fmt;
 use std::time::Duration;
 
-use super::chance::Chance;
-use super::format_2::{self, Message};
-use super::interface::{Event, Output};
-use super::swim::Swim;
-use super::tags::encoded_bytes;
+use corediscover_base::rng::Rng;
 
-/// Largest event in bytes, counted as Consul does ([`UserEvent::size`]).
-pub const USER_EVENT_BYTES_MAX: usize = 512;
+use super::Swim;
+use crate::format_2::{self, Message};
+use crate::interface::{Event, Output};
+use crate::user_event::{UserEvent, UserEventId};
+
 /// Number of ids remembered for deduplication. Far more than the number of events that can be in flight at
 /// once.
 const IDS_MAX: usize = 4096;
 /// Maximum number of events queued for forwarding. Beyond it, the most-forwarded events are dropped.
 const WAITING_MAX: usize = 256;
-
-/// The id of an event: a random UUID.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct UserEventId(pub [u8; 16]);
-
-impl UserEventId {
-    /// The index of an event for blocking queries, as Consul's clients compute it: the XOR of the two halves
-    /// of the id. It is not monotonic.
-    pub fn index(self) -> u64 {
-        let number = u128::from_be_bytes(self.0);
-        let [high, low] = [number >> 64, number & u128::from(u64::MAX)];
-        u64::try_from(high ^ low).unwrap_or_default()
-    }
-}
-
-impl fmt::Display for UserEventId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        uuid::Uuid::from_bytes(self.0).fmt(f)
-    }
-}
-
-impl fmt::Debug for UserEventId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-/// A user event. The filters are regular expressions, which each receiver uses to decide whether the event
-/// applies to it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct UserEvent {
-    pub id: UserEventId,
-    /// The Lamport time: later than that of every event that the sender had received.
-    pub time: u64,
-    pub name: String,
-    pub payload: Vec<u8>,
-    /// Restricts the event to nodes with a matching name.
-    pub node_filter: String,
-    /// Restricts the event to nodes with a matching service.
-    pub service_filter: String,
-    /// Restricts the event to nodes where that service has a matching tag.
-    pub tag_filter: String,
-}
-
-impl UserEvent {
-    /// The size in bytes as Consul counts it, so that the same events are rejected: the name with Consul's
-    /// prefix, plus the event in `MessagePack`, which contains the name again.
-    pub fn size(&self) -> usize {
-        const PREFIX: usize = "consul:event:".len();
-        // A map with the id (`ID`) and the version (`v`).
-        const ALWAYS: usize = 1 + 3 + 2 + 36 + 2 + 1;
-        let optional = |key: usize, length: usize| if length == 0 { 0 } else { key + encoded_bytes(length) };
-        let filters = [&self.node_filter, &self.service_filter, &self.tag_filter];
-        let filters: usize = filters.iter().map(|filter| optional(3, filter.len())).sum();
-        let name = PREFIX + self.name.len() + 2 + encoded_bytes(self.name.len());
-        name + ALWAYS + optional(2, self.payload.len()) + filters
-    }
-}
 
 /// An event queued for forwarding.
 #[derive(Debug)]
@@ -97,7 +37,7 @@ pub(super) struct UserEvents {
     waiting: Vec<QueuedEvent>,
     next_at: Duration,
     /// A separate RNG, so that events do not change the failure detector's behaviour.
-    chance: Chance,
+    rng: Rng,
 }
 
 impl UserEvents {
@@ -109,7 +49,7 @@ impl UserEvents {
             order: VecDeque::new(),
             waiting: Vec::new(),
             next_at: Duration::ZERO,
-            chance: Chance::new(seed.rotate_left(32)),
+            rng: Rng::new(seed.rotate_left(32)),
         }
     }
 
@@ -172,7 +112,7 @@ impl Swim {
         if receivers.is_empty() {
             state.waiting.clear();
         }
-        for to in state.chance.choose(&receivers, self.config.gossip_fanout) {
+        for to in state.rng.choose(&receivers, self.config.gossip_fanout) {
             let mut bytes = format_2::encode_head("", &self.name);
             state.sort();
             for event in &mut state.waiting {
@@ -195,10 +135,13 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use super::{IDS_MAX, USER_EVENT_BYTES_MAX, UserEvent, UserEventId, UserEvents};
-    use crate::membership::simulator::Simulation;
-    use crate::membership::{Event, Input, Tags};
-    use crate::protocol;
+    use corediscover_base::protocol;
+
+    use super::{IDS_MAX, UserEvents};
+    use crate::simulator::Simulation;
+    use crate::tags::Tags;
+    use crate::user_event::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
+    use crate::{Event, Input};
 
     fn event(number: u8) -> UserEvent {
         let (id, name) = (UserEventId([number; 16]), format!("e{number}"));

@@ -1,7 +1,9 @@
 //! Decides whether a connection from the host to an address and port reaches a given container.
 
-use crate::registration::address::{is_loopback, is_unspecified};
-use crate::registration::{Binding, Facts, NetworkMode, Port, Protocol, Rules, Service};
+use corediscover_base::container::facts::{Binding, Facts, NetworkMode, Port, Protocol};
+
+use crate::address::{is_loopback, is_unspecified};
+use crate::{Rules, Service};
 
 /// The addresses and ports of the container that offers `service`.
 pub(super) struct Endpoints<'a> {

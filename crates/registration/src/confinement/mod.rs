@@ -6,19 +6,20 @@
 mod endpoints;
 #[cfg(test)]
 mod tests;
-mod violation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corediscover_base::container::facts::{Facts, Port};
+use corediscover_base::container::parts_of;
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_catalog::state::CONSUL_SERVICE;
+
 use self::endpoints::Endpoints;
-pub use self::violation::Violation;
-use super::address::labelled_address;
-use super::checks::{Reach, health_check_id, user_check_id};
-use super::ownership::parts_of;
-use super::service::{META_CONTAINER, META_OWNER};
-use super::{DesiredService, Facts, Ownership, Port, Registered, Remark, Rules, Service, naming};
-use crate::acl::SecurityMode;
-use crate::catalog::CONSUL_SERVICE;
+use crate::address::labelled_address;
+use crate::checks::{Reach, health_check_id, user_check_id};
+use crate::service::{META_CONTAINER, META_OWNER};
+use crate::violation::Violation;
+use crate::{DesiredService, Ownership, Registered, Remark, Rules, Service, naming};
 
 /// The restrictions that `-trust` lifts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

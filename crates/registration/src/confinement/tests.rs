@@ -1,8 +1,11 @@
 //! Tests of the services that containers get in secure mode.
 
+use corediscover_base::container::facts::{Binding, Facts, NetworkMode};
+use corediscover_base::container::unit;
+
 use super::{RegistryState, Trust, wanted};
-use crate::registration::service::{META_CONTAINER, META_OWNER};
-use crate::registration::{Binding, Facts, NetworkMode, Ownership, RegisteredService, Rules, unit};
+use crate::service::{META_CONTAINER, META_OWNER};
+use crate::{Ownership, RegisteredService, Rules};
 
 /// A container that publishes port 80 as 8080. Containers start in the order of their names.
 fn container(name: &str, variable: &str) -> Facts {

@@ -1,11 +1,11 @@
 //! Explains what to do if a unit lacks another unit: the service of a timer or socket, or a peer in `MachineOf=`.
 
-use super::overview::Overview;
-use super::requirements::Requirements;
-use super::rows::Phase;
-use super::validation::is_yes;
-use crate::unit_file::{resolve_specifiers, unit_options};
-use crate::unit_name::is_template;
+use corediscover_base::unit_file::{resolve_specifiers, unit_options};
+use corediscover_base::unit_name::is_template;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_catalog::schedule::validation::is_yes;
 
 /// The unit that a timer, path or socket starts. For a socket with `Accept=yes`, it is a template.
 pub fn triggered_unit(name: &str, text: &str) -> Option<String> {

@@ -5,15 +5,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Schedule;
-use super::change::ChangeError;
+use corediscover_catalog::schedule::Schedule;
+use corediscover_catalog::schedule::change::ChangeError;
+use corediscover_catalog::schedule::messages::{Health, Report, UnitState};
+use corediscover_catalog::schedule::overview::{Overview, UnitView};
+use corediscover_catalog::schedule::pins::{Marker, Markers, Pin};
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::rows::{
+    Drain, Machine, ParsedUnit, Phase, Placement, Presence, SignedUnit, Slot, Unit,
+};
+
 use super::liveness::Assessment;
-use super::messages::{Health, Report, UnitState};
-use super::overview::{Overview, UnitView};
-use super::pins::{Marker, Markers, Pin};
 use super::planner::decide;
-use super::requirements::Requirements;
-use super::rows::{Drain, Machine, ParsedUnit, Phase, Placement, Presence, SignedUnit, Slot, Unit};
 use super::volumes::{is_decided, local_data};
 
 /// A move takes at most this many decisions, and at worst the units move one after another.
@@ -159,11 +162,13 @@ fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, node
         // Machines report their markers only after the first pinned unit has been submitted.
         let system =
             (overview.pinnable.is_empty() || overview.pinnable.contains(node)).then_some(Marker::nil());
+        let mut markers = Markers::default();
+        markers.system = system;
         let report = Arc::new(Report {
             machine_id: view.machine_id.clone(),
             metadata: view.metadata.clone(),
             problem: view.problem.clone(),
-            markers: Markers { system, ..Markers::default() },
+            markers,
             ..Report::default()
         });
         let drain = if nodes.contains(node) { Drain::Move } else { view.drain };

@@ -7,11 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_catalog::schedule::is_outage;
+
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 
-use super::rows::{Drain, Machine, Presence};
-use super::{FENCE, REBOOT_GRACE, SILENCE_MAX, Schedule};
+use corediscover_catalog::schedule::rows::{Drain, Presence};
+use corediscover_catalog::schedule::{FENCE, REBOOT_GRACE, SILENCE_MAX, Schedule};
 
 /// A longer gap between two assessments means that the leader could not receive heartbeats either.
 const GAP_MAX: Duration = Duration::from_secs(4);
@@ -134,14 +136,4 @@ impl Liveness {
         }
         assessment
     }
-}
-
-/// Whether more than half of the machines in service are silent. The fault is then probably in the network, and the
-/// other machines could not carry all units.
-pub(super) fn is_outage(table: &Schedule, is_silent: impl Fn(&str, &Machine) -> bool) -> bool {
-    let machines = table.machines.iter();
-    let (silent, others): (Vec<_>, Vec<_>) = machines
-        .filter(|(_, machine)| machine.presence != Presence::Dead && machine.drain == Drain::Off)
-        .partition(|(node, machine)| is_silent(node, machine));
-    silent.len() > others.len()
 }

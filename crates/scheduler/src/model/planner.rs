@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Schedule;
-use super::board::Board;
+use corediscover_catalog::schedule::board::Board;
+use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::rows::{Drain, Move, Phase, Placement, Presence, Role, Slot};
+use corediscover_catalog::schedule::{Decision, Schedule};
+
 use super::liveness::Assessment;
-use super::messages::Health;
-use super::requirements::Requirements;
-use super::rows::{Drain, Move, Phase, Placement, Presence, Role, Slot};
-pub use crate::catalog::tables::schedule::Decision;
 
 /// The number of moves that are kept for each unit.
 const MOVES_MAX: usize = 5;

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::scheduler::Schedule;
-use crate::scheduler::change::{Change, Submission};
-use crate::scheduler::liveness::Assessment;
-use crate::scheduler::planner::decide;
-use crate::scheduler::rows::{Drain, Phase, Placement, Presence, Role, Unit};
-use crate::scheduler::volumes::unprotected;
+use corediscover_catalog::schedule::Schedule;
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::rows::{Drain, Phase, Placement, Presence, Role, Unit};
+
+use crate::model::liveness::Assessment;
+use crate::model::planner::decide;
+use crate::model::volumes::unprotected;
 
 /// Whether a restore itself brings a snapshot's units into a cluster with this table.
 pub fn are_restored_into(current: &Schedule) -> bool {

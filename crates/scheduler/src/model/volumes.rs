@@ -1,7 +1,7 @@
 //! Finds the data that a unit keeps on its machine, as far as the unit's text shows it.
 
-use super::requirements::{HOSTNAME_KEY, Requirements};
-use crate::unit_file::{command_words, resolve_specifiers, unit_options};
+use corediscover_base::unit_file::{command_words, resolve_specifiers, unit_options};
+use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements};
 
 /// Paths that containers mount to use the machine itself, or that do not survive a reboot.
 const NOT_DATA: [&str; 10] = [

@@ -1,14 +1,14 @@
 //! Decodes the JSON files in which a Consul agent stores the registrations made through its API.
 
+use corediscover_catalog::api::check_definition::CHECK;
+use corediscover_catalog::api::{decode_check, decode_service};
+use corediscover_catalog::health::is_maintenance;
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use serde_json::Value;
 
 use super::nodes::{SERVICE_FIELDS, check_kind};
 use super::unknown;
 use super::values::{check_scope_of, only};
-use crate::api::check_definition::CHECK;
-use crate::api::{decode_check, decode_service};
-use crate::health::is_maintenance;
-use crate::sync::{CheckRegistration, ServiceRegistration};
 
 /// The content of a file in `checks`.
 #[derive(Debug)]

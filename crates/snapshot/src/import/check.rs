@@ -1,16 +1,18 @@
 //! Validates imported rows. They keep their ids, so they are written as commands and not through Consul's API.
 
+use corediscover_catalog::acl::jwt::JwtConfig;
+use corediscover_catalog::api::acl::{check_id, check_policy};
+use corediscover_catalog::api::config_entry::decode_config_entry;
+use corediscover_catalog::api::prepared_query;
+use corediscover_catalog::limits;
+use corediscover_catalog::login::check_rule;
+use corediscover_catalog::state::tables::acl::{
+    AclAuthMethodCommand, AclAuthMethods, AclPolicyCommand, AclTokenCommand,
+};
+use corediscover_catalog::state::tables::config_entries::ConfigEntryCommand;
+use corediscover_catalog::state::tables::prepared_queries::{self, PreparedQueries, PreparedQueryCommand};
+use corediscover_catalog::state::{Catalog, Command, SERF_HEALTH, TableCommand};
 use serde::{Deserialize, Serialize};
-
-use crate::acl::login::{JwtConfig, check_rule};
-use crate::api::acl::{check_id, check_policy};
-use crate::api::config_entry::decode_config_entry;
-use crate::api::prepared_query;
-use crate::catalog::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclPolicyCommand, AclTokenCommand};
-use crate::catalog::tables::config_entries::ConfigEntryCommand;
-use crate::catalog::tables::prepared_queries::{self, PreparedQueries, PreparedQueryCommand};
-use crate::catalog::{Catalog, Command, SERF_HEALTH, TableCommand};
-use crate::limits;
 
 /// The route that takes a list of commands, in the encoding of the Raft log, and returns a list of [`Rejection`]s.
 pub const ROUTE: &str = "/v1/operator/import";

@@ -8,6 +8,8 @@ mod records;
 mod report;
 mod snapshot;
 #[cfg(test)]
+mod syntax_tests;
+#[cfg(test)]
 mod tests;
 mod unknown;
 mod values;

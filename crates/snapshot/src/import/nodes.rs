@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_catalog::api::catalog::{CHECK, decode_health_check, decode_node_service, decode_register};
+use corediscover_catalog::state::{Check, NodeRegistration, NodeRow, Registration, SERF_HEALTH, Service};
 use serde_json::Value;
 
 use super::values::{as_in_api, check_scope_of, only};
-use crate::api::catalog::{CHECK, decode_health_check, decode_node_service, decode_register};
-use crate::catalog::{Check, NodeRegistration, NodeRow, Registration, SERF_HEALTH, Service};
 
 /// The node metadata that marks a temporary copy made by `migrate`. Its value is the name of the original node.
 pub const MIRROR_OF: &str = "corediscover-mirror-of";

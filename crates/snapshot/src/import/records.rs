@@ -3,22 +3,24 @@
 //! The type numbers and field names are those of Consul's package `agent/structs`, up to release 1.21.
 
 use bytes::Bytes;
+use corediscover_catalog::acl::rules;
+use corediscover_catalog::api::acl::{
+    AuthMethodRequest, decode_binding_rule, decode_policy, decode_role, decode_token,
+};
+use corediscover_catalog::api::config_entry::decode_config_entry;
+use corediscover_catalog::api::prepared_query;
+use corediscover_catalog::state::tables::acl::{
+    AclAuthMethodCommand, AclPolicyCommand, AclRoleCommand, AclTokenCommand, GLOBAL_MANAGEMENT, Link,
+};
+use corediscover_catalog::state::tables::config_entries::ConfigEntryCommand;
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
+use corediscover_catalog::state::{Command, Condition, KvWrite, TableCommand};
 use rmpv::Value as Packed;
 use serde_json::Value;
 
 use super::nodes::NO_MESH;
 use super::values::{as_in_api, check_scope_of, only, text, time, to_json};
 use super::{packed, unknown};
-use crate::acl::rules;
-use crate::api::acl::{AuthMethodRequest, decode_binding_rule, decode_policy, decode_role, decode_token};
-use crate::api::config_entry::decode_config_entry;
-use crate::api::prepared_query;
-use crate::catalog::tables::acl::{
-    AclAuthMethodCommand, AclPolicyCommand, AclRoleCommand, AclTokenCommand, GLOBAL_MANAGEMENT, Link,
-};
-use crate::catalog::tables::config_entries::ConfigEntryCommand;
-use crate::catalog::tables::prepared_queries::PreparedQueryCommand;
-use crate::catalog::{Command, Condition, KvWrite, TableCommand};
 
 pub(super) const NO_SESSIONS: &str = "two clusters cannot share a session";
 const LEGACY: &str =
@@ -179,7 +181,7 @@ fn token(record: &Packed) -> Converted {
             nanoseconds(time(&record["ExpirationTime"]).ok_or("its expiration time is unreadable")?);
     }
     // A cluster that has users' tokens must not let anybody bootstrap its ACLs again.
-    let manages = token.accessor_id != crate::acl::ANONYMOUS;
+    let manages = token.accessor_id != corediscover_catalog::acl::ANONYMOUS;
     Ok(TableCommand::AclTokens(AclTokenCommand::Configured { token: Box::new(token), manages }))
 }
 

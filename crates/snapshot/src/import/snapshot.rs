@@ -5,6 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Read as _};
 
+use corediscover_catalog::api::catalog::CHECK;
+use corediscover_catalog::state::tables::acl::{
+    AclPolicyCommand, AclRoleCommand, AclTokenCommand, AclTokens, Link, builtin,
+};
+use corediscover_catalog::state::{Catalog, Command, Key, TableCommand, key_of};
 use rmpv::Value as Packed;
 use serde::Serialize;
 
@@ -12,11 +17,6 @@ use super::packed::{self, PackedError};
 use super::records::{self, Handling, NO_SESSIONS, name_of, type_of};
 use super::values::{check_scope, check_scope_of, text, to_json};
 use super::{LeftOut, Lock, NodeRows, Report, apply, nodes, unknown};
-use crate::api::catalog::CHECK;
-use crate::catalog::tables::acl::{
-    AclPolicyCommand, AclRoleCommand, AclTokenCommand, AclTokens, Link, builtin,
-};
-use crate::catalog::{Catalog, Command, Key, TableCommand, key_of};
 
 /// The first bytes of the header's first key, `LastIndex`.
 pub(crate) const HEADER_START: &[u8] = b"\xa9LastIn";

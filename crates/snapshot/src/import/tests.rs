@@ -1,12 +1,12 @@
 //! Tests with a snapshot of Consul 1.7.3, and with records that only later releases write.
 
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclAuthMethods, AclTokens};
+use corediscover_catalog::state::tables::config_entries::ConfigEntries;
+use corediscover_catalog::state::{Catalog, Command};
 use serde_json::{Value, json};
 
 use super::{NodeRows, Report, VALUES_MAX, agent_files, check, convert};
-use crate::acl::Secret;
-use crate::catalog::tables::acl::{AclAuthMethods, AclTokens};
-use crate::catalog::tables::config_entries::ConfigEntries;
-use crate::catalog::{Catalog, Command};
 use crate::snapshot_file::{self, CONSUL};
 
 const ID: &str = "aaaaaaaa-0000-4000-8000-000000000001";

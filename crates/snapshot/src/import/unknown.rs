@@ -1,11 +1,11 @@
 //! Finds the data in Consul's rows that an import drops or changes, so that it can be reported.
 
+use corediscover_base::version::CONSUL_VERSION;
+use corediscover_catalog::encoding::fields::is_zero;
+use corediscover_catalog::state::CONSUL_SERVICE;
 use serde_json::Value;
 
 use super::nodes::SERVICE_FIELDS;
-use crate::api::fields::is_zero;
-use crate::catalog::CONSUL_SERVICE;
-use crate::version::CONSUL_VERSION;
 
 /// Fields that every cluster derives for itself, and those that `check_scope` examines.
 const COMMON: [&str; 6] = ["CreateIndex", "ModifyIndex", "Hash", "Namespace", "Partition", "PeerName"];

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use corediscover_base::duration;
 use jiff::Timestamp;
 use rmpv::Value as Packed;
 use serde_json::Value;
-
-use crate::duration;
 
 /// Seconds from the year 1, where Go's times begin, to 1970.
 const UNIX_EPOCH: i64 = 62_135_596_800;

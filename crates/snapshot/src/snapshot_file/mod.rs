@@ -5,17 +5,16 @@
 //! Consul's own snapshots are converted while they are read.
 
 mod archive;
-pub mod units;
 
 use std::io;
 
 use bytes::Bytes;
+use corediscover_catalog::state::{Catalog, Depth, SnapshotError};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Depth, SnapshotError};
 use crate::import::{self, Report};
 
 /// The version of this file format.
@@ -282,8 +281,9 @@ pub fn fuzz_seeds() -> Vec<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_catalog::state::{Catalog, Depth};
+
     use super::{Meta, STORED, SnapshotFileError, decompress, read, write};
-    use crate::catalog::{Catalog, Depth};
 
     #[test]
     fn snapshot_round_trips_and_any_corruption_is_detected() {

@@ -223,8 +223,8 @@ fn has_flags(entry: &InterfaceAddress, flags: &[String]) -> bool {
         ("link-local multicast", IpAddr::V4(v4)) => v4.octets()[..3] == [224, 0, 0],
         _ => false,
     };
-    let mut asked = flags.iter().filter_map(|flag| of_interface(flag)).peekable();
-    (asked.peek().is_some() && asked.all(|set| set)) || flags.iter().any(|flag| of_address(flag))
+    let mut requested = flags.iter().filter_map(|flag| of_interface(flag)).peekable();
+    (requested.peek().is_some() && requested.all(|set| set)) || flags.iter().any(|flag| of_address(flag))
 }
 
 impl Key {

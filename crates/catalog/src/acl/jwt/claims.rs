@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{JwtConfig, KeySource, LoginError};
+use super::LoginError;
+use super::config::{JwtConfig, KeySource};
 
 /// The mapped claims. A claim that the JWT lacks has no entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

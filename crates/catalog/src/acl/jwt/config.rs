@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::api::fields::{DecodeError, Fields, Table, is_zero};
+use crate::encoding::fields::{DecodeError, Fields, Table, is_zero};
 
 /// Maximum number of signing keys of an auth method. A JWT without a key id is checked against each of them.
 pub const KEYS_MAX: usize = 128;
@@ -80,9 +80,9 @@ pub struct JwtConfig {
     pub(super) issuer: String,
     pub(super) audiences: Vec<String>,
     /// Maps claim names and JSON pointers to the names below `value`.
-    pub(super) values: BTreeMap<String, String>,
+    pub(crate) values: BTreeMap<String, String>,
     /// Maps claim names and JSON pointers to the names below `list`.
-    pub(super) lists: BTreeMap<String, String>,
+    pub(crate) lists: BTreeMap<String, String>,
     pub(super) expiration_leeway: Duration,
     pub(super) not_before_leeway: Duration,
     pub(super) clock_skew_leeway: Duration,

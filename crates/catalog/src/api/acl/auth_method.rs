@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_base::duration;
+use corediscover_base::secret::Secret;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::check::{EXPIRES_AFTER_MIN, NAME_BYTES_MAX, check_name};
 use super::template_variable;
-use crate::acl::Secret;
-use crate::acl::login::JwtConfig;
-use crate::api::fields::{DecodeError, Table};
-use crate::catalog::tables::acl::{AuthMethod, BindingRule};
-use crate::duration;
+use crate::acl::jwt::JwtConfig;
+use crate::encoding::fields::{DecodeError, Table};
+use crate::state::tables::acl::{AuthMethod, BindingRule};
 
 /// The only supported type of auth method.
 const JWT: &str = "jwt";

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use corediscover_base::duration;
+use corediscover_base::names::is_uuid;
 use ring::digest::{SHA256, digest};
 
 use super::GivenToken;
 use crate::acl::rules;
 use crate::acl::templates::Template;
-use crate::catalog::tables::acl::{Grants, Policy, Role, TemplatedPolicy, Token, builtin};
-use crate::duration;
-use crate::names::is_uuid;
+use crate::state::tables::acl::{Grants, Policy, Role, TemplatedPolicy, Token, builtin};
 
 /// Consul's limits on a token's lifetime.
 pub(super) const EXPIRES_AFTER_MIN: Duration = Duration::from_mins(1);

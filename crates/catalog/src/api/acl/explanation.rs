@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::acl::explain::{Rule, Source, TokenRules, decide};
 use crate::acl::{Access, DefaultPolicy, Resource, rules};
+use crate::acl_explain::{Rule, Source, TokenRules, decide};
 
 /// Maximum number of overridden rules, and of notes, in a response.
 const LISTED_MAX: usize = 100;

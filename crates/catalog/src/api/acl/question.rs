@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::acl::{Access, Resource};
-use crate::api::fields::{DecodeError, Table};
+use crate::encoding::fields::{DecodeError, Table};
 
 const QUESTION: Table = Table {
     type_name: "structs.ACLAuthorizationRequest",
@@ -131,24 +131,24 @@ mod tests {
             ("intention", "web", "write", false),
             ("acl", "", "read", false),
         ] {
-            let asked = json!([{ "Resource": resource, "Segment": segment, "Access": access }]);
-            let [question] = <[_; 1]>::try_from(decode_questions(&asked).unwrap()).unwrap();
+            let request = json!([{ "Resource": resource, "Segment": segment, "Access": access }]);
+            let [question] = <[_; 1]>::try_from(decode_questions(&request).unwrap()).unwrap();
             let answer = question.answer(|resource, access| may.allows(resource, access)).unwrap();
-            assert_eq!(answer.allow, allow, "{asked}");
+            assert_eq!(answer.allow, allow, "{request}");
         }
     }
 
     #[test]
     fn rejects_unknown_resources_access_levels_and_fields() {
-        for (asked, told) in [
+        for (request, expected_error) in [
             (json!([{ "Resource": "x", "Access": "read" }]), "Invalid ACL resource requested: \"x\""),
             (
                 json!([{ "Resource": "node", "Access": "list" }]),
                 "Invalid access level for node resource: list",
             ),
         ] {
-            let question = decode_questions(&asked).unwrap().remove(0);
-            assert_eq!(question.answer(|_, _| true).unwrap_err(), told);
+            let question = decode_questions(&request).unwrap().remove(0);
+            assert_eq!(question.answer(|_, _| true).unwrap_err(), expected_error);
         }
         for wrong in [json!("x"), json!({ "Resource": "acl" }), json!([{ "Name": "x" }])] {
             assert!(decode_questions(&wrong).is_err(), "{wrong}");

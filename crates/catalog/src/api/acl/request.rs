@@ -1,11 +1,11 @@
 //! Decodes tokens, policies and roles from request bodies.
 
+use corediscover_base::secret::Secret;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::acl::Secret;
-use crate::api::fields::{DecodeError, Fields, Table};
-use crate::catalog::tables::acl::{
+use crate::encoding::fields::{DecodeError, Fields, Table};
+use crate::state::tables::acl::{
     Grants, Link, NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token,
 };
 

@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 
 use crate::acl::templates::Template;
-use crate::catalog::tables::acl::{Grants, Link, Policy, Role, Token};
 use crate::federation::ReplicationStatus;
+use crate::state::tables::acl::{Grants, Link, Policy, Role, Token};
 
 /// Replaces a secret that the client may not see.
 const HIDDEN: &str = "<hidden>";

@@ -6,7 +6,7 @@ use super::{
     PolicyRow, PolicyStub, RoleRow, TokenRow, changed_token, check_policy, check_role, decode_policy,
     decode_role, decode_token, new_token,
 };
-use crate::api::go;
+use crate::encoding::go;
 
 /// 2024-01-01 in nanoseconds since 1970.
 const NOW: u64 = 1_704_067_200_000_000_000;

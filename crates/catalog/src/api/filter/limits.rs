@@ -1,6 +1,6 @@
 //! Limits on the size of a filter, and on the work of applying it to the rows of one response.
 
-use crate::regexp;
+use corediscover_base::regexp;
 
 /// Maximum filter length in bytes.
 pub(super) const BYTES_MAX: usize = 32 * 1024;

@@ -5,12 +5,12 @@ mod limits;
 mod parser;
 mod rows;
 
+use corediscover_base::regexp::Bounded;
 use serde_json::Value;
 
 use self::limits::VISIT_STEPS;
 pub use self::limits::{LimitError, Work};
 pub use self::rows::{CHECK, CONFIG_ENTRY, HEALTH, MEMBER, NODE, SERVICE, SERVICE_NODE};
-use crate::regexp::Bounded;
 
 /// Why an expression was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

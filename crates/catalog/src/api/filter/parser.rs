@@ -1,8 +1,9 @@
 //! Parses a filter, and checks every selector and operator against the fields that the rows can have.
 
+use corediscover_base::regexp::Budget;
+
 use super::limits::{BYTES_MAX, COMPARISONS_MAX, DEPTH_MAX, REGEX_BYTES_MAX, REGEXES_MAX};
 use super::{Absent, Expression, FALSE, FieldShapes, FilterError, LimitError, Shape, TRUE, Test};
-use crate::regexp::Budget;
 
 /// Parses a whole filter for rows with these fields.
 pub(super) fn parse(text: &str, fields: FieldShapes) -> Result<Expression, FilterError> {

@@ -1,21 +1,19 @@
 //! Rejects the units that systemd or fleet would refuse to load, before any machine receives them.
 
-mod directives;
 mod systemd;
-mod time;
-mod warnings;
 
 use std::fmt;
 
-pub use self::warnings::warnings;
-use super::UNIT_BYTES_MAX;
-use super::requirements::{
-    Requirements, RequirementsError, is_pattern, is_true, needs_instance, unquote, words,
+use corediscover_base::glob::is_pattern;
+use corediscover_base::unit_file::{
+    self, LINE_BYTES_LIMIT, Position, Remark, UnitOption, resolve_specifiers, words,
 };
+use corediscover_base::unit_name;
+
+use super::UNIT_BYTES_MAX;
+use super::requirements::{Requirements, RequirementsError, is_true, needs_instance, unquote};
 use super::rows::ParsedUnit;
 use super::services::{ServiceMatcher, containers};
-use crate::unit_file::{self, LINE_BYTES_LIMIT, Position, Remark, UnitOption, resolve_specifiers};
-use crate::unit_name;
 
 /// Leaves room for `.d` and temporary suffixes within a file name.
 const NAME_BYTES_MAX: usize = 200;
@@ -56,13 +54,15 @@ impl fmt::Display for UnitError {
 
 impl std::error::Error for UnitError {}
 
-type Entry = (Position, UnitOption);
+/// An assignment with its position in the unit file.
+pub type Entry = (Position, UnitOption);
 
 fn refuse<T>(at: Option<&Entry>, reason: impl Into<String>) -> Result<T, UnitError> {
     Err(UnitError { line: at.map(|(position, _)| position.line), reason: reason.into() })
 }
 
-struct Options(Vec<Entry>);
+/// The assignments of a unit file, in their original order.
+pub struct Options(pub Vec<Entry>);
 
 impl Options {
     fn section(&self, name: &str) -> impl DoubleEndedIterator<Item = &Entry> {
@@ -70,7 +70,7 @@ impl Options {
     }
 
     /// The assignments after the last empty one, which resets an option.
-    fn all(&self, section: &str, key: &str) -> Vec<&Entry> {
+    pub fn all(&self, section: &str, key: &str) -> Vec<&Entry> {
         let found: Vec<&Entry> = self.section(section).filter(|(_, option)| option.key == key).collect();
         found.rsplit(|(_, option)| option.value.is_empty()).next().unwrap_or_default().to_vec()
     }
@@ -266,6 +266,6 @@ fn check_exclusive(kind: &str, options: &Options) -> Result<(), UnitError> {
 }
 
 /// Parses a boolean as systemd does.
-pub(super) fn is_yes(value: &str) -> bool {
+pub fn is_yes(value: &str) -> bool {
     is_true(value) || value.eq_ignore_ascii_case("y")
 }

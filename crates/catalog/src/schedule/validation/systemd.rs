@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
+use corediscover_base::unit_file::{UnitOption, command_words};
+
 use super::{Options, UnitError, is_yes, refuse};
-use crate::scheduler::services::COMMAND_PREFIXES;
-use crate::unit_file::{UnitOption, command_words};
+use crate::schedule::services::COMMAND_PREFIXES;
 
 const COMMANDS: [&str; 7] =
     ["ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload", "ExecStop", "ExecStopPost"];

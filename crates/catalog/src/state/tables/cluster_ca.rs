@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_base::secret::Secret;
+use corediscover_base::url::escape;
 use serde::{Deserialize, Serialize};
 
 use super::{Applied, Holder, Table};
-use crate::acl::Secret;
-use crate::catalog::{Catalog, CatalogError, Changes, Reply};
-use crate::url::escape;
+use crate::state::{Catalog, CatalogError, Changes, Reply};
 
 /// The start of the path in an agent's SPIFFE id.
 const AGENT_PATH: &str = "agent/client/";

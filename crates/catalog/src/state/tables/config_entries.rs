@@ -6,9 +6,10 @@ use std::fmt;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Holder, Table, pairs};
+use super::{Applied, Holder, Table};
 use crate::acl::{Access, Permissions, Resource};
-use crate::catalog::{Catalog, CatalogError, Changes, Reply};
+use crate::encoding::pairs;
+use crate::state::{Catalog, CatalogError, Changes, Reply};
 
 /// All entries by kind and name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -188,7 +189,7 @@ impl Table for ConfigEntries {
 #[cfg(test)]
 mod tests {
     use super::{ConfigEntries, ConfigEntryCommand};
-    use crate::catalog::{Catalog, Command, Depth, Reply, TableCommand};
+    use crate::state::{Catalog, Command, Depth, Reply, TableCommand};
 
     /// Returns whether the command succeeded, and whether it changed anything.
     fn apply(catalog: &mut Catalog, command: ConfigEntryCommand) -> (bool, bool) {

@@ -12,7 +12,7 @@ pub mod datacenters;
 pub mod prepared_queries;
 pub mod reboot_lock;
 pub mod restoring;
-pub mod schedule;
+mod schedule;
 pub mod sessions;
 
 use std::fmt;
@@ -33,12 +33,12 @@ use self::datacenters::Datacenters;
 use self::prepared_queries::PreparedQueries;
 use self::reboot_lock::RebootLock;
 use self::restoring::Restoring;
-use self::schedule::Schedule;
 use self::sessions::Sessions;
 use super::change::Changes;
 use super::command::{CatalogError, Reply};
 use super::{Catalog, Key};
 use crate::acl::Permissions;
+use crate::schedule::Schedule;
 
 /// Which agents hold a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub trait Table: Clone + Default + PartialEq + fmt::Debug + Serialize + Deserial
 
     /// The agents that hold the table.
     const HOLDER: Holder;
-    /// The first protocol version with this table ([`crate::protocol`]).
+    /// The first protocol version with this table ([`corediscover_base::protocol`]).
     const PROTOCOL: u32;
 
     /// Applies a command. `catalog` is the rest of the catalog, at the command's log index. Any change to it must be
@@ -255,7 +255,7 @@ macro_rules! tables {
                 }
             }
 
-            pub(super) fn tell_tables_of_removed_node(&mut self, node: &Key, changes: &mut Changes) {
+            pub(super) fn notify_tables_of_removed_node(&mut self, node: &Key, changes: &mut Changes) {
                 $(if self.tables.$field.rows.node_removed(node) {
                     self.tables.$field.index = self.index;
                     changes.tables.insert(TableName::$table);
@@ -294,31 +294,6 @@ fn changed_rows<'a, K: Ord, V: PartialEq>(
         DiffItem::Add(key, row) | DiffItem::Update { new: (key, row), .. } => (key, Some(row)),
         DiffItem::Remove(key, _) => (key, None),
     })
-}
-
-/// Serializes a map as a list of pairs, for `#[serde(with = "…")]`, because the persistent maps have no
-/// serialized form of their own.
-pub(super) mod pairs {
-    use imbl::OrdMap;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(in super::super) fn serialize<K, V, S>(rows: &OrdMap<K, V>, serializer: S) -> Result<S::Ok, S::Error>
-    where
-        K: Ord + Serialize,
-        V: Serialize,
-        S: Serializer,
-    {
-        serializer.collect_seq(rows)
-    }
-
-    pub(in super::super) fn deserialize<'de, K, V, D>(deserializer: D) -> Result<OrdMap<K, V>, D::Error>
-    where
-        K: Ord + Clone + Deserialize<'de>,
-        V: Clone + Deserialize<'de>,
-        D: Deserializer<'de>,
-    {
-        Ok(Vec::<(K, V)>::deserialize(deserializer)?.into_iter().collect())
-    }
 }
 
 tables! {

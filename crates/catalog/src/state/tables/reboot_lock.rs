@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Applied, Holder, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, Reply};
+use crate::state::{Catalog, CatalogError, Changes, Reply};
 
 /// The lock and its holder.
 ///
@@ -90,7 +90,7 @@ impl Table for RebootLock {
 #[cfg(test)]
 mod tests {
     use super::{Grant, RebootLock, RebootLockCommand};
-    use crate::catalog::{Catalog, Command, Depth, Reply, TableCommand};
+    use crate::state::{Catalog, Command, Depth, Reply, TableCommand};
 
     fn apply(catalog: &mut Catalog, command: RebootLockCommand) -> bool {
         let outcome = catalog.apply(catalog.index() + 1, &Command::Table(TableCommand::RebootLock(command)));

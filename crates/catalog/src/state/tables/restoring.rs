@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::acl::AclMachines;
 use super::{Applied, Holder, Indexed, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, CheckRows, NodeRow, Reply, TableIndexes};
+use crate::state::{Catalog, CatalogError, Changes, CheckRows, NodeRow, Reply, TableIndexes};
 
 /// The parts received so far. Parts of an abandoned restore remain until the next restore starts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ impl Read for PartsReader {
 
 impl Catalog {
     /// Returns the catalog without the parts of an abandoned restore, which may be larger than everything else.
-    pub(in crate::catalog) fn without_restore(&self) -> Self {
+    pub(in crate::state) fn without_restore(&self) -> Self {
         let mut catalog = self.clone();
         catalog.tables.restoring = Indexed::default();
         catalog
@@ -186,15 +186,15 @@ mod tests {
     use std::collections::BTreeMap;
 
     use bytes::Bytes;
+    use corediscover_base::names::{ClusterId, uuid_text};
 
     use super::RestorePart;
-    use crate::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
-    use crate::catalog::tables::sessions::{Session, SessionCommand, Sessions};
-    use crate::catalog::{
+    use crate::state::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
+    use crate::state::tables::sessions::{Session, SessionCommand, Sessions};
+    use crate::state::{
         Catalog, Check, Command, Condition, Depth, KvWrite, NodeRegistration, Outcome, Registration, Reply,
         Service, TableCommand,
     };
-    use crate::names::{ClusterId, uuid_text};
 
     fn apply(catalog: &mut Catalog, command: &Command) -> Outcome {
         catalog.apply(catalog.index() + 1, command)

@@ -6,16 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_base::names::ClusterId;
+use corediscover_gossip::{Member, MemberStatus, TAG_NODE_ID};
+
 use super::candidate::{self, Candidate, Inputs, NoCandidate, Requirement};
 use super::change::next_change;
 use super::eligibility::{Obstacle, ServerSettings};
 use super::failed_nominees::FailedNominees;
 use super::holdings::Activity;
 use super::replacement_limit::{Replacement, ReplacementLimit};
-use super::{ConfiguredServer, Mode, Policy, ServerChange, ServerMember, TAG_DATACENTER, TAG_NODE_ID};
-use crate::catalog::{Catalog, Departure, Nomination, Purpose, ServerTable, ServersCommand, Settlement};
-use crate::membership::{Member, MemberStatus};
-use crate::names::ClusterId;
+use super::{ConfiguredServer, Mode, Policy, ServerChange, ServerMember, TAG_DATACENTER};
+use crate::state::{Catalog, Departure, Nomination, Purpose, ServerTable, ServersCommand, Settlement};
 
 /// How long a nominated machine may take to appear as a server. It only has to bind a port and open an empty
 /// log.
@@ -77,7 +78,7 @@ pub struct AutopilotState {
     pub(super) departing: Option<(u64, Duration)>,
     nominated: Option<(u64, Duration)>,
     /// Whether the cluster was bootstrapped during this server's leadership.
-    pub(super) newborn: bool,
+    pub(super) newly_formed: bool,
     /// Since when every server has supported this release's protocol version.
     pub(super) all_upgraded: Option<Duration>,
     pub(super) replacement_limit: ReplacementLimit,
@@ -98,8 +99,8 @@ impl AutopilotState {
 
     /// Adopts the replacement ages that a leader has just reported. Returns false if the local log lacks some
     /// of them.
-    pub fn learn(&mut self, now: Duration, told: &[Replacement]) -> bool {
-        self.replacement_limit.learn(now, told)
+    pub fn learn(&mut self, now: Duration, reported: &[Replacement]) -> bool {
+        self.replacement_limit.learn(now, reported)
     }
 
     /// Records `view` and returns the next action, if there is one. Call it again after each action, and at regular
@@ -112,7 +113,7 @@ impl AutopilotState {
         }
         let voters = view.voters().count();
         if table.born == 0 && voters > 0 {
-            self.newborn = true;
+            self.newly_formed = true;
             return Some(Action::Write(ServersCommand::Born { servers: u32::try_from(voters).unwrap_or(1) }));
         }
         if let Some(number) = self.due_protocol(now, view) {

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_base::names::ClusterId;
+use corediscover_base::protocol;
+use corediscover_gossip::{Member, MemberStatus, TAG_CLUSTER, TAG_NODE_ID, TAG_ROLE};
+
 use super::eligibility::{Obstacle, ServerRequirements, ServerSettings, summarize};
 use super::failed_nominees::{FailedNominees, Failure};
-use super::{ConfiguredServer, ROLE_CLIENT, TAG_CLUSTER, TAG_DATACENTER, TAG_NODE_ID, TAG_ROLE};
-use crate::catalog::{Catalog, SERF_HEALTH, Status};
-use crate::membership::{Member, MemberStatus};
-use crate::names::ClusterId;
-use crate::protocol;
+use super::{ConfiguredServer, ROLE_CLIENT, TAG_DATACENTER};
+use crate::state::{Catalog, SERF_HEALTH, Status};
 
 /// How long a client must have been continuously alive, unless `replace_after` is shorter.
 const STABLE_FOR: Duration = Duration::from_secs(10);
@@ -209,11 +210,12 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
+    use corediscover_base::names::ClusterId;
+    use corediscover_base::protocol;
+    use corediscover_gossip::{Member, MemberStatus};
+
     use super::{Candidate, FailedNominees, Inputs, Requirement, choose};
-    use crate::catalog::{Catalog, Check, Command, NodeRegistration, Registration, SERF_HEALTH, Status};
-    use crate::membership::{Member, MemberStatus};
-    use crate::names::ClusterId;
-    use crate::protocol;
+    use crate::state::{Catalog, Check, Command, NodeRegistration, Registration, SERF_HEALTH, Status};
     use crate::sync::servers::ConfiguredServer;
 
     const NOW: Duration = Duration::from_hours(1);

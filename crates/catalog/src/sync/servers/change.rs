@@ -4,10 +4,11 @@
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 
+use corediscover_base::names::ClusterId;
+use corediscover_gossip::{Member, MemberStatus};
+
 use super::{ConfiguredServer, ServerMember, can_spare, is_up};
-use crate::catalog::{Nomination, Purpose, ServerTable};
-use crate::membership::{Member, MemberStatus};
-use crate::names::ClusterId;
+use crate::state::{Nomination, Purpose, ServerTable};
 
 /// One change to the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -217,10 +218,11 @@ fn replaced_voter<'a>(
 #[cfg(test)]
 mod tests {
 
+    use corediscover_base::names::ClusterId;
+    use corediscover_gossip::{Member, MemberStatus};
+
     use super::{ConfiguredServer, ServerChange, next_change};
-    use crate::catalog::{Departure, Nomination, Purpose, ServerTable, Swap};
-    use crate::membership::{Member, MemberStatus};
-    use crate::names::ClusterId;
+    use crate::state::{Departure, Nomination, Purpose, ServerTable, Swap};
 
     fn member(name: &str, id: u64, status: MemberStatus) -> Member {
         let tags = [

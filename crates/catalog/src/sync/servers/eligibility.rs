@@ -4,9 +4,10 @@
 
 use std::fmt;
 
-use super::{ROLE_CLIENT, TAG_NODE_ID, TAG_NOMINATION, TAG_ROLE, TAG_SPARE};
-use crate::membership::{Member, MemberStatus, TAG_KEYS};
-use crate::protocol;
+use corediscover_base::protocol;
+use corediscover_gossip::{Member, MemberStatus, TAG_KEYS, TAG_NODE_ID, TAG_ROLE};
+
+use super::{ROLE_CLIENT, TAG_NOMINATION, TAG_SPARE};
 
 /// Tag with a member's [`ServerSettings`]. It is omitted if none of them is set.
 pub const TAG_SERVER_SETTINGS: &str = "srv";

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Report, ServerReport};
-use crate::catalog::Autopilot;
+use crate::state::Autopilot;
 
 /// Lower bound for the last-contact threshold. Heartbeats are up to 256 ms apart, so a lower value would make
 /// healthy servers look unhealthy.

@@ -4,10 +4,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use corediscover_base::count::{counted, roughly};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{CONSUL_SERVICE, Catalog};
-use crate::count::{counted, roughly};
+use crate::state::{CONSUL_SERVICE, Catalog};
 
 /// A cluster's data size and recent activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ mod tests {
     use std::time::Duration;
 
     use super::Activity;
-    use crate::catalog::{Catalog, Command, Condition, KvWrite};
+    use crate::state::{Catalog, Command, Condition, KvWrite};
 
     #[test]
     fn holdings_show_the_number_of_keys_and_the_time_since_the_last_write() {

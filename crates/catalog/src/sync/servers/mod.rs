@@ -5,6 +5,7 @@
 //! catalog; the time is passed in as a value. A dead server stays a voter until the client that replaces it
 //! has caught up.
 
+mod autopilot;
 mod candidate;
 mod change;
 mod eligibility;
@@ -17,7 +18,6 @@ mod report;
 mod requests;
 #[cfg(test)]
 mod simulation;
-mod steward;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,6 +25,10 @@ use std::time::Duration;
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 
+use corediscover_base::names::ClusterId;
+use corediscover_gossip::{Member, MemberStatus, TAG_CLUSTER, TAG_NODE_ID};
+
+pub use self::autopilot::{Action, AutopilotState, Steward, View};
 pub use self::change::ServerChange;
 pub use self::eligibility::{
     Obstacle, ServerSettings, TAG_OBSTACLE, TAG_SERVER_SETTINGS, why_no_client_can_serve,
@@ -35,15 +39,11 @@ pub use self::old_versions::usable;
 pub use self::replacement_limit::{COOL_DOWN, REPLACEMENTS_PER_HOUR_MAX, Replacement};
 pub use self::report::{Proposal, Report, ServerReport};
 pub use self::requests::{CANCELLED, MembershipStatus, NotNow, RequestRejected, Standing};
-pub use self::steward::{Action, AutopilotState, Steward, View};
-use crate::membership::{Member, MemberStatus};
-pub use crate::membership::{ROLE_SERVER, TAG_CLUSTER, TAG_EPOCH, TAG_NODE_ID, TAG_ROLE};
-use crate::names::ClusterId;
 
 /// Maximum number of servers in a cluster. Each write waits for a majority, so more servers make the cluster
 /// slower, not safer.
 pub const SERVERS_MAX: u8 = 9;
-/// The value of [`TAG_ROLE`] for clients.
+/// The value of [`TAG_ROLE`](corediscover_gossip::TAG_ROLE) for clients.
 pub const ROLE_CLIENT: &str = "node";
 /// Tag with a server's Raft id.
 pub const TAG_RAFT_ID: &str = "rid";

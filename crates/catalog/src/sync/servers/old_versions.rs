@@ -9,10 +9,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::steward::{AutopilotState, View};
-use super::{ServerMember, TAG_NODE_ID};
-use crate::membership::{Member, MemberStatus};
-use crate::protocol;
+use corediscover_base::protocol;
+use corediscover_gossip::{Member, MemberStatus, TAG_NODE_ID};
+
+use super::ServerMember;
+use super::autopilot::{AutopilotState, View};
 
 /// How long an upgrade can be rolled back, unless a request raises the protocol version earlier.
 pub(super) const ROLL_BACK_WINDOW: Duration = Duration::from_hours(1);
@@ -53,7 +54,7 @@ impl AutopilotState {
             return None;
         }
         let since = *self.all_upgraded.get_or_insert(now);
-        let due = self.newborn || now.saturating_sub(since) >= ROLL_BACK_WINDOW;
+        let due = self.newly_formed || now.saturating_sub(since) >= ROLL_BACK_WINDOW;
         due.then_some(protocol::CURRENT)
     }
 }
@@ -75,11 +76,12 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
+    use corediscover_base::names::ClusterId;
+    use corediscover_base::protocol::{self, CURRENT, FIRST};
+    use corediscover_gossip::{Member, MemberStatus};
+
     use super::{ROLL_BACK_WINDOW, usable};
-    use crate::catalog::{Catalog, Command, Purpose, ServersCommand};
-    use crate::membership::{Member, MemberStatus};
-    use crate::names::ClusterId;
-    use crate::protocol::{self, CURRENT, FIRST};
+    use crate::state::{Catalog, Command, Purpose, ServersCommand};
     use crate::sync::servers::{Action, AutopilotState, ConfiguredServer, Mode, Policy, View};
 
     fn member(number: u8, speaks: u32) -> Member {
@@ -170,19 +172,20 @@ mod tests {
     #[test]
     fn protocol_is_raised_an_hour_after_the_last_server_is_upgraded() {
         let mut world = TestCluster::new([CURRENT, CURRENT, FIRST]);
-        let mut steward = AutopilotState::default();
-        let step = |steward: &mut AutopilotState, world: &TestCluster, now| steward.step(now, &world.view());
+        let mut autopilot = AutopilotState::default();
+        let step =
+            |autopilot: &mut AutopilotState, world: &TestCluster, now| autopilot.step(now, &world.view());
         let upgraded = Duration::from_hours(5);
-        assert_eq!(step(&mut steward, &world, Duration::ZERO), None);
-        assert_eq!(step(&mut steward, &world, upgraded), None, "one server is not upgraded yet");
+        assert_eq!(step(&mut autopilot, &world, Duration::ZERO), None);
+        assert_eq!(step(&mut autopilot, &world, upgraded), None, "one server is not upgraded yet");
         world.members[2] = member(3, CURRENT);
-        assert_eq!(step(&mut steward, &world, upgraded), None);
+        assert_eq!(step(&mut autopilot, &world, upgraded), None);
         let soon = upgraded + ROLL_BACK_WINDOW.mul_f64(0.999);
-        assert_eq!(step(&mut steward, &world, soon), None);
+        assert_eq!(step(&mut autopilot, &world, soon), None);
         let later = upgraded + ROLL_BACK_WINDOW;
-        assert_eq!(step(&mut steward, &world, later), Some(Action::RaiseProtocol(CURRENT)));
+        assert_eq!(step(&mut autopilot, &world, later), Some(Action::RaiseProtocol(CURRENT)));
         world.catalog.apply(9, &Command::Protocol { number: CURRENT });
-        assert_eq!(step(&mut steward, &world, later), None);
+        assert_eq!(step(&mut autopilot, &world, later), None);
     }
 
     #[test]
@@ -191,10 +194,10 @@ mod tests {
             let mut world = TestCluster::new(speak);
             world.catalog = Catalog::default();
             world.catalog.apply(1, &Command::ClusterBorn { cluster_id: world.cluster.clone() });
-            let mut steward = AutopilotState::default();
-            let Some(Action::Write(born)) = steward.step(Duration::ZERO, &world.view()) else { panic!() };
+            let mut autopilot = AutopilotState::default();
+            let Some(Action::Write(born)) = autopilot.step(Duration::ZERO, &world.view()) else { panic!() };
             world.catalog.apply(2, &Command::Servers(born));
-            let next = steward.step(Duration::ZERO, &world.view());
+            let next = autopilot.step(Duration::ZERO, &world.view());
             assert_eq!(next, raised.then_some(Action::RaiseProtocol(CURRENT)));
         }
     }

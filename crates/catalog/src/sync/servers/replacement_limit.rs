@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Departure, Purpose, ServerTable, Swap};
+use crate::state::{Departure, Purpose, ServerTable, Swap};
 
 /// The delay after a replacement. It is long enough to notice that the new server died immediately, or that
 /// the network is flapping (gossip takes three seconds to report a machine as dead).
@@ -64,24 +64,24 @@ impl ReplacementLimit {
 
     /// The replacements with their current ages, for a server that first saw them later and so underestimates
     /// their ages.
-    pub(super) fn tell(&self, now: Duration) -> Vec<Replacement> {
-        let told = self.known.iter().map(|known| {
+    pub(super) fn report(&self, now: Duration) -> Vec<Replacement> {
+        let reported = self.known.iter().map(|known| {
             let age_ms = u64::try_from(known.age(now).as_millis()).unwrap_or(u64::MAX);
             Replacement { swap: known.swap.clone(), age_ms }
         });
-        told.collect()
+        reported.collect()
     }
 
     /// Adopts the ages that a leader has just reported. Returns false if the local log lacks some of the
     /// replacements.
-    pub(super) fn learn(&mut self, now: Duration, told: &[Replacement]) -> bool {
+    pub(super) fn learn(&mut self, now: Duration, reported: &[Replacement]) -> bool {
         let mut all_known = true;
-        for told in told {
-            let Some(known) = self.known.iter_mut().find(|known| known.swap == told.swap) else {
+        for reported in reported {
+            let Some(known) = self.known.iter_mut().find(|known| known.swap == reported.swap) else {
                 all_known = false;
                 continue;
             };
-            let age = Duration::from_millis(told.age_ms);
+            let age = Duration::from_millis(reported.age_ms);
             if age > known.age(now) {
                 (known.at, known.age) = (now, age);
             }
@@ -121,7 +121,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{COOL_DOWN, HOUR, REPLACEMENTS_PER_HOUR_MAX, ReplacementLimit};
-    use crate::catalog::{Departure, Purpose, ServerTable, Swap};
+    use crate::state::{Departure, Purpose, ServerTable, Swap};
 
     fn swap(number: u64, at: u64) -> Swap {
         let purpose = Purpose::Replace { id: number, node: format!("n{number}"), why: Departure::Dead };
@@ -178,13 +178,13 @@ mod tests {
         let table = ServerTable { history, ..ServerTable::default() };
         let (mut leader, mut starter) = (ReplacementLimit::default(), ReplacementLimit::default());
         leader.observe(seconds(10), &table);
-        let told = leader.tell(seconds(10 + 3600 - 60));
-        assert!(!starter.learn(seconds(0), &told), "its log does not have them yet");
+        let reported = leader.report(seconds(10 + 3600 - 60));
+        assert!(!starter.learn(seconds(0), &reported), "its log does not have them yet");
         starter.observe(seconds(1), &table);
-        assert!(starter.learn(seconds(1), &told));
+        assert!(starter.learn(seconds(1), &reported));
         assert!(starter.hold(seconds(60)).is_some());
         assert_eq!(starter.hold(seconds(61)), None, "an hour has passed since the last replacement");
-        assert!(starter.learn(seconds(61), &leader.tell(seconds(11))));
+        assert!(starter.learn(seconds(61), &leader.report(seconds(11))));
         assert_eq!(starter.hold(seconds(61)), None, "a lower reported age is ignored");
     }
 

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use corediscover_base::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::Mode;
+use super::autopilot::{AutopilotState, View, VoterChange};
 use super::candidate::{NoCandidate, Requirement};
 use super::holdings::DataSummary;
 use super::replacement_limit::Replacement;
-use super::steward::{AutopilotState, View, VoterChange};
-use crate::catalog::{Nomination, ServerTable, Swap};
-use crate::names::ClusterId;
+use crate::state::{Nomination, ServerTable, Swap};
 
 /// The state of the servers, and how the leader is handling missing ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,7 +115,7 @@ impl AutopilotState {
             reason,
             epoch: table.epoch,
             predecessors: table.predecessors.clone(),
-            replacements: self.replacement_limit.tell(now),
+            replacements: self.replacement_limit.report(now),
             holds: Some(self.activity.holdings(now, view.catalog)),
         }
     }

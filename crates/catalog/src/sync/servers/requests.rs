@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use corediscover_gossip::{Member, MemberStatus};
+
+use super::autopilot::{Action, AutopilotState, View, nominate};
 use super::candidate::{NoCandidate, Requirement};
 use super::change::has_place;
 use super::eligibility::ServerRequirements;
-use super::steward::{Action, AutopilotState, View, nominate};
 use super::{ConfiguredServer, Mode, ServerMember, can_spare};
-use crate::catalog::{Departure, Nomination, Purpose, ServersCommand, Settlement};
-use crate::membership::{Member, MemberStatus};
+use crate::state::{Departure, Nomination, Purpose, ServersCommand, Settlement};
 
 /// The reason with which the log closes a nomination that an operator has cancelled.
 pub const CANCELLED: &str = "an operator cancelled the change";

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_base::names::ClusterId;
+use corediscover_gossip::{Member, MemberStatus};
+
 use super::{Action, AutopilotState, ConfiguredServer, Mode, Policy, ServerChange, View};
-use crate::catalog::{
+use crate::state::{
     Catalog, Check, Command, NodeRegistration, Purpose, Registration, SERF_HEALTH, ServersCommand, Status,
 };
-use crate::membership::{Member, MemberStatus};
-use crate::names::ClusterId;
 
 /// Simulated time of one step.
 const TICK: Duration = Duration::from_millis(500);
@@ -34,7 +35,7 @@ struct SimulatedCluster {
     owner: BTreeMap<u64, usize>,
     leader: Option<u64>,
     /// The autopilot state of each running server, by Raft id.
-    stewards: BTreeMap<u64, AutopilotState>,
+    autopilots: BTreeMap<u64, AutopilotState>,
     catalog: Catalog,
     cluster: ClusterId,
     next_id: u64,
@@ -56,7 +57,7 @@ impl SimulatedCluster {
             learners: BTreeMap::new(),
             owner: BTreeMap::new(),
             leader: None,
-            stewards: BTreeMap::new(),
+            autopilots: BTreeMap::new(),
             catalog: Catalog::default(),
             cluster: ClusterId::from_random(seed.into()),
             next_id: 1,
@@ -81,7 +82,7 @@ impl SimulatedCluster {
         id
     }
 
-    fn chance(&mut self, one_in: u64) -> bool {
+    fn rng(&mut self, one_in: u64) -> bool {
         self.draw(one_in) == 0
     }
 
@@ -170,7 +171,7 @@ impl SimulatedCluster {
         }
         let majority = self.up_voters() * 2 > self.voters.len();
         let leads = self.leader.filter(|id| majority && self.is_up(*id) && self.voters.contains(id));
-        let changes = leads.is_none() || (faults && self.chance(60));
+        let changes = leads.is_none() || (faults && self.rng(60));
         if changes {
             self.leader = None;
             if self.up_voters() * 2 > self.voters.len() {
@@ -198,22 +199,22 @@ impl SimulatedCluster {
     fn follow(&mut self, changes: bool) {
         let all = self.voters.iter().chain(self.learners.keys()).copied();
         let running: BTreeSet<u64> = all.filter(|id| self.is_up(*id)).collect();
-        self.stewards.retain(|id, _| running.contains(id));
+        self.autopilots.retain(|id, _| running.contains(id));
         for id in running.into_iter().filter(|id| changes || self.leader != Some(*id)) {
-            self.stewards.entry(id).or_default().follow(self.now, self.catalog.servers());
+            self.autopilots.entry(id).or_default().follow(self.now, self.catalog.servers());
         }
     }
 
     fn strike(&mut self) {
         for number in 0..self.machines.len() {
             let up = self.machines[number].up;
-            if up && self.chance(150) {
+            if up && self.rng(150) {
                 self.machines[number].up = false;
-            } else if !up && self.chance(40) {
+            } else if !up && self.rng(40) {
                 self.machines[number].up = true;
             }
         }
-        if self.chance(400) {
+        if self.rng(400) {
             let servers = [3, 5][usize::try_from(self.draw(2)).unwrap()];
             if self.leader.is_some() {
                 self.write(&Command::Servers(ServersCommand::Want { servers }));
@@ -260,8 +261,9 @@ impl SimulatedCluster {
             // Every server has a different wall clock.
             wall: self.now.as_secs() + self.leader.unwrap_or_default() * CLOCK_STEP,
         };
-        let steward = self.leader.and_then(|id| self.stewards.get_mut(&id)).expect("the leader is running");
-        let Some(action) = steward.step(self.now, &view) else { return };
+        let autopilot =
+            self.leader.and_then(|id| self.autopilots.get_mut(&id)).expect("the leader is running");
+        let Some(action) = autopilot.step(self.now, &view) else { return };
         let (up, voters) = (self.up_voters(), self.voters.len());
         assert!(up * 2 > voters, "a leader has a majority");
         match action {

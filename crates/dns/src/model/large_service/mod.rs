@@ -6,16 +6,16 @@ mod nearest;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use corediscover_base::dns::{Answer, RecordType};
+use corediscover_base::shuffle::sample;
+use corediscover_catalog::state::tables::prepared_queries::{NEAR_AGENT, NEAR_CLIENT, ServiceQuery};
+use corediscover_catalog::state::{Catalog, Instance, Key, key_of};
 use indexmap::IndexMap;
 
 use self::nearest::Nearest;
-use super::answer::{Answer, View, has_tag_below, is_healthy, nothing, of_instances};
+use super::answer::{View, has_tag_below, is_healthy, nothing, of_instances};
 use super::prepared_query::ttl;
 use super::question::{Question, Target};
-use super::record::RecordType;
-use crate::catalog::tables::prepared_queries::{NEAR_AGENT, NEAR_CLIENT, ServiceQuery};
-use crate::catalog::{Catalog, Instance, Key, key_of};
-use crate::shuffle::sample;
 
 /// A smaller service is searched again for each answer.
 const INSTANCES_MIN: usize = 128;

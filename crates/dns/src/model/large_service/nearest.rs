@@ -1,10 +1,9 @@
 //! Keeps the records of a large service sorted by distance, for a prepared query with `Near`.
 
+use corediscover_base::shuffle::sample;
+use corediscover_catalog::state::Key;
+use corediscover_catalog::state::tables::coordinates::Coordinates;
 use indexmap::IndexMap;
-
-use crate::catalog::Key;
-use crate::catalog::tables::coordinates::Coordinates;
-use crate::shuffle::sample;
 
 #[derive(Debug)]
 pub(super) struct Nearest {

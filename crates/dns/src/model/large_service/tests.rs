@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use corediscover_base::dns::RecordType;
+use corediscover_catalog::api::catalog::{decode_deregister, decode_register};
+use corediscover_catalog::state::tables::coordinates::CoordinateUpdate;
+use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
+use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery, ServiceQuery};
+use corediscover_catalog::state::{Catalog, Command, TableCommand};
 use serde_json::{Value, json};
 
 use super::{Candidates, LargeService};
-use crate::api::catalog::{decode_deregister, decode_register};
-use crate::catalog::tables::coordinates::CoordinateUpdate;
-use crate::catalog::tables::coordinates::vivaldi::Coordinate;
-use crate::catalog::tables::prepared_queries::{PreparedQueries, PreparedQuery, ServiceQuery};
-use crate::catalog::{Catalog, Command, TableCommand};
-use crate::dns::{AddressIndex, Policy, Queries, Question, RecordType, Target, View, Zones, answer};
+use crate::model::{AddressIndex, Policy, Queries, Question, Target, View, Zones, answer};
 
 fn register(body: &Value) -> Command {
     Command::Register(Box::new(decode_register(body).unwrap().0))

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_catalog::schedule::{KILL_AFTER, STOP_TIMEOUT};
+
 use super::{Executor, Inputs, Observed};
-use crate::scheduler::rows::SignedUnit;
-use crate::scheduler::{KILL_AFTER, STOP_TIMEOUT};
 
 #[derive(Debug, Default)]
 pub struct Fence {

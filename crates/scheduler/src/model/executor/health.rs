@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{Entry, Executor, Inputs, Observed};
-use crate::scheduler::detail::{
+use corediscover_base::unit_file::unit_options;
+use corediscover_catalog::schedule::detail::{
     FINISHED, NOT_REGISTERED, NOT_RUNNING, PULL_FAILED, PULLING, STARTING, STOPPING, with_log,
 };
-use crate::scheduler::messages::{Health, UnitState};
-use crate::scheduler::rows::Phase;
-use crate::scheduler::services::LocalService;
-use crate::unit_file::unit_options;
+use corediscover_catalog::schedule::messages::{Health, UnitState};
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_catalog::schedule::services::LocalService;
+
+use super::{Entry, Executor, Inputs, Observed};
 
 const DETACHED: &str =
     "its container runs detached, so systemd considers the unit finished: remove -d from ExecStart=";

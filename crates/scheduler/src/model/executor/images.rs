@@ -2,9 +2,9 @@
 //!
 //! A failed pull ends an update, so a unit gets no images if it might obtain them in a way that the executor cannot.
 
-use crate::scheduler::services::COMMAND_PREFIXES;
-use crate::scheduler::validation::is_yes;
-use crate::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
+use corediscover_base::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
+use corediscover_catalog::schedule::services::COMMAND_PREFIXES;
+use corediscover_catalog::schedule::validation::is_yes;
 
 /// The long options of `docker run` and `podman run` that take no value.
 const SWITCHES: &str = "detach disable-content-trust env-host help http-proxy init interactive no-healthcheck \

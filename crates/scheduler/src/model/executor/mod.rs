@@ -13,6 +13,13 @@ mod runs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_base::unit_file::{hash, resolve_specifiers, unit_options, words};
+use corediscover_base::unit_name::is_template;
+use corediscover_catalog::schedule::messages::Assignment;
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_catalog::schedule::services::{LocalService, ServiceMatcher};
+use corediscover_catalog::schedule::validation::{check_name, is_yes};
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -22,13 +29,6 @@ pub use self::images::{Image, detaches, images};
 pub use self::pulls::ImageRequest;
 use self::pulls::Pull;
 use self::runs::Runs;
-use super::messages::Assignment;
-use super::requirements::{Requirements, resolve_specifiers, words};
-use super::rows::Phase;
-use super::services::{LocalService, ServiceMatcher};
-use super::validation::{check_name, is_yes};
-use crate::unit_file::{hash, unit_options};
-use crate::unit_name::is_template;
 
 /// The time for proxies to notice a withdrawn service and to finish short requests.
 const WITHDRAWAL: Duration = Duration::from_secs(2);
@@ -94,7 +94,7 @@ pub struct Installed {
     /// Whether the executor has started the unit. As in fleet, restarting a unit that exits is left to systemd.
     pub started: bool,
     /// Whether the unit has neither stayed active nor failed since its start. systemd unloads an inactive unit, so
-    /// it cannot tell a skipped service from one that was stopped later.
+    /// it cannot distinguish a skipped service from one that was stopped later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_first_attempt: bool,
 }

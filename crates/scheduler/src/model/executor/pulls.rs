@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use corediscover_catalog::schedule::messages::Assignment;
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::rows::Phase;
+
 use super::images::{Image, images};
 use super::{Entry, Executor, Observed};
-use crate::scheduler::messages::Assignment;
-use crate::scheduler::requirements::Requirements;
-use crate::scheduler::rows::Phase;
 
 /// Work that can take minutes, so the caller does it in the background.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_catalog::schedule::messages::{Assignment, Health, UnitState};
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_catalog::schedule::services::LocalService;
+
 use super::unit;
-use crate::scheduler::executor::{Executor, Fence, Inputs, Observed};
-use crate::scheduler::messages::{Assignment, Health, UnitState};
-use crate::scheduler::rows::Phase;
-use crate::scheduler::services::LocalService;
+use crate::model::executor::{Executor, Fence, Inputs, Observed};
 
 #[derive(Default)]
 struct Host {

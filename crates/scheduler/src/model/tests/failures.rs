@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use corediscover_catalog::schedule::ScheduleCommand;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::rows::Drain;
+use corediscover_catalog::state::tables::restoring::RestorePart;
+use corediscover_catalog::state::{Command, Depth, Reply, TableCommand};
+
 use super::Cluster;
-use crate::catalog::tables::restoring::RestorePart;
-use crate::catalog::{Command, Depth, Reply, TableCommand};
-use crate::scheduler::ScheduleCommand;
-use crate::scheduler::change::Change;
-use crate::scheduler::liveness::{Liveness, Probe};
-use crate::scheduler::planner::decide;
-use crate::scheduler::rows::Drain;
+use crate::model::liveness::{Liveness, Probe};
+use crate::model::planner::decide;
 
 /// A leader with the machines `a`, `b` and `c`. The units `web` and `db`, which is exclusive, are on `a`.
 struct Leader {

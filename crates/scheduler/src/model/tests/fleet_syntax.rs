@@ -1,7 +1,9 @@
 //! The forms of `[X-Fleet]` that fleet accepts, and the warnings about lines that have no effect.
 
+use corediscover_catalog::schedule::validation::parse_unit;
+
 use super::{Cluster, unit};
-use crate::scheduler::validation::{parse_unit, warnings};
+use crate::model::warnings::warnings;
 
 fn error(name: &str, rules: &str) -> Option<String> {
     let unit = unit(name, rules, 1);

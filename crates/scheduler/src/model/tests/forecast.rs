@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_catalog::schedule::rows::{Drain, Phase, SignedUnit};
+
 use super::Cluster;
-use crate::scheduler::forecast::{Forecast, stranded_data, unmovable};
-use crate::scheduler::rows::{Drain, Phase, SignedUnit};
+use crate::model::forecast::{Forecast, stranded_data, unmovable};
 
 fn files_of(cluster: &Cluster) -> BTreeMap<String, SignedUnit> {
     cluster.table().units.iter().map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed))).collect()

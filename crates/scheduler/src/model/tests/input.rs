@@ -1,11 +1,12 @@
 //! Invalid units, keys and changes.
 
+use corediscover_catalog::schedule::change::{Change, Submission, check_room};
+use corediscover_catalog::schedule::services::{LocalService, ServiceMatcher};
+use corediscover_catalog::schedule::signer::parse_file;
+use corediscover_catalog::schedule::validation::parse_unit;
+use corediscover_catalog::schedule::{ScheduleCommand, UNIT_BYTES_MAX, UNITS_MAX};
+
 use super::{Cluster, unit};
-use crate::scheduler::change::{Change, Submission, check_room};
-use crate::scheduler::services::{LocalService, ServiceMatcher};
-use crate::scheduler::signer::parse_file;
-use crate::scheduler::validation::parse_unit;
-use crate::scheduler::{ScheduleCommand, UNIT_BYTES_MAX, UNITS_MAX};
 
 const SERVICE: &str = "[Service]\nExecStart=/bin/true\n";
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";

@@ -1,6 +1,5 @@
 //! Tests of the scheduler's logic, with the real catalog and machines that follow their plans at once.
 
-mod alarms;
 mod execution;
 mod failures;
 mod fleet_syntax;
@@ -15,21 +14,16 @@ mod resubmission;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::change::{Change, Submission};
-use super::liveness::Assessment;
-use super::messages::{Assignment, Health, Report, UnitState};
-use super::planner::decide;
-use super::rows::{Drain, Phase, Presence, Role, SignedUnit};
-use super::{Metadata, Schedule, ScheduleCommand};
-use crate::catalog::{Catalog, CatalogError, Command, Reply, TableCommand};
-use crate::protocol;
+use corediscover_base::protocol;
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::messages::{Assignment, Health, Report, UnitState};
+use corediscover_catalog::schedule::rows::{Drain, Phase, Presence, Role, SignedUnit};
+use corediscover_catalog::schedule::testing::parse_metadata;
+use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
+use corediscover_catalog::state::{Catalog, CatalogError, Command, Reply, TableCommand};
 
-pub(super) fn parse_metadata(text: &str) -> Metadata {
-    text.split(',')
-        .filter_map(|pair| pair.split_once('='))
-        .map(|(key, value)| (key.into(), value.into()))
-        .collect()
-}
+use super::liveness::Assessment;
+use super::planner::decide;
 
 fn unit(name: &str, rules: &str, version: u64) -> Arc<SignedUnit> {
     let text = format!("[Service]\nExecStart=/bin/true\n[X-Fleet]\n{rules}\n");

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::scheduler::detail;
-use crate::scheduler::executor::{Executor, Inputs, Observed};
-use crate::scheduler::messages::{Assignment, Health, UnitState};
-use crate::scheduler::rows::{Phase, SignedUnit};
+use corediscover_catalog::schedule::detail;
+use corediscover_catalog::schedule::messages::{Assignment, Health, UnitState};
+use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
+
+use crate::model::executor::{Executor, Inputs, Observed};
 
 const NAME: &str = "web.service";
 

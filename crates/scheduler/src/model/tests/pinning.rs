@@ -2,24 +2,23 @@
 
 use std::sync::Arc;
 
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::messages::Report;
+use corediscover_catalog::schedule::pins::{Marker, Markers};
+use corediscover_catalog::schedule::rows::{Drain, Phase};
+use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
+use corediscover_catalog::state::{Catalog, Command};
+
 use super::{Cluster, unit};
-use crate::catalog::{Catalog, Command};
-use crate::scheduler::change::{Change, Submission};
-use crate::scheduler::messages::Report;
-use crate::scheduler::pins::{Marker, Markers};
-use crate::scheduler::rows::{Drain, Phase};
-use crate::scheduler::{Schedule, ScheduleCommand};
 
 const DB: &str = "db.service";
 const PINNED: &str = "Pinned=true\n[Unit]\nAfter=docker.service";
 
 fn report(node: &str, disks: [u128; 2]) -> Arc<Report> {
     let [system, docker] = disks.map(|number| Some(Marker::from_u128(number)));
-    Arc::new(Report {
-        machine_id: node.into(),
-        markers: Markers { system, docker, podman: None },
-        ..Report::default()
-    })
+    let mut markers = Markers::default();
+    (markers.system, markers.docker) = (system, docker);
+    Arc::new(Report { machine_id: node.into(), markers, ..Report::default() })
 }
 
 fn unpin(to: Option<&str>) -> Change {

@@ -1,12 +1,12 @@
 //! The rules of `[X-Fleet]` over time, and draining.
 
+use corediscover_catalog::schedule::ScheduleCommand;
+use corediscover_catalog::schedule::board::Board;
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::rows::{Drain, Phase, Role};
 use histories::chance::Chance;
 
 use super::{Cluster, unit};
-use crate::scheduler::ScheduleCommand;
-use crate::scheduler::board::Board;
-use crate::scheduler::change::{Change, Submission};
-use crate::scheduler::rows::{Drain, Phase, Role};
 
 #[test]
 fn global_units_follow_new_machines_and_their_metadata() {
@@ -132,23 +132,23 @@ fn undrain_cancels_a_move_whose_new_copy_is_not_ready() {
 fn random_changes_settle_without_a_broken_rule_or_an_idle_fitting_machine() {
     let (nodes, names) = (["a", "b", "c"], ["u", "v", "w", "x", "y"]);
     for seed in 0..300 {
-        let (mut chance, mut cluster) = (Chance::new(seed), Cluster::of(&nodes));
+        let (mut rng, mut cluster) = (Chance::new(seed), Cluster::of(&nodes));
         for _ in 0..30 {
-            let (node, name, other) = (chance.pick(&nodes), chance.pick(&names), chance.pick(&names));
-            match chance.below(8) {
+            let (node, name, other) = (rng.pick(&nodes), rng.pick(&names), rng.pick(&names));
+            match rng.below(8) {
                 0 => cluster.kill(node),
-                1 => cluster.join(&format!("{node} zone={}", chance.below(2))),
-                2 => cluster.drain(node, chance.pick(&[Drain::Off, Drain::Move, Drain::Force])),
+                1 => cluster.join(&format!("{node} zone={}", rng.below(2))),
+                2 => cluster.drain(node, rng.pick(&[Drain::Off, Drain::Move, Drain::Force])),
                 3 => cluster.confirm(node),
                 4..7 if name != other => {
-                    let key = chance.pick(&[
+                    let key = rng.pick(&[
                         "MachineOf",
                         "Conflicts",
                         "Replaces",
                         "Global=true\nConflicts",
                         "Exclusive=true\nMachineOf",
                     ]);
-                    let third = chance.pick(&names);
+                    let third = rng.pick(&names);
                     let more = if key == "Replaces" && third != name {
                         format!("MachineOf={third}.service")
                     } else {
@@ -156,10 +156,8 @@ fn random_changes_settle_without_a_broken_rule_or_an_idle_fitting_machine() {
                     };
                     cluster.start(name, &format!("{key}={other}.service\n{more}"));
                 }
-                _ => cluster.start(
-                    name,
-                    chance.pick(&["", "Exclusive=true", "MachineMetadata=zone=1", "MachineID=a"]),
-                ),
+                _ => cluster
+                    .start(name, rng.pick(&["", "Exclusive=true", "MachineMetadata=zone=1", "MachineID=a"])),
             }
             let (table, board) = (cluster.table(), Board::new(cluster.table()));
             for (name, view) in table.overview().units {

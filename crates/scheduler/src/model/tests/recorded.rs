@@ -1,9 +1,10 @@
 //! Compatibility with the log entries and messages of protocol 6 (`tests/fixtures/protocol-6`).
 
+use corediscover_catalog::schedule::Schedule;
+use corediscover_catalog::schedule::messages::Plan;
+use corediscover_catalog::state::{Catalog, Command};
+
 use super::Cluster;
-use crate::catalog::{Catalog, Command};
-use crate::scheduler::Schedule;
-use crate::scheduler::messages::Plan;
 
 macro_rules! fixture {
     ($name:literal) => {

@@ -1,10 +1,11 @@
 //! Submits the units of a snapshot again, as `snapshot restore -units` does.
 
+use corediscover_catalog::schedule::Schedule;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::rows::Drain;
+
 use super::Cluster;
-use crate::scheduler::Schedule;
-use crate::scheduler::change::Change;
-use crate::scheduler::rows::Drain;
-use crate::snapshot_file::units::UnitRestore;
+use crate::model::restore::UnitRestore;
 
 /// Returns a cluster in which `db` and its follower are stopping on `b`, and the table from when they ran.
 fn destroyed() -> (Cluster, Schedule) {

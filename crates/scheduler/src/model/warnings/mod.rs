@@ -2,11 +2,15 @@
 //!
 //! They are not errors, because the unit's machine may have a newer systemd with more options and values.
 
-use super::directives::{BOOLEANS, RELEASE, SECTIONS};
-use super::time::{is_calendar_event, is_span};
-use super::{Entry, Options, UnitError, is_yes};
-use crate::scheduler::executor::detaches;
-use crate::unit_file::{self, UnitOption, unit_options, words};
+mod directives;
+mod time;
+
+use corediscover_base::unit_file::{self, UnitOption, unit_options, words};
+use corediscover_catalog::schedule::validation::{Entry, Options, UnitError, is_yes};
+
+use self::directives::{BOOLEANS, RELEASE, SECTIONS};
+use self::time::{is_calendar_event, is_span};
+use crate::model::executor::detaches;
 
 const WARNINGS_MAX: usize = 20;
 /// Options of `[Service]` with their values.

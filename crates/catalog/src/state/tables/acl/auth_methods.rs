@@ -7,8 +7,9 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{AclError, AclRow, AclTokens, Token};
-use crate::catalog::tables::{Applied, Holder, Table, TableName, pairs};
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
+use crate::encoding::pairs;
+use crate::state::tables::{Applied, Holder, Table, TableName};
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
 /// An issuer of JWTs that can be exchanged for tokens. Every auth method has the type `jwt`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +23,7 @@ pub struct AuthMethod {
     pub max_token_ttl: u64,
     /// `local`, `global`, or empty for `local`.
     pub token_locality: String,
-    /// The JSON that [`crate::acl::login::JwtConfig`] parses. Responses return it with its original spelling.
+    /// The JSON that [`crate::acl::jwt::JwtConfig`] parses. Responses return it with its original spelling.
     pub config: String,
     pub create_index: u64,
     pub modify_index: u64,

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use corediscover_base::secret::TokenGroup;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use super::revisions::group_of_deleted;
 use super::{AclReplication, AclRevisions, AclRow, Policy, Role, RowId, Token};
-use crate::acl::TokenGroup;
-use crate::catalog::Catalog;
+use crate::state::Catalog;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclDelta {
@@ -89,8 +89,8 @@ fn checksum(rows: &[AclRow]) -> [u8; 32] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::tables::acl::{AclPolicyCommand, AclRoleCommand, AclTokenCommand};
-    use crate::catalog::{Command, TableCommand};
+    use crate::state::tables::acl::{AclPolicyCommand, AclRoleCommand, AclTokenCommand};
+    use crate::state::{Command, TableCommand};
 
     fn token(name: &str, local: bool) -> Box<Token> {
         let secret_id = format!("secret-{name}").into();
@@ -103,7 +103,7 @@ mod tests {
 
     fn primary(tokens: usize) -> Catalog {
         let mut catalog = Catalog::default();
-        catalog.apply(1, &Command::Protocol { number: crate::protocol::CURRENT });
+        catalog.apply(1, &Command::Protocol { number: corediscover_base::protocol::CURRENT });
         for number in 0..tokens {
             write(
                 &mut catalog,

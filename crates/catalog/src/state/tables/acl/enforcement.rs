@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Enforcement;
-use crate::catalog::tables::{Applied, Holder, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, Reply};
+use crate::state::tables::{Applied, Holder, Table};
+use crate::state::{Catalog, CatalogError, Changes, Reply};
 
 /// The policy that the servers last agreed on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_base::names::uuid_text;
+use corediscover_base::secret::Secret;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{GLOBAL_MANAGEMENT, Link, NodeIdentity, Policy, Token, builtin};
-use crate::acl::{MachineToken, Secret};
-use crate::names::uuid_text;
+use crate::acl::MachineToken;
 
 /// The units' roles and policies have fixed ids, so that they are found again after an operator renames them.
 const SHARED_IDS: u128 = 0xc0de_d15c << 96;

@@ -15,8 +15,9 @@ use super::{
     Link, Policy, Role, Token,
 };
 use crate::acl::{MachineToken, SecurityMode};
-use crate::catalog::tables::{Applied, Holder, Table, pairs};
-use crate::catalog::{Catalog, CatalogError, Changes, Reply, TableCommand};
+use crate::encoding::pairs;
+use crate::state::tables::{Applied, Holder, Table};
+use crate::state::{Catalog, CatalogError, Changes, Reply, TableCommand};
 
 /// The machines that have registered tokens.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -67,7 +68,7 @@ impl AclMachines {
     }
 
     /// Deletes the tokens of all machines from `catalog`, and returns the table that remains.
-    pub(in crate::catalog) fn remove_all(catalog: &mut Catalog) -> Result<Self, CatalogError> {
+    pub(in crate::state) fn remove_all(catalog: &mut Catalog) -> Result<Self, CatalogError> {
         let mut table = catalog.table::<Self>().clone();
         let node_ids = table.by_node_id.keys().cloned().collect();
         table.apply(&AclMachineCommand::Remove { node_ids }, catalog, &mut Changes::default())?;

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::grants::hash;
 use super::{AclError, AclRow};
 use crate::acl::{Rules, rules};
-use crate::catalog::query::changed_keys;
-use crate::catalog::tables::{Applied, Holder, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
+use crate::state::query::changed_keys;
+use crate::state::tables::{Applied, Holder, Table};
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
 /// Id of the policy that allows everything.
 pub const GLOBAL_MANAGEMENT: &str = "00000000-0000-0000-0000-000000000001";

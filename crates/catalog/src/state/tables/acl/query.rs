@@ -1,10 +1,10 @@
 //! Queries for tokens, policies and roles, which clients send to a server.
 
+use corediscover_base::secret::SecretHash;
 use serde::{Deserialize, Serialize};
 
 use super::{AclAuthMethods, AclPolicies, AclRoles, AclTokens, AuthMethod, BindingRule, Policy, Role, Token};
-use crate::acl::SecretHash;
-use crate::catalog::{Catalog, Listed as _, TableName};
+use crate::state::{Catalog, Listed as _, TableName};
 
 /// An ACL query. A lookup of a single row returns an empty list if the row does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ impl AclQuery {
 
 impl Catalog {
     /// Executes a query. Returns the table's index and the matching rows.
-    pub(in crate::catalog) fn acl_query(&self, query: &AclQuery) -> (u64, Vec<AclRow>) {
+    pub(in crate::state) fn acl_query(&self, query: &AclQuery) -> (u64, Vec<AclRow>) {
         let (tokens, policies, roles) =
             (self.table::<AclTokens>(), self.table::<AclPolicies>(), self.table::<AclRoles>());
         let token =

@@ -7,14 +7,16 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use corediscover_base::secret::Secret;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::policies::is_builtin;
 use super::{AclPolicies, AclRoles, AclRow, AclTokens, Grants, Policy, Role, Token};
-use crate::acl::{ANONYMOUS, Secret};
-use crate::catalog::tables::{Applied, Holder, Table, pairs};
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, TableName, key_of};
+use crate::acl::ANONYMOUS;
+use crate::encoding::pairs;
+use crate::state::tables::{Applied, Holder, Table};
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, TableName, key_of};
 
 /// Identifies a row by its id in lower case. Tokens sort first, so that they are deleted before their policies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -169,7 +171,7 @@ impl AclReplication {
     }
 
     /// Prepares a restored table: it keeps the current token, and the rows that are copies now stay copies.
-    pub(in crate::catalog) fn restart_with(&mut self, current: &Self) {
+    pub(in crate::state) fn restart_with(&mut self, current: &Self) {
         self.index = 0;
         self.copies.extend(current.copies.clone());
         if !current.token.is_empty() {

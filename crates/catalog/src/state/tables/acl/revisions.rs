@@ -7,14 +7,15 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use corediscover_base::secret::{Secret, SecretHash, TokenGroup};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use super::{AclPolicies, AclRoles, AclTokens, Grants, Link};
-use crate::acl::{Secret, SecretHash, TokenGroup};
-use crate::catalog::tables::{Applied, Holder, Indexed, Listed as _, Table, pairs};
-use crate::catalog::{Catalog, CatalogError, Changes, Command, Reply, TableCommand, key_of};
+use crate::encoding::pairs;
+use crate::state::tables::{Applied, Holder, Indexed, Listed as _, Table};
+use crate::state::{Catalog, CatalogError, Changes, Command, Reply, TableCommand, key_of};
 
 /// The Raft indexes of the last changes that can affect a token.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -59,7 +60,7 @@ impl ChangedTokens {
             .then(|| Command::Table(TableCommand::AclRevisions(self.clone())))
     }
 
-    pub(in crate::catalog) fn merge(&mut self, other: &Self) {
+    pub(in crate::state) fn merge(&mut self, other: &Self) {
         self.all |= other.all;
         self.groups.extend(&other.groups);
     }
@@ -123,7 +124,7 @@ impl Catalog {
     }
 
     /// Checks that a token, its roles and its policies are as they were when the token was resolved.
-    pub(in crate::catalog) fn check_authorization(&self, token: &Authorization) -> Result<(), TokenChanged> {
+    pub(in crate::state) fn check_authorization(&self, token: &Authorization) -> Result<(), TokenChanged> {
         let revision = self.token_revision(&token.secret);
         // The rows decide, because a series of changes to unrelated policies must not starve a request.
         if revision <= token.index || self.has_same_rows(token) {
@@ -153,7 +154,7 @@ impl Catalog {
 
     /// Applies a table command, and records which tokens it affects. The tokens are found by comparison, so that
     /// no command can change one unnoticed.
-    pub(in crate::catalog) fn apply_and_revise(
+    pub(in crate::state) fn apply_and_revise(
         &mut self,
         command: &TableCommand,
         changes: &mut Changes,

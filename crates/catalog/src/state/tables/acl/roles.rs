@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::grants::{self, Grants, Link};
 use super::{AclError, AclPolicies, AclRow};
-use crate::catalog::query::changed_keys;
-use crate::catalog::tables::{Applied, Holder, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
+use crate::state::query::changed_keys;
+use crate::state::tables::{Applied, Holder, Table};
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

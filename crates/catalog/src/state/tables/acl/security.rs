@@ -5,8 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::SecurityMode;
-use crate::catalog::tables::{Applied, Holder, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, Reply};
+use crate::state::tables::{Applied, Holder, Table};
+use crate::state::{Catalog, CatalogError, Changes, Reply};
 
 /// The security mode, which is replicated to every agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,13 +1,15 @@
 //! Tests for the token, policy and role tables.
 
+use corediscover_base::names::uuid_text;
+use corediscover_base::secret::Secret;
+
 use super::{
     AclError, AclPolicyCommand, AclQuery, AclRoleCommand, AclRow, AclTokenCommand, AclTokens,
     GLOBAL_MANAGEMENT, Grants, Link, NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token,
     builtin,
 };
-use crate::acl::{Access, DefaultPolicy, Identity, ResolveToken, Resource, Secret};
-use crate::catalog::{Catalog, CatalogError, Command, Depth, Reply, TableCommand};
-use crate::names::uuid_text;
+use crate::acl::{Access, DefaultPolicy, Identity, ResolveToken, Resource};
+use crate::state::{Catalog, CatalogError, Command, Depth, Reply, TableCommand};
 
 /// A catalog with the builtin policies.
 fn catalog() -> Catalog {

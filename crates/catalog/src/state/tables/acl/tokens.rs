@@ -6,14 +6,15 @@
 use std::fmt;
 use std::sync::Arc;
 
+use corediscover_base::secret::{Secret, SecretHash};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::grants::{self, Grants, Link};
 use super::{AclAuthMethods, AclError, AclPolicies, AclRoles, AclRow, RESERVED};
-use crate::acl::{ANONYMOUS, Secret, SecretHash};
-use crate::catalog::tables::{Applied, Holder, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
+use crate::acl::ANONYMOUS;
+use crate::state::tables::{Applied, Holder, Table};
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

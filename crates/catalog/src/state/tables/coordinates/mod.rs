@@ -8,10 +8,12 @@ use std::fmt;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+pub use self::nearest::Distance;
 use self::vivaldi::Coordinate;
-use super::{Applied, Holder, Table, pairs};
+use super::{Applied, Holder, Table};
 use crate::acl::Permissions;
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
+use crate::encoding::pairs;
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
 /// The coordinates of all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -78,7 +80,7 @@ impl Table for Coordinates {
 mod tests {
     use super::vivaldi::Coordinate;
     use super::{CoordinateUpdate, Coordinates};
-    use crate::catalog::{
+    use crate::state::{
         Catalog, CatalogError, Command, Depth, Deregistration, NodeRegistration, Registration, TableCommand,
     };
 

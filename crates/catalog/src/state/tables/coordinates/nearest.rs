@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::Coordinates;
-use crate::catalog::key_of;
+use crate::state::key_of;
 
 /// The distance to a row's node. Variants are in sort order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Distance {
+pub enum Distance {
     SameNode,
     Known(Duration),
     Unknown,
@@ -23,7 +23,7 @@ impl Coordinates {
     }
 
     /// Returns a function that gives the distance from the node `origin` to the node with a key.
-    pub(crate) fn distances_from(&self, origin: &str) -> impl Fn(&str) -> Distance {
+    pub fn distances_from(&self, origin: &str) -> impl Fn(&str) -> Distance {
         let origin = key_of(origin);
         let from = self.rows.get(&origin);
         move |key: &str| match from.zip(self.rows.get(key)) {
@@ -36,8 +36,8 @@ impl Coordinates {
 
 #[cfg(test)]
 mod tests {
-    use super::super::vivaldi::Coordinate;
     use super::Coordinates;
+    use crate::state::tables::coordinates::vivaldi::Coordinate;
 
     #[test]
     fn origin_sorts_first_and_unknown_distances_last_in_stable_order() {

@@ -9,9 +9,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use corediscover_base::rng::Rng;
 use serde::{Deserialize, Serialize};
-
-use crate::membership::chance::Chance;
 
 /// Dimensions of the Euclidean part.
 pub const DIMENSIONS: usize = 8;
@@ -90,7 +89,7 @@ impl Coordinate {
     }
 
     /// Moves by `force` seconds away from `other`, or towards it when the force is negative.
-    fn push(&mut self, force: f64, other: &Self, chance: &mut Chance) {
+    fn push(&mut self, force: f64, other: &Self, rng: &mut Rng) {
         let apart = difference(&self.vec, &other.vec);
         let distance = magnitude(&apart);
         if distance > ZERO_THRESHOLD {
@@ -99,7 +98,7 @@ impl Coordinate {
             self.height = height.max(HEIGHT_MIN);
         } else {
             // Both are at the same position, so pick a random direction.
-            self.vec = added(&self.vec, &random_direction(chance), force);
+            self.vec = added(&self.vec, &random_direction(rng), force);
         }
     }
 }
@@ -116,8 +115,8 @@ fn magnitude(vec: &[f64; DIMENSIONS]) -> f64 {
     vec.iter().map(|part| part * part).sum::<f64>().sqrt()
 }
 
-fn random_direction(chance: &mut Chance) -> [f64; DIMENSIONS] {
-    let vec: [f64; DIMENSIONS] = std::array::from_fn(|_| chance.fraction() - 0.5);
+fn random_direction(rng: &mut Rng) -> [f64; DIMENSIONS] {
+    let vec: [f64; DIMENSIONS] = std::array::from_fn(|_| rng.fraction() - 0.5);
     let length = magnitude(&vec);
     if length > ZERO_THRESHOLD {
         vec.map(|part| part / length)
@@ -145,7 +144,7 @@ pub struct Estimator {
     deviations: VecDeque<f64>,
     /// The latest round trips in seconds, by node.
     latencies: BTreeMap<String, VecDeque<f64>>,
-    chance: Chance,
+    rng: Rng,
 }
 
 impl Estimator {
@@ -155,7 +154,7 @@ impl Estimator {
             coordinate: Coordinate::default(),
             deviations: VecDeque::new(),
             latencies: BTreeMap::new(),
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
         }
     }
 
@@ -217,7 +216,7 @@ impl Estimator {
         let weight = own.error / (own.error + other.error).max(ZERO_THRESHOLD);
         let share = ERROR_SHARE * weight;
         own.error = (share * wrongness + own.error * (1.0 - share)).min(ERROR_MAX);
-        own.push(MOVE_SHARE * weight * (seconds - estimated), other, &mut self.chance);
+        own.push(MOVE_SHARE * weight * (seconds - estimated), other, &mut self.rng);
     }
 
     fn adjust(&mut self, other: &Coordinate, seconds: f64) {
@@ -234,7 +233,7 @@ impl Estimator {
     fn apply_gravity(&mut self) {
         let origin = Coordinate::default();
         let pull = (origin.seconds_to(&self.coordinate) / GRAVITY_RHO).powi(2);
-        self.coordinate.push(-pull, &origin, &mut self.chance);
+        self.coordinate.push(-pull, &origin, &mut self.rng);
     }
 }
 
@@ -242,8 +241,9 @@ impl Estimator {
 mod tests {
     use std::time::Duration;
 
+    use corediscover_base::rng::Rng;
+
     use super::{Coordinate, DIMENSIONS, ERROR_MAX, Estimator, HEIGHT_MIN, Unusable};
-    use crate::membership::chance::Chance;
 
     fn at(first: f64) -> Coordinate {
         let mut vec = [0.0; DIMENSIONS];
@@ -289,9 +289,9 @@ mod tests {
     #[test]
     fn coordinates_of_a_simulated_network_predict_its_round_trips() {
         const AGENTS: usize = 25;
-        let mut chance = Chance::new(4);
+        let mut rng = Rng::new(4);
         let places: Vec<[f64; 3]> =
-            (0..AGENTS).map(|_| [chance.fraction(), chance.fraction(), chance.fraction()]).collect();
+            (0..AGENTS).map(|_| [rng.fraction(), rng.fraction(), rng.fraction()]).collect();
         let truth = |one: usize, other: usize| {
             let (a, b) = (places[one], places[other]);
             0.08 * (a[0] - b[0]).hypot(a[1] - b[1]) + 0.002 * (a[2] + b[2]) + 0.001
@@ -299,9 +299,9 @@ mod tests {
         let mut clients: Vec<Estimator> = (0..AGENTS).map(|agent| Estimator::new(agent as u64)).collect();
         for _ in 0..400 {
             for one in 0..AGENTS {
-                let other = (one + 1 + chance.below(AGENTS - 1)) % AGENTS;
-                let slow = if chance.below(50) == 0 { 10.0 } else { 1.0 };
-                let measured = truth(one, other) * (1.0 + chance.fraction() / 10.0) * slow;
+                let other = (one + 1 + rng.below(AGENTS - 1)) % AGENTS;
+                let slow = if rng.below(50) == 0 { 10.0 } else { 1.0 };
+                let measured = truth(one, other) * (1.0 + rng.fraction() / 10.0) * slow;
                 let there = clients[other].coordinate().clone();
                 clients[one].update(&other.to_string(), &there, Duration::from_secs_f64(measured)).unwrap();
             }
@@ -379,10 +379,10 @@ mod tests {
 
     #[test]
     fn a_coordinate_stays_valid_with_any_valid_measurements() {
-        let mut chance = Chance::new(9);
+        let mut rng = Rng::new(9);
         let mut client = Estimator::new(3);
         for _ in 0..20_000 {
-            let mut number = |limit: f64| (chance.fraction() * 2.0 - 1.0) * limit;
+            let mut number = |limit: f64| (rng.fraction() * 2.0 - 1.0) * limit;
             let other = Coordinate {
                 vec: std::array::from_fn(|_| number(10.0)),
                 error: number(ERROR_MAX).abs(),

@@ -3,15 +3,17 @@
 //! The list is in the log, so that a new server needs no join address. Whether a datacenter is reachable is not,
 //! because each server has its own connections.
 
+mod record;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::record::{DATACENTERS_MAX, Record, Refusal, SERVERS_MAX, WanServer};
 use super::{Applied, Holder, Table};
-use crate::catalog::{Catalog, CatalogError, Changes, Reply};
-use crate::federation::{Record, WanServer};
+use crate::state::{Catalog, CatalogError, Changes, Reply};
 
 /// Whether the servers open the WAN port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use corediscover_base::names::{ClusterId, Datacenter};
+use corediscover_gossip::{NAME_BYTES_MAX, TAGS_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::Catalog;
-use crate::catalog::tables::datacenters::Datacenters;
-use crate::membership::{NAME_BYTES_MAX, TAGS_BYTES_MAX};
-use crate::names::{ClusterId, Datacenter};
+use crate::state::Catalog;
+use crate::state::tables::datacenters::Datacenters;
 
 /// Maximum number of datacenters. Every server connects to every server of the others.
 pub const DATACENTERS_MAX: usize = 32;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use corediscover_base::shuffle::shuffle;
+
 use super::{PreparedQuery, ServiceQuery};
-use crate::catalog::tables::coordinates::Coordinates;
-use crate::catalog::{Catalog, Instance, Status};
-use crate::shuffle::shuffle;
+use crate::state::tables::coordinates::Coordinates;
+use crate::state::{Catalog, Instance, Status};
 
 /// The `Near` value for the node of the agent that received the request.
 pub const NEAR_AGENT: &str = "_agent";
@@ -54,7 +55,7 @@ impl PreparedQuery {
 }
 
 impl ServiceQuery {
-    pub(crate) fn wants(&self, instance: &Instance<'_>) -> bool {
+    pub fn wants(&self, instance: &Instance<'_>) -> bool {
         let worst = if self.only_passing { Status::Passing } else { Status::Warning };
         let counts = |id: &String| !self.ignore_check_ids.iter().flatten().any(|ignored| ignored == id);
         let has_tag = |tag: &String| match tag.strip_prefix('!') {

@@ -304,8 +304,8 @@ fn combine(operator: &str, left: Value, right: Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::super::template::Variables;
     use super::fill;
+    use crate::state::tables::prepared_queries::template::Variables;
 
     #[test]
     fn interpolates_strings_like_hil() {

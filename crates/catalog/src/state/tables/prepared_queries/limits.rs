@@ -3,8 +3,9 @@
 //! The agent checks the limits before it proposes a command. Queries that are already stored are never
 //! checked, so they keep working even if they exceed a limit.
 
+use corediscover_base::regexp::{self, Budget};
+
 use super::{PreparedQueries, PreparedQuery};
-use crate::regexp::{self, Budget};
 
 /// Maximum size of a definition in bytes of JSON. It bounds the cost of a template, which is interpolated on
 /// every execution.
@@ -103,7 +104,7 @@ fn has_regexp(query: &PreparedQuery) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{LimitError, QUERIES_MAX, REGEXPS_MAX};
-    use crate::catalog::tables::prepared_queries::{NAME_PREFIX_MATCH, PreparedQueries, PreparedQuery};
+    use crate::state::tables::prepared_queries::{NAME_PREFIX_MATCH, PreparedQueries, PreparedQuery};
 
     fn named(number: usize) -> PreparedQuery {
         PreparedQuery { id: format!("id-{number}"), name: format!("q{number}-"), ..PreparedQuery::default() }

@@ -2,8 +2,6 @@
 
 mod definition;
 mod execution;
-#[cfg(any(test, feature = "testing"))]
-pub mod fuzz;
 pub(crate) mod interpolation;
 mod limits;
 mod template;
@@ -14,6 +12,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use corediscover_base::names::is_uuid;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +26,7 @@ pub use self::template::{TemplateError, check};
 use super::sessions::Sessions;
 use super::{Applied, Holder, Listed, Table};
 use crate::acl::{Access, Permissions, Resource};
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, key_of};
-use crate::names::is_uuid;
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, key_of};
 
 /// All prepared queries.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -141,30 +139,30 @@ impl PreparedQueries {
         self.by_id.get(&key_of(id)).map(|row| &row.query)
     }
 
-    /// Resolves `asked` to the query with this id or name, or else renders the template with the longest
+    /// Resolves `requested` to the query with this id or name, or else renders the template with the longest
     /// matching prefix.
     ///
     /// # Errors
     /// Fails if a template was requested by id, or cannot be rendered.
-    pub fn resolve(&self, asked: &str) -> Result<Option<Cow<'_, PreparedQuery>>, TemplateError> {
-        match self.row_for(asked) {
+    pub fn resolve(&self, requested: &str) -> Result<Option<Cow<'_, PreparedQuery>>, TemplateError> {
+        match self.row_for(requested) {
             Some(row) if row.query.is_template() => {
-                if self.get(asked).is_some() {
+                if self.get(requested).is_some() {
                     return Err(TemplateError::AskedById);
                 }
-                row.render(asked).map(|query| Some(Cow::Owned(query)))
+                row.render(requested).map(|query| Some(Cow::Owned(query)))
             }
             row => Ok(row.map(|row| Cow::Borrowed(&row.query))),
         }
     }
 
     /// The stored query or template that [`PreparedQueries::resolve`] would use. Nothing is compiled or interpolated.
-    pub fn find(&self, asked: &str) -> Option<&PreparedQuery> {
-        self.row_for(asked).map(|row| &row.query)
+    pub fn find(&self, requested: &str) -> Option<&PreparedQuery> {
+        self.row_for(requested).map(|row| &row.query)
     }
 
-    fn row_for(&self, asked: &str) -> Option<&Row> {
-        let key = key_of(asked);
+    fn row_for(&self, requested: &str) -> Option<&Row> {
+        let key = key_of(requested);
         if key.is_empty() {
             return None;
         }
@@ -248,7 +246,7 @@ impl PreparedQueries {
 
 impl Catalog {
     /// Removes the queries that are bound to an invalidated session.
-    pub(in crate::catalog) fn remove_queries_of_session(&mut self, session: &str, changes: &mut Changes) {
+    pub(in crate::state) fn remove_queries_of_session(&mut self, session: &str, changes: &mut Changes) {
         let table = &mut self.tables.prepared_queries;
         let of_session = |query: &&PreparedQuery| query.session.eq_ignore_ascii_case(session);
         let ids: Vec<Key> = table.rows.all().filter(of_session).map(|query| key_of(&query.id)).collect();

@@ -1,11 +1,11 @@
 //! Renders a prepared query template for the requested name.
 
+use corediscover_base::regexp;
 use regex::Regex;
 
 use super::interpolation::{Scope, SyntaxError, fill};
 use super::limits::NAME_BYTES_MAX;
 use super::{NAME_PREFIX_MATCH, PreparedQuery, ServiceQuery};
-use crate::regexp;
 
 /// Maximum total size in bytes of the strings in a rendered query.
 const TEXTS_BYTES_MAX: usize = 1 << 20;

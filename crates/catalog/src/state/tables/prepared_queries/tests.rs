@@ -1,15 +1,15 @@
 //! Tests for writing and resolving prepared queries.
 
+use corediscover_base::names::uuid_text;
+use corediscover_base::protocol;
 use serde_json::json;
 
 use super::{PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError, check};
 use crate::api::prepared_query::decode;
-use crate::catalog::tables::sessions::{Session, SessionCommand};
-use crate::catalog::{
+use crate::state::tables::sessions::{Session, SessionCommand};
+use crate::state::{
     Catalog, CatalogError, Command, Depth, NodeRegistration, Registration, TableCommand, TableName,
 };
-use crate::names::uuid_text;
-use crate::protocol;
 
 fn start() -> Catalog {
     let mut catalog = Catalog::default();

@@ -20,9 +20,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::command::SessionCommand;
-use super::{Applied, Holder, Table, TableName, pairs};
+use super::{Applied, Holder, Table, TableName};
 use crate::acl::{Access, Kind, Permissions, Resource};
-use crate::catalog::{Catalog, CatalogError, Changes, Key, Reply, Status, key_of};
+use crate::encoding::pairs;
+use crate::state::{Catalog, CatalogError, Changes, Key, Reply, Status, key_of};
 
 /// Consul's maximum lock delay, in nanoseconds.
 const LOCK_DELAY_MAX: u64 = 60_000_000_000;
@@ -164,12 +165,12 @@ impl Sessions {
     }
 
     /// Whether a lock delay is active for this key.
-    pub(in crate::catalog) fn is_delayed(&self, key: &str) -> bool {
+    pub(in crate::state) fn is_delayed(&self, key: &str) -> bool {
         self.delays.contains_key(key)
     }
 
     /// Normalizes the session id from a lock request and checks that the session exists.
-    pub(in crate::catalog) fn existing(&self, text: &str) -> Result<String, CatalogError> {
+    pub(in crate::state) fn existing(&self, text: &str) -> Result<String, CatalogError> {
         let id = session_id(text)?;
         if self.rows.contains_key(id.as_str()) {
             Ok(id)
@@ -179,7 +180,7 @@ impl Sessions {
     }
 
     /// Records that the holder of a key's lock changed from `old` to `new`.
-    pub(in crate::catalog) fn lock_moved(&mut self, key: &Arc<str>, old: Option<&str>, new: Option<&str>) {
+    pub(in crate::state) fn lock_moved(&mut self, key: &Arc<str>, old: Option<&str>, new: Option<&str>) {
         if old == new {
             return;
         }
@@ -323,12 +324,12 @@ impl Table for Sessions {
 
 impl Catalog {
     /// Mutable access to the sessions, for updating a key's lock.
-    pub(in crate::catalog) fn sessions_mut(&mut self) -> &mut Sessions {
+    pub(in crate::state) fn sessions_mut(&mut self) -> &mut Sessions {
         &mut self.tables.sessions.rows
     }
 
     /// Invalidates the sessions of a node that depend on any of these checks.
-    pub(in crate::catalog) fn end_sessions_of_checks(
+    pub(in crate::state) fn end_sessions_of_checks(
         &mut self,
         node: &Key,
         checks: &[&str],
@@ -346,7 +347,7 @@ impl Catalog {
     }
 
     /// Invalidates all sessions of a removed node.
-    pub(in crate::catalog) fn end_sessions_of_node(&mut self, node: &Key, changes: &mut Changes) {
+    pub(in crate::state) fn end_sessions_of_node(&mut self, node: &Key, changes: &mut Changes) {
         self.end_sessions(changes, |sessions, catalog, changes| {
             let ids: Vec<String> = sessions.of_node(node).map(|session| session.id.clone()).collect();
             ids.iter().fold(false, |ended, id| sessions.end(id, catalog, changes) | ended)
@@ -355,7 +356,7 @@ impl Catalog {
 
     /// Invalidates all sessions. Used for cluster recovery, when their holders may have lost their locks in
     /// log entries that this catalog does not have.
-    pub(in crate::catalog) fn end_all_sessions(&mut self) {
+    pub(in crate::state) fn end_all_sessions(&mut self) {
         self.end_sessions(&mut Changes::default(), Sessions::end_all);
     }
 

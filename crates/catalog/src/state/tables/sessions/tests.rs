@@ -1,14 +1,14 @@
 //! Tests for sessions and their locks, driven by log commands.
 
 use bytes::Bytes;
+use corediscover_base::names::ClusterId;
 
 use super::{Behavior, Session, SessionCommand, Sessions};
-use crate::catalog::{
+use crate::state::{
     Catalog, CatalogError, Check, Command, Condition, Depth, Deregistration, KvDelete, KvEntry, KvQuery,
     KvRows, KvWrite, NodeRegistration, Outcome, Registration, Reply, Service, Status, TableCommand,
     TableName,
 };
-use crate::names::ClusterId;
 
 const ONE: &str = "aaaaaaaa-1111-4111-8111-111111111111";
 const TWO: &str = "bbbbbbbb-1111-4111-8111-111111111111";

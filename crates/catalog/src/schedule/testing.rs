@@ -1,0 +1,10 @@
+//! Helpers for the tests of placement rules.
+
+use super::Metadata;
+
+pub fn parse_metadata(text: &str) -> Metadata {
+    text.split(',')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
+}

@@ -1,0 +1,16 @@
+//! The decisions of the scheduler, without I/O.
+//!
+//! Operators write signed units to the catalog ([`corediscover_catalog::schedule`]). The leader tracks the machines'
+//! heartbeats ([`liveness`]) and assigns units to them ([`planner`]). Each machine's [`executor`] receives its
+//! assignments in the response to its heartbeat.
+
+pub mod companions;
+pub mod executor;
+pub mod forecast;
+pub mod liveness;
+pub mod planner;
+pub mod restore;
+#[cfg(test)]
+mod tests;
+pub mod volumes;
+pub mod warnings;
