@@ -33,6 +33,7 @@ pub mod installation;
 pub mod key_ring;
 pub mod lines;
 pub mod meta_limits;
+pub mod metadata;
 pub mod names;
 pub mod pace;
 pub mod protection;
@@ -42,6 +43,7 @@ pub mod rng;
 pub mod secret;
 pub mod shell;
 pub mod shuffle;
+pub mod ssh_signature;
 pub mod table;
 pub mod tags;
 #[cfg(any(test, feature = "testing"))]

@@ -1,6 +1,9 @@
 //! Parses a machine's metadata, which `MachineMetadata=` in a unit refers to.
 
-use corediscover_model::scheduler::Metadata;
+use std::collections::BTreeMap;
+
+/// The keys and values that describe a machine.
+pub type Metadata = BTreeMap<String, String>;
 
 /// A string that is not a list of `key=value` pairs.
 #[derive(Debug, thiserror::Error)]

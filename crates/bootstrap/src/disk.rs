@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use corediscover_host::data_dir::refuse_consul_server;
 use corediscover_host::disk::{FileLock, HostDisk};
-use corediscover_host::files::{self, MODE_PRIVATE};
+use corediscover_host::files::{MODE_PRIVATE, self};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::versioned::Format;
-use corediscover_model::election::{INCARNATION_FILE, Incarnation, LocalState};
+use corediscover_election::{INCARNATION_FILE, Incarnation, LocalState};
 
 pub(super) const STATE_FILE: &str = "birth.json";
 pub(super) const STATE_FORMAT: Format = Format::new(1);
@@ -85,7 +85,7 @@ impl Disk {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::election::LocalState;
+    use corediscover_election::LocalState;
 
     use super::Disk;
 

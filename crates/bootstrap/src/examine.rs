@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use anyhow::Result;
 use corediscover_host::files::read_if_there;
 use corediscover_host::hint::causes;
-use corediscover_model::election::{INCARNATION_FILE, Incarnation, LocalState, View};
+use corediscover_election::{INCARNATION_FILE, Incarnation, LocalState, View};
 use futures_util::future::join_all;
 
 use super::disk;
@@ -26,9 +26,6 @@ pub struct EndpointStatus {
     pub ahead_seconds: Option<i64>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::EndpointStatus as Answered;
 
 /// The keys below the prefix.
 #[derive(Debug, Clone)]

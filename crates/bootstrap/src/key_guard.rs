@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use corediscover_host::hint::fault;
-use corediscover_model::election::View;
+use corediscover_election::View;
 use parking_lot::Mutex;
 
 use super::claims::ClaimStore;

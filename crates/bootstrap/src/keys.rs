@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use corediscover_host::hint::WithHint as _;
-use corediscover_model::election::{Claim, ClaimDetails, Revision, View};
-use corediscover_model::names::MachineId;
+use corediscover_election::{Claim, ClaimDetails, Revision, View};
+use corediscover_base::names::MachineId;
 use serde::{Deserialize, Serialize};
 
 /// The default prefix, the same as that of the original scripts.
@@ -119,7 +119,7 @@ pub fn view_of(
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::election::View;
+    use corediscover_election::View;
 
     use super::{Pair, view_of};
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use corediscover_model::election::Waiting;
+use corediscover_election::Waiting;
 use sd_notify::NotifyState;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};

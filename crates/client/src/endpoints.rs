@@ -4,15 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_model::watch::Question;
+use corediscover_catalog::watch::Question;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{
-    AgentCheck, AgentService, Bytes, Client, ClientError, Member, Method, Query, REQUEST_TIME_MAX, Reply,
-    SNAPSHOT_TIME_MAX, escape,
-};
+use super::{AgentCheck, AgentService, Bytes, Client, ClientError, Member, Method, Query, REQUEST_TIME_MAX, Reply, SNAPSHOT_TIME_MAX, escape};
 
 /// The endpoint for the cluster's encryption keys.
 pub(super) const KEYRING_PATH: &str = "/v1/operator/keyring";
@@ -402,7 +399,7 @@ fn json_body(path: &str, value: &impl Serialize) -> Result<Bytes, ClientError> {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_model::acl::Secret;
+    use corediscover_base::secret::Secret;
     use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
     use tokio::time::Instant;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anyhow::Context as _;
 use corediscover_host::files::read_at_most;
 use corediscover_host::hint::fault;
-use corediscover_model::acl::Secret;
-use corediscover_model::text;
+use corediscover_base::secret::Secret;
+use corediscover_base::text;
 use reqwest::header::HeaderValue;
 
 use super::ClientError;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::membership::{ROLE_SERVER, TAG_ROLE};
+use corediscover_gossip::{ROLE_SERVER, TAG_ROLE};
 use serde::{Deserialize, Deserializer};
 
 /// A service in `GET /v1/agent/services`.

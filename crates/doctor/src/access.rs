@@ -6,7 +6,7 @@ use std::path::Path;
 
 use corediscover_bootstrap::{Etcd, Tls, User};
 use corediscover_client::{Address, Client};
-use corediscover_model::acl::Secret;
+use corediscover_base::secret::Secret;
 
 /// Builds clients for the agent.
 pub trait AgentAccess: Sync {

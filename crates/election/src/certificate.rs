@@ -90,9 +90,6 @@ pub enum TransitionError {
     TooManyEpochs,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::TransitionError as Impossible;
 
 impl Certificate {
     /// Number of initial servers that make a majority.

@@ -2,7 +2,8 @@
 //! travels over SSH, never on a command line.
 
 use anyhow::ensure;
-use corediscover_model::key_ring::{ClusterKey, KeyRing};
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::KeyRing;
 use serde::Deserialize;
 
 use super::Machine;
@@ -66,7 +67,8 @@ fn read(text: &str) -> Option<KeyRing> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::key_ring::{ClusterKey, KeyRing};
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::KeyRing;
 
     use super::read;
 

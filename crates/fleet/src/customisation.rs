@@ -1,10 +1,10 @@
 //! Reads the changes that an operator has made to corediscover's units on a machine.
 
 use corediscover_provision::model::proxy::PROXY;
+use corediscover_doctor::model::proxy_exposure::ProxyCommand;
 
 use super::Machine;
 use crate::model::formation::Customisation;
-use crate::model::proxy_exposure::ProxyCommand;
 
 /// Prints [`Customisation::additions`]. The names of our own drop-ins begin with `corediscover-`.
 const ADDITIONS_SCRIPT: &str = r#"for file in /etc/systemd/system/corediscover-*.service.d/*.conf; do

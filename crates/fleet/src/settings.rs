@@ -5,10 +5,10 @@ use std::time::Duration;
 use corediscover_host::hint::{WithHint as _, advise, fault};
 use corediscover_provision::model::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READING_UNITS, drop_in};
 use corediscover_provision::model::units::AGENT;
+use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
 use crate::model::settings::{SCRIPT, State};
-use crate::model::survey::SYSTEM;
 
 /// Mode of the settings file and the drop-ins. They have no secrets, and the units' users must be able to read them.
 pub(super) const MODE: &str = "0644";

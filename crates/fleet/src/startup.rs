@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use corediscover_host::hint::fault;
-use corediscover_model::scheduler::executor::detaches;
-use corediscover_model::unit_file::unit_options;
+use corediscover_scheduler::model::executor::detaches;
+use corediscover_base::unit_file::unit_options;
 
 use super::Machine;
 use super::units::Step;

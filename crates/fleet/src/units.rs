@@ -2,9 +2,10 @@
 
 use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_scheduler::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
 use super::Machine;
-use crate::model::survey::{Desired, LOADED, SYSTEM, TARGET, UNITS};
+use crate::model::survey::Desired;
 
 /// Mode of unit files: readable by all, like systemd's own.
 const UNIT_MODE: &str = "0644";

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::key_ring::ClusterKey;
+use corediscover_base::cluster_key::ClusterKey;
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::proxy::PROXY;
@@ -15,11 +15,11 @@ use corediscover_provision::model::scheduler::SCHEDULER;
 use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::units::{AGENT, REGISTRATOR, UnitFile};
+use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
 use super::queries::with_variable;
 use crate::model::formation::{Facts, SCRIPT};
-use crate::model::survey::SYSTEM;
 
 /// Path at which a new binary is tested before it replaces the old one.
 pub(super) const NEW_BINARY_PATH: &str = "/opt/bin/.corediscover.new";
@@ -88,9 +88,6 @@ pub struct InstallReport {
     pub to_restart: bool,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::InstallReport as Done;
 
 impl Machine {
     /// Like [`Machine::read_facts`], for a machine that must have this architecture.

@@ -6,10 +6,10 @@ use corediscover_host::hint::WithHint as _;
 use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::units::AGENT;
 use corediscover_provision::model::wan::{DROP_IN, FILE, NEW_FILE, VARIABLE, Wan};
+use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
 use super::settings::{CHANGE_SCRIPT, MODE};
-use crate::model::survey::SYSTEM;
 
 const HEAD: &str = "# Written by corediscover fleet up: the settings for federation with other datacenters.";
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_model::host_facts::Socket;
+use corediscover_base::host_facts::Socket;
 
 /// Timeout for a listener's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,9 +5,9 @@ use std::io::{ErrorKind, Read as _};
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_model::text;
+use corediscover_base::text;
 
-use super::disk::{self, Disk, FileLock, HostDisk};
+use super::disk::{Disk, FileLock, HostDisk, self};
 use crate::bounded;
 use crate::hint::{WithHint as _, fault};
 

@@ -6,8 +6,8 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use corediscover_model::key_ring::ClusterKey;
-use corediscover_model::text;
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::text;
 
 use crate::files::{MODE_PRIVATE, read_at_most};
 use crate::new_key::new_key;

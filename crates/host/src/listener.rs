@@ -1,12 +1,12 @@
 //! Finds the owner of the socket that accepts connections to a local address. This needs no privileges.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, ErrorKind};
+use std::io::{BufRead as _, BufReader, ErrorKind, self};
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
-use corediscover_model::host_facts::Protocol;
+use corediscover_base::host_facts::Protocol;
 
 use crate::sockets::{TCP_LISTENS, row};
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_model::names::MachineId;
+use corediscover_base::names::MachineId;
 
 use crate::bounded;
 use crate::hint::{WithHint as _, fault};

@@ -4,12 +4,13 @@
 //! to make root read another file, block, or run out of memory.
 
 use std::fs::{OpenOptions, Permissions};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{ErrorKind, Write as _, self};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_model::acl::{MachineToken, Secret};
+use corediscover_catalog::acl::MachineToken;
+use corediscover_base::secret::Secret;
 
 use crate::agent_user;
 use crate::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there};
@@ -94,7 +95,7 @@ fn replace_if_different(path: &Path, content: &str, mode: u32, group: Option<u32
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use corediscover_model::acl::MachineToken::{Proxy, Reboot, Root, Template};
+    use corediscover_catalog::acl::MachineToken::{Proxy, Reboot, Root, Template};
     use rustix::fs::{CWD, Mode, mkfifoat};
 
     use super::read;

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use corediscover_model::host_facts::{Entry, Purpose};
+use corediscover_base::host_facts::{Entry, Purpose};
 
 /// Maximum number of files checked in a data directory. A Raft log has a few dozen.
 const FILES_MAX: usize = 10_000;
@@ -101,7 +101,7 @@ impl Modes {
 mod tests {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-    use corediscover_model::host_facts::Purpose;
+    use corediscover_base::host_facts::Purpose;
 
     use super::Modes;
     use crate::files::{MODE_PUBLIC, write_atomic};

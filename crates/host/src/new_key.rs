@@ -1,7 +1,7 @@
 //! Generates cluster encryption keys from the operating system's RNG.
 
 use anyhow::anyhow;
-use corediscover_model::key_ring::ClusterKey;
+use corediscover_base::cluster_key::ClusterKey;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 /// Length of a new key, the same as in Consul.

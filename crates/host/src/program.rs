@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
 use tokio::sync::oneshot;
 
 use super::handler;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_model::host_facts::{Holder, Listener, Protocol};
+use corediscover_base::host_facts::{Holder, Listener, Protocol};
 
 use super::unit_files;
 
@@ -179,7 +179,7 @@ mod tests {
     use std::os::fd::OwnedFd;
     use std::process::{Child, Command};
 
-    use corediscover_model::host_facts::Protocol;
+    use corediscover_base::host_facts::Protocol;
 
     use super::{listeners, parse_address, row, runs, unit_of};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirEntry;
 use std::path::{Path, PathBuf};
 
-use corediscover_model::unit_file::template_of;
+use corediscover_base::unit_file::template_of;
 
 /// Units that last until the next boot. The directory exists if systemd is PID 1 (`sd_booted(3)`).
 const RUNTIME_DIRECTORY: &str = "/run/systemd/system";

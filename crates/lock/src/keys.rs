@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corediscover_client::{Client, ClientError};
-use corediscover_model::watch::Question;
+use corediscover_catalog::watch::Question;
 use serde::Deserialize;
 use tokio::time::sleep;
 
@@ -112,7 +112,7 @@ mod tests {
     use std::time::Duration;
 
     use corediscover_client::{Address, Client};
-    use corediscover_model::acl::Secret;
+    use corediscover_base::secret::Secret;
     use tokio::net::TcpListener;
     use tokio::time::Instant;
 

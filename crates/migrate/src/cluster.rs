@@ -6,9 +6,9 @@ use anyhow::Context as _;
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::hint::{WithHint as _, advise, fault, split_answer};
 use corediscover_host::runtime::spawn_blocking;
-use corediscover_model::catalog::{CONSUL_SERVICE, Command, Registration};
-use corediscover_model::import::NodeRows;
-use corediscover_model::snapshot_file::{self, SnapshotFile};
+use corediscover_catalog::state::{CONSUL_SERVICE, Command, Registration};
+use corediscover_snapshot::import::NodeRows;
+use corediscover_snapshot::snapshot_file::{SnapshotFile, self};
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Map, Value, json};
 

@@ -2,9 +2,10 @@
 
 use corediscover_host::hint::fault;
 use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_model::acl::{DefaultPolicy, ResolveToken, Secret};
-use corediscover_model::catalog::{Catalog, Command};
-use corediscover_model::import::{COMMANDS_MAX, ROUTE, Rejection, Report};
+use corediscover_catalog::acl::{DefaultPolicy, ResolveToken};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::{Catalog, Command};
+use corediscover_snapshot::import::{COMMANDS_MAX, ROUTE, Rejection, Report};
 
 use crate::cluster::{Cluster, same_cluster};
 use crate::model::{Baseline, Options, Plan, Problem, Step};

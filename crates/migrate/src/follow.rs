@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use corediscover_model::count::counted;
-use corediscover_model::import::{LeftOut, NodeRows};
+use corediscover_base::count::counted;
+use corediscover_snapshot::import::{LeftOut, NodeRows};
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
 use crate::cluster::SameCluster;
 use crate::copy::{Comparison, Migration};
-use crate::mirroring::{self, Outage};
+use crate::mirroring::{Outage, self};
 use crate::model::{Kind, Problem, Step};
 use crate::state_file::StateFile;
 

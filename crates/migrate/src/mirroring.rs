@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use corediscover_host::hint::{answer, causes, fault};
-use corediscover_model::catalog::Command;
-use corediscover_model::count::counted;
-use corediscover_model::import::NodeRows;
+use corediscover_catalog::state::Command;
+use corediscover_base::count::counted;
+use corediscover_snapshot::import::NodeRows;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -94,8 +94,8 @@ impl StateFile {
 mod tests {
     use std::collections::BTreeSet;
 
-    use corediscover_model::catalog::Catalog;
-    use corediscover_model::snapshot_file;
+    use corediscover_catalog::state::Catalog;
+    use corediscover_snapshot::snapshot_file;
 
     use super::*;
     use crate::model::{Options, Plan};

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use corediscover_host::hint;
-use corediscover_model::architecture::{Architecture, NotAProgram};
+use corediscover_base::architecture::{Architecture, NotAProgram};
 use parking_lot::Mutex;
 use ring::digest::{SHA512, digest};
 

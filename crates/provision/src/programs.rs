@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::bail;
-use corediscover_model::architecture::Architecture;
+use corediscover_base::architecture::Architecture;
 
 use super::{Program, Snapshot};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::hint::causes;
-use corediscover_model::watch::Question;
+use corediscover_catalog::watch::Question;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;

@@ -47,5 +47,5 @@ pub use self::ownership::Ownership;
 pub use self::registered::{Registered, RegisteredCheck, RegisteredService};
 pub use self::remark::Remark;
 pub use self::rules::{Compat, Rules};
-pub use self::service::{DesiredService, Service, Wanted};
+pub use self::service::{DesiredService, Service};
 pub use self::survey::Survey;

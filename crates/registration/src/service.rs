@@ -53,9 +53,6 @@ pub struct DesiredService {
     pub started_at: String,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::DesiredService as Wanted;
 
 impl DesiredService {
     /// Adapts the service to a registry that has no checks. Returns `None` if its container is stopping,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use corediscover_model::registration::Facts;
+use corediscover_base::container::facts::Facts;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -55,9 +55,6 @@ pub struct FakeEngine {
     is_down: Mutex<bool>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::FakeEngine as Twin;
 
 impl FakeEngine {
     /// Adds or replaces a container.

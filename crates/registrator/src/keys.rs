@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use corediscover_model::registration::{Command, Layout, Registered, RegisteredService, Service};
+use corediscover_registration::{Command, Layout, Registered, RegisteredService, Service};
 use parking_lot::Mutex;
 
 use super::one_line;

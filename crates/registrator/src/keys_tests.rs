@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use corediscover_model::registration::{Binding, Drain, Facts, Layout, State};
+use corediscover_base::container::facts::{Binding, Facts, State};
+use corediscover_registration::{Drain, Layout};
 use parking_lot::Mutex;
 
 use super::reconcile::Reconciler;

@@ -40,17 +40,15 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_host::hint;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::registration::confinement::Trust;
-use corediscover_model::registration::{Compat, Drain};
+use corediscover_registration::confinement::Trust;
+use corediscover_registration::{Compat, Drain};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub use self::consul::Consul;
 pub use self::consul_keys::ConsulKeys;
-#[cfg(any(test, feature = "testing"))]
-pub use self::docker::fuzz;
 pub use self::docker::{DockerEngine, EngineVersion, SOCKET_DEFAULT, a_container, bridge_address, version};
-pub use self::engine::{Engine, FakeEngine, Identity, Listing, Twin};
+pub use self::engine::{Engine, FakeEngine, Identity, Listing};
 pub use self::keys::{KeyRegistry, KeyStore};
 pub use self::late::engine_with_units;
 use self::reconcile::Reconciler;
@@ -58,6 +56,8 @@ pub use self::registry::{CommandError, Registry};
 pub use self::rules::survey;
 pub use self::units::with_units;
 pub use self::uri::{RegistryUri, RegistryUriError};
+#[cfg(any(test, feature = "testing"))]
+pub use self::docker::fuzz;
 
 /// Interval between reconciliations when no event arrives. If an agent loses its state, its services are
 /// missing for at most this long.

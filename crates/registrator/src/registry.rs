@@ -1,8 +1,8 @@
 //! The interface of a service registry.
 
 use async_trait::async_trait;
-use corediscover_model::registration::confinement::RegistryState;
-use corediscover_model::registration::{Command, Registered};
+use corediscover_registration::confinement::RegistryState;
+use corediscover_registration::{Command, Registered};
 
 /// A registry of services.
 #[async_trait]

@@ -4,8 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use corediscover_host::names;
-use corediscover_model::acl::SecurityMode;
-use corediscover_model::registration::{Ownership, Rules, Survey, confinement};
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_registration::{Ownership, Rules, Survey, confinement};
 
 use super::Settings;
 use super::engine::{Engine, Identity};

@@ -1,6 +1,6 @@
 //! Registry URIs, as in gliderlabs/registrator.
 
-use corediscover_model::registration::Layout;
+use corediscover_registration::Layout;
 
 /// Schemes of gliderlabs/registrator and its forks that are not supported.
 const SCHEMES_NOT_BUILT: &[&str] = &["etcd-legacy", "coredns", "zookeeper"];

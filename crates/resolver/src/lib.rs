@@ -30,7 +30,7 @@ use corediscover_host::hint::{WithHint as _, causes, fault};
 use self::changes::Changes;
 pub use self::docker::{Restart, check_bridge};
 pub use self::firewall::firewall;
-pub use self::inside::{Asked, ContainerQuery, ask_inside};
+pub use self::inside::{ContainerQuery, ask_inside};
 pub use self::probe::has_address;
 pub use self::state::{Lookup, Status, status};
 pub use self::unused::{ContainerProblem, container_problem};
@@ -50,9 +50,6 @@ pub struct DesiredSetup {
     pub containers: Option<Containers>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::DesiredSetup as Wanted;
 
 /// How containers are served.
 #[derive(Debug, Clone, Copy)]
@@ -74,9 +71,6 @@ pub struct ApplyReport {
     pub notes: Vec<String>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::ApplyReport as Done;
 
 /// Configures the resolver to forward queries for the agent's domain to the agent.
 ///

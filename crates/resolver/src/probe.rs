@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, encode_query};
-use corediscover_model::dns::{Name, RecordType};
+use corediscover_base::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, encode_query};
+use corediscover_base::dns::{Name, RecordType};
 
 /// Timeout of one attempt; the server is on this machine or in its network.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -82,8 +82,8 @@ fn query_once(server: SocketAddr, any: IpAddr, question: &[u8]) -> std::io::Resu
 mod tests {
     use std::net::UdpSocket;
 
-    use corediscover_model::dns::RecordType;
-    use corediscover_model::dns::wire::question_end;
+    use corediscover_base::dns::RecordType;
+    use corediscover_base::dns::wire::question_end;
 
     use super::{DnsAnswer, query};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corediscover_model::shell::command_line;
+use corediscover_base::shell::command_line;
 use serde_json::Value;
 
 use super::inside::first_server;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use corediscover_doctor::status::Status;
-use corediscover_model::count::counted;
+use corediscover_base::count::counted;
 use serde_json::json;
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use corediscover_bootstrap::keys::DEFAULT_PREFIX;
 use corediscover_host::hint::fault;
 use corediscover_host::key_file;
-use corediscover_model::count::counted;
+use corediscover_base::count::counted;
 
 use crate::data_directory::DataDirectory;
 

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_model::count::counted;
+use corediscover_base::count::counted;
 use tokio::net::UdpSocket;
 
 /// Timeout of one query.

@@ -7,7 +7,7 @@
 //! | [`operations`] | the operator's commands: deployments, rolling updates, drains and pins |
 //! | [`signing`], [`signature`] | sign units with SSH keys, and verify the signatures |
 //! | [`fleetctl`] | the tables of the original fleetctl |
-//! | [`metadata`], [`unmanaged`] | the syntax and the paths that the executor shares with `fleet` over SSH |
+//! | [`unmanaged`] | the paths that the executor shares with `fleet` over SSH |
 //!
 //! # Starting a unit
 //!
@@ -31,7 +31,7 @@
 
 mod executor;
 pub mod fleetctl;
-pub mod metadata;
+pub mod model;
 pub mod operations;
 pub mod signature;
 pub mod signing;

@@ -9,10 +9,10 @@ use std::process::{Command, Stdio};
 use anyhow::Context as _;
 use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::scheduler::rows::SignedUnit;
-use corediscover_model::scheduler::signer::{NAMESPACE, Signer, SignerError};
-use corediscover_model::scheduler::validation::check_name;
-use corediscover_model::unit_file::template_of;
+use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_catalog::schedule::signer::{NAMESPACE, Signer, SignerError};
+use corediscover_catalog::schedule::validation::check_name;
+use corediscover_base::unit_file::template_of;
 
 use crate::signature::signer_of;
 

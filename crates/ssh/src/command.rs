@@ -6,13 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::shell::command_line;
+use corediscover_base::shell::command_line;
 use rustix::event::PollFlags;
 use ssh2::{Channel, ErrorCode};
 
-use super::channel::{
-    CHUNK_BYTES, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait,
-};
+use super::channel::{CHUNK_BYTES, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait};
 use super::input::Input;
 use super::{Answer, Connection};
 

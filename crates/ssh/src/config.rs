@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use corediscover_host::bounded;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::text::decode;
+use corediscover_base::text::decode;
 use glob::MatchOptions;
 
 use crate::model::machines::Target;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, advise, fault};
-use corediscover_model::acl::Secret;
+use corediscover_base::secret::Secret;
 use parking_lot::Mutex;
 use ssh2::{ErrorCode, Session};
 

@@ -3,7 +3,7 @@
 
 use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, advise, fault};
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
 use ssh2::{ErrorCode, Session};
 
 use super::identity::{CertificateFile, Identity, Keys, seconds_since_1970};

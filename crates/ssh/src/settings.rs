@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use corediscover_model::acl::Secret;
+use corediscover_base::secret::Secret;
 
 use super::config::Config;
 use super::identity::Keys;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use corediscover_host::hint::causes;
-use corediscover_model::diff::unified_exact;
+use corediscover_base::diff::unified_exact;
 
 use super::file::{DestinationState, Draft, FileSettings, locate, write_to_stream};
 use super::location::Location;

@@ -252,7 +252,7 @@ mod tests {
 
     use corediscover_client::{Address, Client};
     use corediscover_host::files::{MODE_PUBLIC, write_atomic};
-    use corediscover_model::acl::Secret;
+    use corediscover_base::secret::Secret;
     use tokio::sync::mpsc;
 
     use super::{Follower, NO_LEADER, POLL_INTERVAL, QueryName, Response};

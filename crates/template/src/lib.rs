@@ -53,5 +53,5 @@ pub use self::file::FileSettings;
 pub use self::quiet::Wait;
 pub use self::renderer::{Print, Progress, Renderer};
 pub use self::retry::Retry;
-pub use self::settings::{Asking, Preview, QuerySettings, Settings, Source, TemplateSettings};
+pub use self::settings::{Preview, QuerySettings, Settings, Source, TemplateSettings};
 pub use self::vault::{UnwrappedToken, VaultSettings};

@@ -79,9 +79,6 @@ pub struct QuerySettings {
     pub retry: Retry,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::QuerySettings as Asking;
 
 /// The defaults of consul-template.
 impl Default for QuerySettings {

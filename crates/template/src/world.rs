@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use corediscover_host::hint::causes;
-use corediscover_host::{self as host, handler};
-use corediscover_model::address;
+use corediscover_host as host;
+use corediscover_host::handler;
+use corediscover_base::address;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;

@@ -6,18 +6,18 @@ use corediscover_agent::PEERS_FILE;
 use corediscover_agent::consensus::FOLDER as RAFT_DIRECTORY;
 use corediscover_client::{Address, Client};
 use corediscover_doctor::status;
-use corediscover_fleet::doctor::cluster::Disagreement;
+use corediscover_doctor::model::cluster::Disagreement;
 use corediscover_fleet::model::departure::{Departure, departure};
-use corediscover_fleet::model::shell::quote;
+use corediscover_base::shell::quote;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_host::runtime::block_on;
 use corediscover_host::{interfaces, names};
-use corediscover_model::election::INCARNATION_FILE;
+use corediscover_election::INCARNATION_FILE;
 use corediscover_provision::model::units::AGENT;
 
 use crate::installation::{DATA, data_dir, node_name, systemctl};
-use crate::leave::{self, ExplainError};
+use crate::leave::{ExplainError, self};
 use crate::options::UninstallOptions;
 
 /// An agent that can leave its cluster.

@@ -7,7 +7,7 @@ use corediscover_agent::reset_data;
 use corediscover_fleet::cluster_key::KEY_FILE;
 use corediscover_host::console::Console;
 use corediscover_host::hint::WithHint as _;
-use corediscover_model::election::INCARNATION_FILE;
+use corediscover_election::INCARNATION_FILE;
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::{DROP_IN, FILE, NEW_FILE, READING_UNITS};
 use corediscover_provision::model::units::KNOWN;

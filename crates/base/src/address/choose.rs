@@ -27,9 +27,6 @@ pub struct CandidateAddress {
     pub verdict: Verdict,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::CandidateAddress as Considered;
 
 impl fmt::Display for CandidateAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -46,9 +46,6 @@ pub enum RecursorQuery {
     Name(Name),
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::RecursorQuery as Outside;
 
 /// An answer, before it gets its message ID and is truncated to size.
 #[derive(Debug, Clone, PartialEq, Eq)]

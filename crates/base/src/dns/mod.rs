@@ -5,6 +5,6 @@ mod name;
 mod record;
 pub mod wire;
 
-pub use self::answer::{Answer, Outside, Rcode, RecursorQuery};
+pub use self::answer::{Answer, Rcode, RecursorQuery};
 pub use self::name::{Name, NameError};
 pub use self::record::{Record, RecordData, RecordType, Soa};

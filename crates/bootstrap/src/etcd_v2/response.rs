@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use corediscover_host::hint::fault;
-use corediscover_model::election::{Revision, View};
+use corediscover_election::{Revision, View};
 use serde::Deserialize;
 
 use crate::keys::{Keys, Pair, view_of};
@@ -209,7 +209,7 @@ pub fn fuzz_event(status: u16, body: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::election::View;
+    use corediscover_election::View;
 
     use super::{ParsedResponse, read, view_of_answer};
 

@@ -12,11 +12,8 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use async_trait::async_trait;
 use corediscover_host::hint::fault;
 use corediscover_host::names;
-use corediscover_model::election::{Certificate, Revision, View};
-use etcd_client::{
-    Certificate as TlsCertificate, Client, Compare, CompareOp, ConnectOptions, Error, GetOptions, Identity,
-    KeyValue, PutOptions, TlsOptions, Txn, TxnOp, WatchOptions, WatchStream,
-};
+use corediscover_election::{Certificate, Revision, View};
+use etcd_client::{Certificate as TlsCertificate, Client, Compare, CompareOp, ConnectOptions, Error, GetOptions, Identity, KeyValue, PutOptions, TlsOptions, Txn, TxnOp, WatchOptions, WatchStream};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

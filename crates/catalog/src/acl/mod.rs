@@ -86,9 +86,6 @@ pub struct ResolveToken {
     pub now: u64,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::ResolveToken as WhoIs;
 
 /// A resolved token. Does not contain the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -145,9 +145,6 @@ pub struct AgentSelf<'a> {
     pub meta: &'a BTreeMap<String, String>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::AgentSelf as Myself;
 
 /// Writes `/v1/agent/self`, with exactly Consul's keys.
 pub fn myself(out: &mut Vec<u8>, myself: &AgentSelf<'_>) {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use corediscover_base::metadata::Metadata;
 
-use super::Metadata;
 use super::pins::Markers;
 use super::rows::{Phase, SignedUnit};
 

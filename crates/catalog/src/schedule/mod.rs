@@ -23,14 +23,11 @@ mod table;
 pub mod testing;
 pub mod validation;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use self::table::PROTOCOL;
 pub use self::table::{Decision, Schedule, ScheduleCommand, is_outage};
 
-/// Metadata of a machine, for `MachineMetadata=`.
-pub type Metadata = BTreeMap<String, String>;
 
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1024);
 /// Shorter than half of [`LEASE`], so that one lost heartbeat stops no unit.

@@ -6,8 +6,7 @@ use corediscover_base::glob::glob;
 use corediscover_base::unit_file::{resolve_specifiers, unit_options, words};
 use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
-
-use super::Metadata;
+use corediscover_base::metadata::Metadata;
 
 /// The metadata key whose value is a machine's node name, unless the operator sets another value.
 pub const HOSTNAME_KEY: &str = "hostname";
@@ -157,8 +156,9 @@ pub(super) fn is_true(value: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::metadata::Metadata;
+
     use super::Requirements;
-    use crate::schedule::Metadata;
     use crate::schedule::testing::parse_metadata;
 
     fn read(section: &str) -> Requirements {

@@ -1,6 +1,6 @@
 //! Helpers for the tests of placement rules.
 
-use super::Metadata;
+use corediscover_base::metadata::Metadata;
 
 pub fn parse_metadata(text: &str) -> Metadata {
     text.split(',')

@@ -23,5 +23,5 @@ pub use self::plan::{BATCH_COMMANDS_MAX, Owned, Scope, overridden_tags, plan};
 pub use self::registration::{CheckRegistration, ServiceRegistration};
 pub(crate) use self::rows::agent_meta;
 pub use self::rows::{agent_node, check_row};
-pub use self::sessions::{NotCounting, NotTimerOwner, Timekeeper};
+pub use self::sessions::{NotTimerOwner, Timekeeper};
 pub use self::storage::{STORAGE_CHECK, plan_storage};

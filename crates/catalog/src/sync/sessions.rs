@@ -45,9 +45,6 @@ pub struct Timekeeper {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotTimerOwner;
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::NotTimerOwner as NotCounting;
 
 impl Timekeeper {
     /// Starts the timers at `now`, after [`SessionCommand::Count`] with this number was applied.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use corediscover_agent::config::ConsulImage;
-use corediscover_model::scheduler::STATE_DIRECTORY;
+use corediscover_catalog::schedule::STATE_DIRECTORY;
 use corediscover_provision::model::units::{AGENT, REGISTRATOR};
 
 use crate::access::AgentAccess;

@@ -7,23 +7,20 @@ use std::time::Duration;
 use corediscover_bootstrap::remembered;
 use corediscover_host::hint::causes;
 use corediscover_host::modes::Modes;
-use corediscover_host::{
-    bounded, clock as host_clock, docker_socket, interfaces, program, sockets, unit_files,
-};
-use corediscover_model::election::Incarnation;
-use corediscover_model::names::ClusterId;
-use corediscover_provision::model::units::{self, REGISTRATOR};
+use corediscover_host::{bounded, clock as host_clock, docker_socket, interfaces, program, sockets, unit_files};
+use corediscover_election::Incarnation;
+use corediscover_base::names::ClusterId;
+use corediscover_provision::model::units::{REGISTRATOR, self};
+use corediscover_base::host_facts::{Purpose, Listener};
 
 use crate::gaps::gap;
 use crate::installation::Installation;
 use crate::model::command_line;
 use crate::model::coverage::{Fact, Gap, Reason};
-use crate::model::docker::{self, Engine, Facts as Docker};
-use crate::model::files::Purpose;
+use crate::model::docker::{Engine, Facts as Docker, self};
 use crate::model::identity::File;
 use crate::model::missing_units::UnitSettings;
 use crate::model::open_docker::{ApiProbe, Facts as OpenDocker, Setting, candidates};
-use crate::model::ports::Listener;
 use crate::model::units::{Facts, PROPERTIES, read};
 
 /// Timeout for reading files: a disk or a network file system may hang.

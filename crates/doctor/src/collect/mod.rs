@@ -13,10 +13,11 @@ mod volumes;
 use corediscover_host::modes::Modes;
 use corediscover_host::program;
 use corediscover_host::tls::TlsFiles;
-use corediscover_model::address::Facts as Addresses;
-use corediscover_model::protection::{DefectKind, Protection};
-use corediscover_model::scheduler::overview::Overview;
+use corediscover_base::address::Facts as Addresses;
+use corediscover_base::protection::{DefectKind, Protection};
+use corediscover_catalog::schedule::overview::Overview;
 use corediscover_resolver::model::firewall::Firewall;
+use corediscover_base::host_facts::Listener;
 
 use self::cluster::Agent;
 use self::machine::Disk;
@@ -24,12 +25,11 @@ use self::store::Store;
 use crate::access::AgentAccess;
 use crate::gaps::{gap, is_root};
 use crate::installation::Installation;
-use crate::model::certificates::{self, Role};
+use crate::model::{Finding, cluster_key, docker, identity, open_docker, resolver, units};
+use crate::model::certificates::{Role, self};
 use crate::model::cluster::AgentUnavailable;
 use crate::model::coverage::{Fact, Gap, Reason};
-use crate::model::ports::Listener;
 use crate::model::resolver::{Answer, ContainerLookup};
-use crate::model::{Finding, cluster_key, docker, identity, open_docker, resolver, units};
 
 /// The state of this machine and its cluster.
 pub(crate) struct Observations {
@@ -65,7 +65,7 @@ pub(crate) struct Observations {
     /// The findings for the scheduler's units that have local data and no pin.
     pub(crate) volumes: Fact<Vec<Finding>>,
     /// `None` if the cluster is not federated, or `agent` has a gap for that.
-    pub(crate) federation: Option<corediscover_model::federation::Report>,
+    pub(crate) federation: Option<corediscover_catalog::federation::Report>,
 }
 
 impl Observations {

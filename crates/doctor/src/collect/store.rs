@@ -8,9 +8,9 @@ use corediscover_bootstrap::version::Space;
 use corediscover_bootstrap::{EndpointStatus, Examined, ask_each};
 use corediscover_host::hint::causes;
 use corediscover_host::{interfaces, unit_files};
-use corediscover_model::count::counted;
-use corediscover_model::election::View;
-use corediscover_model::shell::quote;
+use corediscover_base::count::counted;
+use corediscover_election::View;
+use corediscover_base::shell::quote;
 
 use crate::access::EtcdAccess;
 use crate::gaps::gap;

@@ -6,12 +6,13 @@ use anyhow::Context as _;
 use corediscover_client::read_token_file;
 use corediscover_host::files::read_at_most;
 use corediscover_host::modes::is_world_readable;
-use corediscover_host::unit_files::{self, UnitFile};
-use corediscover_model::acl::{MachineToken, Secret, SecurityMode};
+use corediscover_host::unit_files::{UnitFile, self};
+use corediscover_catalog::acl::{MachineToken, SecurityMode};
+use corediscover_base::secret::Secret;
 
 use crate::gaps::gap;
 use crate::model::coverage::{Gap, Reason};
-use crate::model::token_source::{self, Source};
+use crate::model::token_source::{Source, self};
 use crate::model::tokens::{Origin, Problem, UnitToken};
 
 /// Maximum size of an environment file or a configuration file.

@@ -1,8 +1,8 @@
 //! Reads the files of the scheduler's units, to find those that would lose their data in a move.
 
-use corediscover_model::scheduler::UNITS_PATH;
-use corediscover_model::scheduler::overview::{NAMES_MAX, Overview};
-use corediscover_model::scheduler::rows::{Phase, SignedUnit};
+use corediscover_catalog::schedule::UNITS_PATH;
+use corediscover_catalog::schedule::overview::{NAMES_MAX, Overview};
+use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 
 use super::machine::INSPECTION_TIMEOUT;
 use crate::access::AgentAccess;

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use anyhow::Context as _;
 use corediscover_client::Client;
 use corediscover_host::agent_user;
-use corediscover_model::acl::Secret;
+use corediscover_base::secret::Secret;
 
 use super::Installation;
 use crate::access::AgentAccess;

@@ -6,8 +6,8 @@ use std::path::Path;
 use corediscover_agent::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FILE, PEERS_FORMAT};
 use corediscover_bootstrap::remembered;
 use corediscover_host::files::read_if_there;
-use corediscover_host::unit_files::{self, FLEET_FOLDER};
-use corediscover_model::election::BirthRecord;
+use corediscover_host::unit_files::{FLEET_FOLDER, self};
+use corediscover_election::BirthRecord;
 use corediscover_provision::model::etcd::ETCD_LOCAL;
 use corediscover_provision::model::spec::Servers;
 use corediscover_provision::model::units::{AGENT, INSTALL, RESOLVED};
@@ -97,13 +97,14 @@ fn without_etcd(data_dir: &Path) -> Option<Vec<(&'static str, String)>> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{BirthRecord, GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, Installation, PEERS_FILE};
     use corediscover_host::files::{MODE_PRIVATE, write_atomic};
-    use corediscover_model::election::{Certificate, Incarnation, InitialMember};
-    use corediscover_model::names::ClusterId;
+    use corediscover_election::{Certificate, Incarnation, InitialMember};
+    use corediscover_base::names::ClusterId;
     use corediscover_provision::model::draft::Draft;
     use corediscover_provision::model::format::Format;
     use corediscover_provision::model::units::AGENT;
+
+    use super::{BirthRecord, GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, Installation, PEERS_FILE};
 
     /// Returns the suggested flags for a machine that has no agent unit and these files in its data directory.
     #[track_caller]

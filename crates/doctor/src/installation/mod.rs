@@ -17,13 +17,15 @@ use corediscover_host::hint::fault;
 use corediscover_host::machine_id::MACHINE_ID_FILE;
 use corediscover_host::program;
 use corediscover_host::tls::TlsFiles;
-use corediscover_host::unit_files::{self, UnitFile};
-use corediscover_model::address::AddressSource;
-use corediscover_model::names::MachineId;
-use corediscover_provision::model::units::{self, AGENT, REGISTRATOR, RESOLVED};
+use corediscover_host::unit_files::{UnitFile, self};
+use corediscover_base::address::AddressSource;
+use corediscover_base::names::MachineId;
 use corediscover_provision::model::{Spec, resolved};
+use corediscover_provision::model::units::{AGENT, REGISTRATOR, RESOLVED, self};
 use corediscover_registrator::SOCKET_DEFAULT;
 use corediscover_resolver::model::STANDARD_PORT;
+use corediscover_gossip::other_cluster::Place;
+use corediscover_base::host_facts::Protocol;
 
 pub use self::from_units::{AgentCommand, CONFIG_DIR_VARIABLE, Parsers};
 pub use self::overrides::Overrides;
@@ -32,8 +34,7 @@ use crate::gaps::gap;
 use crate::model::address::Advertise;
 use crate::model::command_line;
 use crate::model::coverage::Gap;
-use crate::model::other_cluster::Place;
-use crate::model::ports::{Protocol, RequiredPort};
+use crate::model::ports::RequiredPort;
 
 /// The data directory that the units use.
 const DATA_DIR: &str = "/var/lib/corediscover";

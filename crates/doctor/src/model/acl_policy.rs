@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-use corediscover_model::acl::{Announcement, Enforcement, Level};
-pub use corediscover_model::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
-use corediscover_model::catalog::Table as _;
-use corediscover_model::catalog::tables::acl::AclEnforcement;
+use corediscover_catalog::acl::{Announcement, Enforcement, Level};
+use corediscover_catalog::state::Table as _;
+use corediscover_catalog::state::tables::acl::AclEnforcement;
 
 use super::Finding;
 
@@ -17,7 +16,7 @@ pub struct Member<'a> {
     pub is_server: bool,
     /// Its protocol version.
     pub protocol: u32,
-    /// The value of its gossip tag [`corediscover_model::acl::TAG_ACL_POLICY`].
+    /// The value of its gossip tag [`corediscover_catalog::acl::TAG_ACL_POLICY`].
     pub tag: Option<&'a str>,
 }
 

@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::address::{
-    AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection,
-};
-use corediscover_model::shell::quote;
+use corediscover_base::address::{AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection};
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 
@@ -157,12 +155,12 @@ fn usable(facts: &Facts) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::address::variables::Variable;
-    use corediscover_model::address::{AddressSource, Flags, InterfaceAddress};
+    use corediscover_base::address::variables::Variable;
+    use corediscover_base::address::{AddressSource, Flags, InterfaceAddress};
 
     use super::{Advertise, Facts, judge};
 
-    fn machine(addresses: &[(&str, &str)], private: &str) -> corediscover_model::address::Facts {
+    fn machine(addresses: &[(&str, &str)], private: &str) -> corediscover_base::address::Facts {
         let entry = |(interface, address): &(&str, &str)| InterfaceAddress {
             interface: (*interface).to_owned(),
             address: address.parse().unwrap(),
@@ -170,10 +168,10 @@ mod tests {
             flags: Flags { up: true, ..Flags::default() },
         };
         let variable = Variable { name: "COREOS_PRIVATE_IPV4".to_owned(), value: private.to_owned() };
-        corediscover_model::address::Facts {
+        corediscover_base::address::Facts {
             addresses: addresses.iter().map(entry).collect(),
             files: vec![("/etc/environment".to_owned(), Some(vec![variable]))],
-            ..corediscover_model::address::Facts::default()
+            ..corediscover_base::address::Facts::default()
         }
     }
 

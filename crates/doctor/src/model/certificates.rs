@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use corediscover_model::count::roughly;
-use corediscover_model::protection::{Certificates, Defect, DefectKind, Rejection, Service, Validity};
-use corediscover_model::shell::quote;
+use corediscover_base::count::roughly;
+use corediscover_base::protection::{Certificates, Defect, DefectKind, Rejection, Service, Validity};
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding, Level};
 

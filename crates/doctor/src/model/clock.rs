@@ -18,9 +18,6 @@ pub struct RemoteClock {
     pub ahead_seconds: i64,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::RemoteClock as Other;
 
 /// Inputs to the clock check.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Notes from `doctor` on who can read the cluster key and who can join without it. They are not findings,
 //! because a cluster works without a key.
 
-use corediscover_model::key_ring::{PlainText, RingState};
+use corediscover_base::key_ring::{PlainText, RingState};
 
 /// The agent's view of gossip encryption.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,8 +71,8 @@ fn gossip(gossip: &Gossip) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::cluster_key::ClusterKey;
-    use corediscover_model::key_ring::KeyRing;
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::KeyRing;
 
     use super::{Facts, Gossip, remarks};
 

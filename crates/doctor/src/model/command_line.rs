@@ -1,7 +1,6 @@
 //! Parses the command lines and variables of a systemd unit.
 
-pub use corediscover_model::unit_file::command_words as words;
-use corediscover_model::unit_file::unit_options;
+use corediscover_base::unit_file::{command_words as words, unit_options};
 
 /// A program that a unit starts.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Reports the problems with other datacenters that a server has found: ports, addresses, keys and ACL replication.
 
-use corediscover_model::federation::{Problem, Report};
+use corediscover_catalog::federation::{Problem, Report};
 
 use super::{Check, Finding};
 

@@ -1,7 +1,7 @@
 //! Checks that Docker is usable by the registrator: running, accessible, and with a supported API version.
 
-pub use corediscover_model::host_facts::Socket;
-use corediscover_model::shell::quote;
+use corediscover_base::host_facts::Socket;
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 

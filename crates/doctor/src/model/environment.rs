@@ -3,7 +3,7 @@
 //! The checks write their fixes for root on a Debian machine with our units. Where no command can do the same, the
 //! step becomes a comment, which is safe to paste into a shell.
 
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
 
 use super::{one_line, split_comment, with_sudo};
 

@@ -1,7 +1,7 @@
 //! Checks that each etcd endpoint responds, that the versions match, and that all machines use the same key
 //! space (v2 or v3).
 
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 

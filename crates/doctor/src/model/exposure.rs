@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use corediscover_model::acl::{Level, SecurityMode, SecurityStatus};
-use corediscover_model::protection::{Protection, Service};
+use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
+use corediscover_base::protection::{Protection, Service};
 use serde::{Deserialize, Serialize};
+use corediscover_base::host_facts::{Listener, Protocol};
 
 use super::one_line;
-use super::ports::{Listener, Protocol};
 
 pub const NAME: &str = "listeners";
 /// Gives a cluster a key and default-deny ACLs.

@@ -1,7 +1,7 @@
 //! Finds files and directories that are world-writable or world-readable but should not be.
 
-pub use corediscover_model::host_facts::{Entry, Purpose};
-use corediscover_model::shell::quote;
+use corediscover_base::host_facts::{Entry, Purpose};
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 

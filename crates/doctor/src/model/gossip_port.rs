@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::sync::Blocked;
+use corediscover_catalog::sync::Blocked;
 use corediscover_resolver::model::firewall::Firewall;
 
 use super::Finding;
@@ -31,9 +31,6 @@ pub struct LocalMachine {
     pub others: Vec<String>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::LocalMachine as Here;
 
 impl Default for LocalMachine {
     fn default() -> Self {
@@ -115,7 +112,7 @@ impl LocalMachine {
 /// Returns the network `own/prefix` if it contains all the other addresses, or else the individual addresses.
 pub fn others(own: IpAddr, prefix: Option<u8>, others: &[IpAddr]) -> Vec<String> {
     let network =
-        prefix.map(|prefix| (prefix, corediscover_model::address::networks::Network::of(own, prefix)));
+        prefix.map(|prefix| (prefix, corediscover_base::address::networks::Network::of(own, prefix)));
     match network {
         Some((prefix, network)) if others.iter().all(|other| network.contains(*other)) => {
             vec![format!("{}/{prefix}", network.base())]
@@ -126,7 +123,7 @@ pub fn others(own: IpAddr, prefix: Option<u8>, others: &[IpAddr]) -> Vec<String>
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::sync::Blocked;
+    use corediscover_catalog::sync::Blocked;
     use corediscover_resolver::model::firewall::Firewall;
 
     use super::{CutOff, LocalMachine, finding, others};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use corediscover_model::election::{Claim, Incarnation};
-use corediscover_model::names::MachineId;
-use corediscover_model::shell::quote;
+use corediscover_election::{Claim, Incarnation};
+use corediscover_base::names::MachineId;
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 
@@ -169,7 +169,7 @@ fn several(disks: impl Iterator<Item = Vec<String>>, facts: &Facts) -> Vec<Findi
 
 #[cfg(test)]
 pub(super) mod tests {
-    use corediscover_model::election::{Claim, ClaimDetails, Incarnation};
+    use corediscover_election::{Claim, ClaimDetails, Incarnation};
 
     use super::{Facts, File, Member, judge};
 

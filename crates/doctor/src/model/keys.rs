@@ -1,8 +1,8 @@
 //! Finds stale etcd keys left by removed machines, other programs or other clusters.
 
-use corediscover_model::election::{Claim, InitialMember, View};
-use corediscover_model::names::ClusterId;
-use corediscover_model::shell::quote;
+use corediscover_election::{Claim, InitialMember, View};
+use corediscover_base::names::ClusterId;
+use corediscover_base::shell::quote;
 
 use super::identity::Member;
 use super::{Check, Finding};
@@ -115,12 +115,13 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use corediscover_model::election::{Certificate, InitialMember, View};
-    use corediscover_model::names::ClusterId;
+    use corediscover_election::{Certificate, InitialMember, View};
+    use corediscover_base::names::ClusterId;
 
     use super::super::identity::tests::{ID, claim, member};
     use super::{Facts, judge};
-    use crate::model::{Level, identity::Member};
+    use crate::model::Level;
+    use crate::model::identity::Member;
 
     fn facts() -> Facts {
         let certificate = Certificate {

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
 use corediscover_provision::model::Spec;
 use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::render::RenderError;
@@ -39,9 +39,6 @@ pub struct UnitSettings {
     pub systemd: Option<u32>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::UnitSettings as Known;
 
 impl UnitSettings {
     /// The units that this machine should have, in start order.

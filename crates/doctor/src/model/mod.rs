@@ -37,7 +37,7 @@ mod unreadable;
 
 use std::fmt;
 
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
 use serde::Serialize;
 
 /// Severity of a finding.

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
+use corediscover_base::host_facts::Listener;
 
-use super::ports::Listener;
 use super::{Check, Finding};
 
 pub const NAME: &str = "docker-tcp";
@@ -29,9 +29,6 @@ pub struct ApiProbe {
     pub answers: Result<bool, String>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::ApiProbe as Asked;
 
 /// Inputs to the check for an exposed Docker API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +47,7 @@ pub fn candidates(listeners: &[Listener]) -> Vec<SocketAddr> {
         listener.port == PORT || listener.holder.as_ref().is_some_and(|holder| holder.name == ENGINE)
     };
     let open = listeners.iter().filter(is_docker).filter(|listener| {
-        listener.protocol == super::ports::Protocol::Tcp && !listener.address.is_loopback()
+        listener.protocol == corediscover_base::host_facts::Protocol::Tcp && !listener.address.is_loopback()
     });
     open.map(|listener| SocketAddr::new(listener.address, listener.port)).collect()
 }
@@ -110,8 +107,9 @@ fn tcp_words(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::host_facts::{Holder, Listener, Protocol};
+
     use super::{ApiProbe, Facts, Setting, candidates, judge};
-    use crate::model::ports::{Holder, Listener, Protocol};
 
     fn setting(path: &str, text: &str) -> Setting {
         Setting { path: path.to_owned(), text: text.to_owned() }

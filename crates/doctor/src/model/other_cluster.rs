@@ -1,10 +1,8 @@
 //! The finding for an agent that is configured to join another cluster.
 
-use corediscover_model::membership::OtherCluster;
-pub use corediscover_model::other_cluster::{
-    NO_KEY, Place, advice, advice_on_keys, key_there, moving_command, symptom,
-};
-use corediscover_model::shell::quote;
+use corediscover_gossip::OtherCluster;
+use corediscover_gossip::other_cluster::{Place, moving_command, symptom};
+use corediscover_base::shell::quote;
 
 use super::Finding;
 

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-pub use corediscover_model::host_facts::{Holder, Listener, Protocol};
-use corediscover_model::shell::quote;
+use corediscover_base::host_facts::{Holder, Listener, Protocol};
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 
@@ -20,9 +20,6 @@ pub struct RequiredPort {
     pub port: u16,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::RequiredPort as Needed;
 
 /// Checks the ports for conflicts. If an agent responds on its HTTP port, `docker-proxy` is allowed to hold
 /// the ports, because the agent then runs in a container.

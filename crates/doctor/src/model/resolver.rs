@@ -40,9 +40,6 @@ pub struct ContainerLookup {
     pub behind: Option<Answer>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::ContainerLookup as Inside;
 
 /// Inputs to the name resolution check.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::acl::{
-    Announcement, Enforcement, SecurityMode, Settings, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE,
-};
-use corediscover_model::key_ring::{PlainText, RingState};
-use corediscover_model::membership::TAG_KEYS;
-use corediscover_model::protocol;
+use corediscover_catalog::acl::{Announcement, Enforcement, SecurityMode, Settings, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
+use corediscover_base::key_ring::{PlainText, RingState};
+use corediscover_gossip::TAG_KEYS;
+use corediscover_base::protocol;
 
 use super::exposure::SECURE;
 use super::{Check, Finding};

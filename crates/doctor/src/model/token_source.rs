@@ -1,7 +1,7 @@
 //! Finds the ACL token that an operator has given to a systemd unit.
 
-use corediscover_model::acl::Secret;
-use corediscover_model::unit_file::{lines, resolve_specifiers};
+use corediscover_base::secret::Secret;
+use corediscover_base::unit_file::{lines, resolve_specifiers};
 
 use super::command_line::{commands, values, variable};
 

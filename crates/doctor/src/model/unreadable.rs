@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use corediscover_model::shell::quote;
+use corediscover_base::shell::quote;
 use corediscover_provision::model::units::AGENT;
 
 const GROUP: &str = "corediscover-tls";

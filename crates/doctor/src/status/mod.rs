@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use corediscover_client::Member;
-use corediscover_model::acl::{Level, SecurityMode, SecurityStatus};
-use corediscover_model::count::counted;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::sync::servers::{TAG_CLUSTER, TAG_RPC_PORT, TAG_SPARE};
-use corediscover_model::table::{self, indented};
+use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
+use corediscover_base::count::counted;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_gossip::TAG_CLUSTER;
+use corediscover_catalog::sync::servers::{TAG_RPC_PORT, TAG_SPARE};
+use corediscover_base::table::{indented, self};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -61,7 +62,7 @@ pub struct Status {
     pub scheduler: Option<Overview>,
     /// The datacenters, if the cluster is federated.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub federation: Option<corediscover_model::federation::Report>,
+    pub federation: Option<corediscover_catalog::federation::Report>,
     /// The security mode of the queried agent.
     security: SecurityMode,
     /// The parts of the status that could not be read.

@@ -4,23 +4,24 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corediscover_client::{Client, ClientError, Member};
-use corediscover_model::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
-use corediscover_model::federation;
-use corediscover_model::membership::OtherCluster;
-use corediscover_model::protection::{self, Protection};
-use corediscover_model::protocol;
-use corediscover_model::scheduler::detail::expanded;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::{STATE_DIRECTORY, STATE_PATH};
-use corediscover_model::sync::servers::TAG_OBSTACLE;
-use corediscover_model::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
+use corediscover_catalog::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
+use corediscover_catalog::federation;
+use corediscover_gossip::OtherCluster;
+use corediscover_base::protocol;
+use corediscover_base::protection::{Protection, self};
+use corediscover_catalog::schedule::detail::expanded;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::{STATE_DIRECTORY, STATE_PATH};
+use corediscover_catalog::sync::servers::TAG_OBSTACLE;
+use corediscover_catalog::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
 use serde::Deserialize as _;
 use serde_json::Value;
+use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS, IGNORED_PROTECTION, WAITS_FOR_ACLS};
 
 use super::{ALIVE, Status, assess, datacenters, instances, servers};
 use crate::gaps::reason_of;
-use crate::model::acl_policy::{self, CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
-use crate::model::cluster::{Disagreement, IGNORED_PROTECTION, WAITS_FOR_ACLS};
+use crate::model::acl_policy;
+use crate::model::cluster::Disagreement;
 use crate::model::coverage::{Gap, Reason};
 use crate::model::gossip_port::CutOff;
 

@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
-use corediscover_model::count::counted;
-use corediscover_model::scheduler::detail::expanded;
-use corediscover_model::scheduler::messages::Health;
-use corediscover_model::scheduler::overview::{Overview, UnitView};
-use corediscover_model::scheduler::rows::{Drain, Move, Phase, Presence, Role};
-use corediscover_model::table::{indented, lay_out, visible};
+use corediscover_base::count::counted;
+use corediscover_catalog::schedule::detail::expanded;
+use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::overview::{Overview, UnitView};
+use corediscover_catalog::schedule::rows::{Drain, Move, Phase, Presence, Role};
+use corediscover_base::table::{indented, lay_out, visible};
 
 /// The node and the state of each copy, or one entry without a node.
 fn copies(overview: &Overview, unit: &UnitView) -> Vec<(String, String)> {

@@ -42,9 +42,6 @@ pub struct BootstrapTimeouts {
     pub stall: Duration,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::BootstrapTimeouts as Patience;
 
 impl Default for BootstrapTimeouts {
     fn default() -> Self {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use corediscover_base::key_ring::{KeyRing, PlainText};
 use corediscover_base::names::ClusterId;
 
-pub use self::events::{Action, BootstrapTimeouts, Event, Machine, Patience, Refusal};
+pub use self::events::{Action, BootstrapTimeouts, Event, Machine, Refusal};
 use crate::certificate::{Certificate, View};
 use crate::claim::{Claim, Incarnation, Revision};
 use crate::record::{JOIN_ADDRESSES_MAX, LocalState, Plan, Record, RecordedRole, Role};

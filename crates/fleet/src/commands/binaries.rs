@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use corediscover_host::bounded;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::architecture::Architecture;
+use corediscover_base::architecture::Architecture;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::wan;

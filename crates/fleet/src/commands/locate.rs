@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use corediscover_host::console::Console;
-use corediscover_model::scheduler::overview::Overview;
+use corediscover_catalog::schedule::overview::Overview;
 use corediscover_scheduler::operations::cluster::Cluster;
-use corediscover_ssh::model::machines::{Metadata, Target};
+use corediscover_base::metadata::Metadata;
+use corediscover_ssh::model::machines::Target;
 
 use super::connected::Fleet;
 use super::machines::{MachineOptions, SelectedMachines};

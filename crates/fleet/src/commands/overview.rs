@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use corediscover_doctor::status::{problems, units};
 use corediscover_host::console::{Console, EXIT_FAILED};
-use corediscover_model::acl::Level;
-use corediscover_model::count::counted;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::table::lay_out;
+use corediscover_catalog::acl::Level;
+use corediscover_base::count::counted;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_base::table::lay_out;
 use serde_json::{Value, json};
 
 use super::connected::Fleet;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
+use corediscover_doctor::model::coverage::{Reason, Skip};
+use corediscover_doctor::model::diagnosis::{hints, summary};
+use corediscover_doctor::model::exposure::OpenPort;
+use corediscover_doctor::model::{Level, clock, one_line};
 
 use super::examination::{Clock, Common};
-use crate::doctor::coverage::{Reason, Skip};
-use crate::doctor::diagnosis::{hints, summary};
-use crate::doctor::exposure::OpenPort;
-use crate::doctor::{Level, clock, one_line};
 
 /// A skipped check, with the machines that skipped it.
 #[derive(Debug, Serialize)]

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-
-use crate::doctor::cluster::Peer;
+use corediscover_doctor::model::cluster::Peer;
 
 /// The precondition for a machine to leave.
 #[derive(Debug, Clone, PartialEq, Eq)]

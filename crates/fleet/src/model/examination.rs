@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 use serde_json::Value;
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_base::shell::command_line;
+use corediscover_doctor::model::{Finding, Level, one_line, scheduler};
 
-use super::requirements::Requirements;
 use super::schedule::Candidate;
-use super::shell::command_line;
-use crate::doctor::{Finding, Level, one_line, scheduler};
 
 /// Maximum tolerated clock skew, in seconds. Clocks are read in whole seconds, and responses take time.
 const DIFFERENCE_SECONDS_MAX: u64 = 5;

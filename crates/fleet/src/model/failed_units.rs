@@ -1,12 +1,12 @@
 //! Finds the failed units among those that were started over SSH, for `fleet status` and `fleet doctor`. The
 //! cluster has no record of their states.
 
-use corediscover_model::scheduler::alarms::log_command;
+use corediscover_catalog::schedule::alarms::log_command;
+use corediscover_doctor::model::Finding;
 
 use super::examination::Common;
 use super::schedule::Candidate;
 use super::survey::{Desired, UnitRecord};
-use crate::doctor::Finding;
 
 /// Returns one finding for each failed unit of each machine.
 pub fn of(machines: &[Candidate<'_>]) -> Vec<Common> {

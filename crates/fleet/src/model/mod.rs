@@ -16,7 +16,3 @@ pub mod securing;
 pub mod settings;
 pub mod survey;
 
-pub use corediscover_model::scheduler::requirements;
-pub use corediscover_model::shell;
-pub use corediscover_scheduler::fleetctl::{scheduled, tables};
-pub use corediscover_scheduler::signature;

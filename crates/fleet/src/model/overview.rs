@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::registration::service::META_CONTAINER;
+use corediscover_registration::service::META_CONTAINER;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -1,9 +1,8 @@
 //! Chooses the machine for a unit: the one with the fewest units among those that meet its requirements. Ties
 //! go to the lowest machine-id, so that all users get the same result.
 
-use corediscover_ssh::model::machines::Metadata;
-
-use super::requirements::Requirements;
+use corediscover_base::metadata::Metadata;
+use corediscover_catalog::schedule::requirements::Requirements;
 
 /// A candidate machine for a unit.
 #[derive(Debug)]
@@ -58,10 +57,11 @@ pub fn objection(unit: &str, requirements: &Requirements, host: &Host<'_>) -> Op
 
 #[cfg(test)]
 mod tests {
-    use corediscover_ssh::model::machines::{Metadata, parse_metadata};
+    use corediscover_base::metadata::Metadata;
+    use corediscover_ssh::model::machines::parse_metadata;
+    use corediscover_catalog::schedule::requirements::Requirements;
 
     use super::{Host, place};
-    use crate::model::requirements::Requirements;
 
     type Unit = (&'static str, Requirements);
 

@@ -1,11 +1,11 @@
 //! Chooses machines for several units that are started together.
 
-pub use corediscover_model::unit_name::is_template;
-use corediscover_provision::model::lint::unit_name_fault;
-use corediscover_ssh::model::machines::Metadata;
+use corediscover_base::unit_name::is_template;
+use corediscover_base::unit_name;
+use corediscover_base::metadata::Metadata;
+use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements};
 
 use super::placement::{Host, objection, place};
-use super::requirements::{HOSTNAME_KEY, Requirements};
 use super::survey::Survey;
 
 /// A unit to be placed.
@@ -18,9 +18,6 @@ pub struct UnitToPlace {
     pub asks: Requirements,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::UnitToPlace as Wanted;
 
 /// A reachable machine that units can be scheduled on.
 #[derive(Debug)]
@@ -40,9 +37,6 @@ impl Candidate<'_> {
     }
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::Candidate as Known;
 
 /// Returns the machines for each unit in `wanted`, as indexes into `known`, or the reason why there is none.
 /// A unit that is already on a machine stays there. `missing` lists the machines that did not respond and so
@@ -147,7 +141,7 @@ impl Schedule<'_> {
 pub fn whole_name(name: &str) -> String {
     let name = name.rsplit('/').next().unwrap_or(name);
     let service = format!("{name}.service");
-    let is_short = !name.is_empty() && unit_name_fault(name).is_some() && unit_name_fault(&service).is_none();
+    let is_short = !name.is_empty() && unit_name::fault(name).is_some() && unit_name::fault(&service).is_none();
     if is_short { service } else { name.to_owned() }
 }
 
@@ -184,7 +178,7 @@ pub fn text_of(known: &[Candidate<'_>], unit: &str) -> Option<String> {
             .find(|there| there.name == name)
             .map(|there| there.text.clone())
     };
-    find(unit).or_else(|| find(&super::requirements::template_of(unit)?))
+    find(unit).or_else(|| find(&corediscover_base::unit_file::template_of(unit)?))
 }
 
 /// Like [`text_of`], but also finds corediscover's own units.
@@ -195,10 +189,11 @@ pub fn text_to_read(known: &[Candidate<'_>], unit: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_ssh::model::machines::{Metadata, parse_metadata};
+    use corediscover_base::metadata::Metadata;
+    use corediscover_ssh::model::machines::parse_metadata;
+    use corediscover_catalog::schedule::requirements::Requirements;
 
     use super::{Candidate, UnitToPlace, misfits, schedule, text_of, whole_name};
-    use crate::model::requirements::Requirements;
     use crate::model::survey::{Desired, Survey, UnitRecord};
 
     fn survey(id: &str, units: &[(&str, &str)]) -> Survey {

@@ -9,10 +9,10 @@ use corediscover_provision::model::spec_file;
 use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::units::RESOLVED;
 use corediscover_resolver::model::{Mode, version};
+use corediscover_base::shell::quote;
+use corediscover_doctor::model::command_line::{Command, commands, variable};
 
-use super::probe::{self, Report};
-use super::shell::quote;
-use crate::doctor::command_line::{Command, commands, variable};
+use super::probe::{Report, self};
 
 /// Shell script that runs as root on a machine and prints its settings. It contains no user input.
 pub const SCRIPT: &str = probe::script! {

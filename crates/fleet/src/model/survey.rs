@@ -6,15 +6,15 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use corediscover_model::text;
-pub use corediscover_model::unit_file::hash;
+use corediscover_base::text;
+use corediscover_base::unit_file::hash;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::spec_file;
 use corediscover_provision::model::units::AGENT;
-pub use corediscover_scheduler::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
+use corediscover_scheduler::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
 use super::formation::flag_in_unit;
-use super::probe::{self, Field, Report, property};
+use super::probe::{Field, Report, property, self};
 
 /// Prints the state of a machine. It contains no user input, and runs in any POSIX shell, as any user.
 pub const SCRIPT: &str = probe::script! {

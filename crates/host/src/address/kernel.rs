@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_model::address::{Flags, InterfaceAddress};
+use corediscover_base::address::{Flags, InterfaceAddress};
 use nix::net::if_::InterfaceFlags;
 
 /// Directory with one subdirectory per interface.

@@ -81,9 +81,6 @@ pub trait Disk: Debug + Send + Sync {
 /// A file lock, held until dropped.
 pub trait FileLock: Debug + Send + Sync {}
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::FileLock as Held;
 
 /// A file locked by this process.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
-use corediscover_model::address::is_container_interface;
+use corediscover_base::address::is_container_interface;
 
 use crate::interfaces;
 

@@ -36,9 +36,6 @@ pub struct NetworkConditions {
     pub doubled: usize,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::NetworkConditions as Weather;
 
 impl Default for NetworkConditions {
     fn default() -> Self {

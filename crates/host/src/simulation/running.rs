@@ -11,8 +11,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_model::catalog::Catalog;
-use corediscover_model::names::ClusterId;
+use corediscover_catalog::state::Catalog;
+use corediscover_base::names::ClusterId;
 use futures_util::FutureExt as _;
 use histories::chance::Chance;
 use tokio::task::AbortHandle;
@@ -61,9 +61,6 @@ pub enum RecordedEvent {
     Founded(Box<Founded>),
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::RecordedEvent as Seen;
 
 /// 2023-11-14, the start time of every simulation run, in seconds since 1970.
 const WALL_BEGIN: u64 = 1_700_000_000;

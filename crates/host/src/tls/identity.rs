@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use corediscover_model::text;
+use corediscover_base::text;
 use jiff::Timestamp;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject;
@@ -15,7 +15,7 @@ use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::time::ASN1Time;
 
 use super::client::Verifier;
-use super::unsupported::{self, Unsupported};
+use super::unsupported::{Unsupported, self};
 use crate::bounded;
 use crate::hint::{WithHint as _, fault};
 

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use corediscover_model::protection::{Certificates, Defect, DefectKind, Service, Validity};
+use corediscover_base::protection::{Certificates, Defect, DefectKind, Service, Validity};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;

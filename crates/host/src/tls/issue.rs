@@ -53,9 +53,6 @@ pub struct CertificateRequest {
     pub days: u32,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::CertificateRequest as Wanted;
 
 /// A CA that signs certificates.
 pub struct Authority {

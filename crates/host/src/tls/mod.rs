@@ -28,9 +28,9 @@ pub use self::check_client::{CheckClient, CheckHandshake};
 pub use self::client::{Trust, client};
 pub use self::identity::{Authorities, Identity};
 pub use self::inspect::TlsFiles;
-pub use self::issue::{Authority, CertificateRequest, Issued, Wanted, new_authority};
+pub use self::issue::{Authority, CertificateRequest, Issued, new_authority};
 pub use self::peers::{connecting, listening, listening_with};
-pub use self::server::{Requirements, Served, SharedServerConfig, cipher_suite, server};
+pub use self::server::{Requirements, SharedServerConfig, cipher_suite, server};
 
 /// The first byte that a TLS client sends: the content type of a handshake record.
 pub const HANDSHAKE_RECORD: u8 = 22;

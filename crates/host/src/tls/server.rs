@@ -83,9 +83,6 @@ pub(super) fn server_with(
 #[derive(Debug, Clone)]
 pub struct SharedServerConfig(Arc<ArcSwap<ServerConfig>>);
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::SharedServerConfig as Served;
 
 impl SharedServerConfig {
     pub fn new(config: ServerConfig) -> Self {

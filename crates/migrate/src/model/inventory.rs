@@ -2,21 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::acl::ANONYMOUS;
-use corediscover_model::catalog::tables::acl::{
-    AclAuthMethodCommand, AclAuthMethods, AclPolicies, AclPolicyCommand, AclRoleCommand, AclRoles,
-    AclTokenCommand, AclTokens, AuthMethod, BindingRule, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Grants, Policy,
-    Role, Token,
-};
-use corediscover_model::catalog::tables::config_entries::{ConfigEntries, ConfigEntryCommand};
-use corediscover_model::catalog::tables::prepared_queries::{
-    PreparedQueries, PreparedQuery, PreparedQueryCommand,
-};
-use corediscover_model::catalog::{
-    Catalog, Command, Condition, Deregistration, KvDelete, KvEntry, KvQuery, KvRows, KvWrite, Registration,
-    TableCommand, key_of,
-};
-use corediscover_model::import::NodeRows;
+use corediscover_catalog::acl::ANONYMOUS;
+use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclPolicies, AclPolicyCommand, AclRoleCommand, AclRoles, AclTokenCommand, AclTokens, AuthMethod, BindingRule, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Grants, Policy, Role, Token};
+use corediscover_catalog::state::tables::config_entries::{ConfigEntries, ConfigEntryCommand};
+use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery, PreparedQueryCommand};
+use corediscover_catalog::state::{Catalog, Command, Condition, Deregistration, KvDelete, KvEntry, KvQuery, KvRows, KvWrite, Registration, TableCommand, key_of};
+use corediscover_snapshot::import::NodeRows;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 

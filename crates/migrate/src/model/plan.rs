@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corediscover_model::acl::ANONYMOUS;
-use corediscover_model::catalog::tables::acl::AclTokens;
-use corediscover_model::catalog::{Catalog, Command};
-use corediscover_model::import;
+use corediscover_catalog::acl::ANONYMOUS;
+use corediscover_catalog::state::tables::acl::AclTokens;
+use corediscover_catalog::state::{Catalog, Command};
+use corediscover_snapshot::import;
 use serde::{Deserialize, Serialize};
 
 use super::inventory::{Item, ItemId, Kind, items};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use corediscover_model::architecture::Architecture;
+use corediscover_base::architecture::Architecture;
 
 use super::endpoint::is_plain_path;
 use super::etcd::Url;

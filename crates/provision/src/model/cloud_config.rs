@@ -123,12 +123,13 @@ fn plain(name: &str) -> UnitValues {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::address::AddressSource;
+
     use super::cloud_config;
     use crate::model::Spec;
     use crate::model::draft::Draft;
     use crate::model::etcd::{Etcd, TlsFiles};
     use crate::model::format::Format;
-    use crate::model::spec::AddressSource;
 
     #[test]
     fn configures_local_etcd_with_the_discovery_url() {

@@ -9,10 +9,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::Serialize;
+use corediscover_base::address::AddressSource;
 
 use super::binary::Binary;
 use super::render::{RenderError, render};
-use super::spec::{AddressSource, NodeSource, Spec};
+use super::spec::{NodeSource, Spec};
 use super::units::etcd_files;
 use super::yaml::quoted;
 

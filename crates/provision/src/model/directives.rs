@@ -4,7 +4,7 @@
 //! and if it ignores `StateDirectory`, the directory is missing. Units for old versions therefore use
 //! neither: they create the user and the directory themselves, and the binary switches to that user.
 
-pub use corediscover_model::installation::USER_VARIABLE;
+use corediscover_base::installation::USER_VARIABLE;
 use serde::Serialize;
 
 use super::spec::Spec;

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use corediscover_model::installation::DATA_DIR_VARIABLE;
+use corediscover_base::installation::DATA_DIR_VARIABLE;
 
 use super::shell::{WordError, eval_word};
 use super::spec::KEY_FILE;

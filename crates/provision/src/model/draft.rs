@@ -2,13 +2,14 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::names::Datacenter;
-use corediscover_model::scheduler::signer::Signer;
+use corediscover_base::names::Datacenter;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_base::address::AddressSource;
 
 use super::binary::Binary;
 use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
 use super::format::Format;
-use super::spec::{AddressSource, DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
+use super::spec::{DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
 use super::system::{System, Systemd};
 use super::wan::Wan;
 
@@ -176,12 +177,13 @@ impl Draft {
 #[cfg(test)]
 mod tests {
     use corediscover_resolver::model::Mode;
+    use corediscover_base::address::AddressSource;
 
     use super::Draft;
     use crate::model::endpoint::TlsError;
     use crate::model::etcd::{Etcd, TlsFiles};
     use crate::model::format::Format;
-    use crate::model::spec::{AddressSource, SpecError};
+    use crate::model::spec::SpecError;
 
     #[test]
     fn flags_override_the_file_and_etcd_replaces_the_discovery_url() {

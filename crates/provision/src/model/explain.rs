@@ -223,7 +223,7 @@ pub fn explain(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::key_ring::ClusterKey;
+    use corediscover_base::cluster_key::ClusterKey;
 
     use super::{REASONS, explain};
     use crate::model::Spec;

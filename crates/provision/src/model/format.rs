@@ -2,10 +2,12 @@
 //!
 //! To add one, write a module that turns a [`Spec`] into text, add a variant here, and extend each `match`.
 
+use corediscover_base::address::AddressSource;
+
 use super::binary::Binary;
 use super::draft::Draft;
 use super::render::RenderError;
-use super::spec::{AddressSource, Spec, SpecError};
+use super::spec::{Spec, SpecError};
 use super::system::{System, Systemd};
 use super::{butane, cloud_config, cloud_init, compose, ignition, sysext, units, vagrant};
 

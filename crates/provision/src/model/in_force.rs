@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::unit_file::command_words;
+use corediscover_base::unit_file::command_words;
 
 use super::draft::Draft;
 use super::proxy::PROXY;

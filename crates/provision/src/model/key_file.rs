@@ -1,6 +1,6 @@
 //! The file in which user-data brings the cluster key to a secured or federated machine.
 
-use corediscover_model::url::escape;
+use corediscover_base::url::escape;
 use serde::Serialize;
 
 use super::spec::{KEY_FILE, Spec};

@@ -41,6 +41,5 @@ pub mod vagrant;
 pub mod wan;
 mod yaml;
 
-pub use corediscover_model::diff;
 
 pub use self::spec::{Spec, SpecError};

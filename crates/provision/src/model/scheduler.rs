@@ -1,6 +1,6 @@
 //! Generates the unit of the scheduler's executor. It is opt-in, because it runs users' units as root.
 
-use corediscover_model::scheduler::WATCHDOG;
+use corediscover_catalog::schedule::WATCHDOG;
 use serde::Serialize;
 
 use super::client_unit::ClientUnit;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::architecture::Architecture;
+use corediscover_base::architecture::Architecture;
 
 use super::binary::Binary;
 use super::draft::Draft;

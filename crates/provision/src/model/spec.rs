@@ -6,12 +6,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-pub use corediscover_model::address::AddressSource;
-use corediscover_model::key_ring::ClusterKey;
-pub use corediscover_model::names::DOMAIN_BYTES_MAX;
-use corediscover_model::names::{DNS_LABEL_BYTES_MAX, Datacenter};
-use corediscover_model::scheduler::signer::Signer;
-use corediscover_model::sync::servers::SERVERS_MAX;
+use corediscover_base::address::AddressSource;
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::names::{DOMAIN_BYTES_MAX, DNS_LABEL_BYTES_MAX, Datacenter};
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_catalog::sync::servers::SERVERS_MAX;
 use corediscover_resolver::model::STANDARD_PORT;
 
 use super::binary::Binary;

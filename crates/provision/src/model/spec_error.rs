@@ -1,8 +1,8 @@
 //! The reasons why provisioning settings are rejected. Each message includes the fix.
 
-use corediscover_model::architecture::{Architecture, UnknownArchitecture};
-use corediscover_model::names::{DOMAIN_BYTES_MAX, NameError};
-use corediscover_model::sync::servers::SERVERS_MAX;
+use corediscover_base::architecture::{Architecture, UnknownArchitecture};
+use corediscover_base::names::{DOMAIN_BYTES_MAX, NameError};
+use corediscover_catalog::sync::servers::SERVERS_MAX;
 
 use super::binary::{BINARY_PATH, IMAGE_BINARY_PATH, SHA512_DIGITS};
 use super::endpoint::TlsError;

@@ -6,7 +6,7 @@
 
 use std::str::FromStr;
 
-use corediscover_model::architecture::Architecture;
+use corediscover_base::architecture::Architecture;
 
 use super::binary::Binary;
 use super::format::OutputFile;

@@ -1,6 +1,6 @@
 //! Generates the unit that keeps rendered templates up to date. It is opt-in, because it needs templates.
 
-pub use corediscover_model::installation::TEMPLATES_FOLDER as FOLDER;
+use corediscover_base::installation::TEMPLATES_FOLDER as FOLDER;
 use serde::Serialize;
 
 use super::client_unit::ClientUnit;

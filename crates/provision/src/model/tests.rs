@@ -52,7 +52,7 @@ fn committed_files_match_the_generated_output() {
         for file in files {
             let path = root.join(dir).join(&file.path);
             if std::env::var_os("UPDATE_EXPECT").is_some() {
-                corediscover_model::testing::regenerate(&path, &file.text);
+                corediscover_base::testing::regenerate(&path, &file.text);
             }
             let committed = std::fs::read_to_string(&path).unwrap_or_default();
             assert_eq!(committed, file.text, "{} is out of date: run `make regenerate`", path.display());

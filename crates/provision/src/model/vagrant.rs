@@ -184,9 +184,10 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::str::FromStr as _;
 
+    use corediscover_base::address::AddressSource;
+
     use super::{BoxName, MACHINES_MAX, Machines, NETWORK, NETWORK_PREFIX, OwnBox, vagrant, vagrant_with};
     use crate::model::Spec;
-    use crate::model::spec::AddressSource;
 
     #[test]
     fn machines_without_etcd_join_each_other() {

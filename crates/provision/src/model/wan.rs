@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-use corediscover_model::names::Datacenter;
+use corediscover_base::names::Datacenter;
+use corediscover_base::address::AddressSource;
 
 use super::etcd::{PEERS_MAX, Peer};
-use super::spec::{AddressSource, SpecError};
+use super::spec::SpecError;
 use super::yaml::quoted;
 
 /// The environment variable that makes -1 the default of `ports.serf_wan`. A flag would override the operator's

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use corediscover_model::address::networks::Network;
+use corediscover_base::address::networks::Network;
 
 use super::route::Route;
 

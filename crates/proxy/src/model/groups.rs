@@ -74,9 +74,6 @@ pub struct DesiredRouting {
     pub faults: BTreeSet<String>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::DesiredRouting as Wanted;
 
 /// Computes the desired routing for these services.
 pub fn groups(services: &Services, settings: &Settings) -> DesiredRouting {

@@ -1,6 +1,6 @@
 //! Reads instances from `GET /v1/health/service/NAME`, or from an agent's own catalog.
 
-use corediscover_model::catalog::{self, Catalog, SERF_HEALTH, Status};
+use corediscover_catalog::state::{Catalog, SERF_HEALTH, Status, self};
 use serde::Deserialize;
 
 use super::groups::Services;
@@ -100,7 +100,7 @@ pub fn instances(body: &[u8]) -> serde_json::Result<Vec<Instance>> {
 
 /// The instances of all services in a catalog, for a [`super::Report`].
 pub fn services_of(catalog: &Catalog) -> Services {
-    let instance = |found: catalog::Instance<'_>| Instance {
+    let instance = |found: state::Instance<'_>| Instance {
         node: found.node().node.clone(),
         id: found.service.id.clone(),
         address: found.address().to_owned(),

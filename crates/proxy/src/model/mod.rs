@@ -36,7 +36,7 @@ use corediscover_provision::model::spec::Domain;
 pub use self::build::Build;
 pub use self::config::{Process, config, config_for, map};
 pub(crate) use self::grace::Grace;
-pub use self::groups::{DesiredRouting, Group, Groups, InstanceId, Kind, Member, Services, Wanted, groups};
+pub use self::groups::{DesiredRouting, Group, Groups, InstanceId, Kind, Member, Services, groups};
 pub use self::instance::{Instance, instances, services_of};
 pub use self::limits::{LIMIT_KEYS, Limits};
 pub use self::loops::Listeners;

@@ -2,12 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bollard::models::{
-    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, HealthStatusEnum, ImageInspect,
-    NetworkSettings,
-};
-use corediscover_model::registration::facts::HealthStatus;
-use corediscover_model::registration::{Binding, Facts, Health, NetworkMode, Port, State};
+use bollard::models::{ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, HealthStatusEnum, ImageInspect, NetworkSettings};
+use corediscover_base::container::facts::{HealthStatus, Binding, Facts, Health, NetworkMode, Port, State};
 
 use super::CONTAINER_MODE_PREFIX;
 
@@ -118,8 +114,7 @@ fn addresses_of(network: &NetworkSettings) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::registration::facts::HealthStatus;
-    use corediscover_model::registration::{Binding, Facts, NetworkMode, State};
+    use corediscover_base::container::facts::{HealthStatus, Binding, Facts, NetworkMode, State};
 
     use super::{ImageInspect, facts_of, is_id_of, names_of};
 

@@ -5,7 +5,9 @@ use std::hint::black_box;
 
 use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, EventMessage, ImageInspect, Service};
-use corediscover_model::registration::{Facts, Rules, naming, unit};
+use corediscover_base::container::facts::Facts;
+use corediscover_registration::{Rules, naming};
+use corediscover_base::container::unit;
 
 use super::facts::{facts_of, names_of};
 use super::stopping::Signals;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::Context as _;
 use bollard::query_parameters::InspectNetworkOptions;
-use corediscover_model::registration::NetworkMode;
+use corediscover_base::container::facts::NetworkMode;
 
 use super::facts::facts_of;
 use super::{DockerEngine, inspect_container, lenient, open};

@@ -5,7 +5,7 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{EndpointPortConfig, EndpointPortConfigPublishModeEnum, Service};
 use bollard::query_parameters::InspectServiceOptions;
-use corediscover_model::registration::{Binding, Facts, Port};
+use corediscover_base::container::facts::{Binding, Facts, Port};
 
 /// The container label that holds the id of its Swarm service.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corediscover_model::registration::{Command, Remark};
+use corediscover_registration::{Command, Remark};
 
 use crate::one_line;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_model::registration::{Command, Service};
+use corediscover_registration::{Command, Service};
 use tokio::time::Instant;
 
 /// A rejected command is retried after this time anyway, because the registry may have changed during a

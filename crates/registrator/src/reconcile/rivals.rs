@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corediscover_model::registration::Registered;
-use corediscover_model::registration::service::META_OWNER;
+use corediscover_registration::Registered;
+use corediscover_registration::service::META_OWNER;
 
 #[derive(Default)]
 pub(super) struct Rivals {

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use corediscover_model::address::{Facts, is_container_interface};
+use corediscover_base::address::{Facts, is_container_interface};
 
 use super::LINK_ADDRESS;
 
@@ -82,7 +82,7 @@ pub fn check(requested: IpAddr, facts: &Facts) -> Result<(), BridgeError> {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
-    use corediscover_model::address::{Facts, InterfaceAddress};
+    use corediscover_base::address::{Facts, InterfaceAddress};
 
     use super::{BridgeError, check, highest_hosts};
 
@@ -91,7 +91,7 @@ mod tests {
             interface: interface.to_owned(),
             address: address.parse().unwrap(),
             prefix: 24,
-            flags: corediscover_model::address::Flags::default(),
+            flags: corediscover_base::address::Flags::default(),
         };
         Facts {
             addresses: vec![

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use corediscover_host::program;
-use corediscover_model::scheduler::HEARTBEAT_INTERVAL;
-use corediscover_model::scheduler::executor::{Image, ImageRequest};
+use corediscover_catalog::schedule::HEARTBEAT_INTERVAL;
 use tokio::time::{sleep, timeout};
 
+use crate::model::executor::{Image, ImageRequest};
 use super::jobs::query;
 
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);

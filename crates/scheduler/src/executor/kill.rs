@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use corediscover_host::hint::causes;
 use corediscover_host::program;
-use corediscover_model::scheduler::KILL_AFTER;
-use corediscover_model::scheduler::executor::Observed;
-use corediscover_model::scheduler::rows::SignedUnit;
-use corediscover_model::scheduler::services::containers;
-use corediscover_model::unit_file::unit_options;
+use corediscover_catalog::schedule::KILL_AFTER;
+use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_catalog::schedule::services::containers;
+use corediscover_base::unit_file::unit_options;
 use tokio::time::{sleep, timeout};
 
+use crate::model::executor::Observed;
 use super::{BUSY_INTERVAL, systemd, unit_files};
 
 /// Shorter than the watchdog's period, so that a hanging engine does not take the executor down.

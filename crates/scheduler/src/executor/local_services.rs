@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corediscover_client::{AgentService, Client};
-use corediscover_model::registration::service::META_CONTAINER;
-use corediscover_model::scheduler::services::LocalService;
+use corediscover_registration::service::META_CONTAINER;
+use corediscover_catalog::schedule::services::LocalService;
 use tokio::time::timeout;
 
 /// Identifies the maintenance checks that the executor may remove.

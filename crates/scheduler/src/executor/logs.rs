@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_model::scheduler::detail::{self, PULL_FAILED};
-use corediscover_model::scheduler::messages::{Health, UnitState};
+use corediscover_catalog::schedule::detail::{PULL_FAILED, self};
+use corediscover_catalog::schedule::messages::{Health, UnitState};
 use tokio::time::timeout;
 
 use super::jobs::{Jobs, query};

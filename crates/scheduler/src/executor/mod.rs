@@ -26,13 +26,13 @@ use anyhow::Context as _;
 use corediscover_client::Client;
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_host::hint::causes;
-use corediscover_model::scheduler::requirements::Requirements;
-use corediscover_model::scheduler::signer::Signer;
-use corediscover_model::scheduler::volumes;
-use corediscover_model::scheduler::{HEARTBEAT_INTERVAL, SIGNERS_FILE};
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_catalog::schedule::{HEARTBEAT_INTERVAL, SIGNERS_FILE};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::model::volumes;
 use self::heartbeats::Contact;
 use self::machine::Machine;
 use self::unit_files::UnitFiles;

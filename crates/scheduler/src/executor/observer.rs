@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corediscover_model::scheduler::executor::Observed;
 use tokio::time::Instant;
 
+use crate::model::executor::Observed;
 use super::systemd;
 
 const INVOCATIONS: &str = "/run/systemd/units";

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corediscover_host::program;
-use corediscover_model::scheduler::executor::Observed;
-use corediscover_model::unit_name::is_template;
+use corediscover_base::unit_name::is_template;
+
+use crate::model::executor::Observed;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// Longer than the timeouts of `ExecStop=` and SIGTERM together, with systemd's defaults.

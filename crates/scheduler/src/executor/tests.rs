@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use corediscover_model::scheduler::executor::Installed;
-use corediscover_model::scheduler::rows::SignedUnit;
-use corediscover_model::scheduler::signer::parse_file;
+use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_catalog::schedule::signer::parse_file;
 
+use crate::model::executor::Installed;
 use super::trust::Trust;
 use super::unit_files::RECORDS_FORMAT;
 use crate::signature::signer_of;

@@ -1,9 +1,9 @@
 //! Converts the scheduler's overview to fleetctl's tables.
 
-use corediscover_model::scheduler::messages::Health;
-use corediscover_model::scheduler::overview::{Overview, UnitView};
-use corediscover_model::scheduler::requirements::HOSTNAME_KEY;
-use corediscover_model::scheduler::rows::{Phase, Presence};
+use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::overview::{Overview, UnitView};
+use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
+use corediscover_catalog::schedule::rows::{Phase, Presence};
 
 use super::tables::{MachineRow, NamedUnitRow, Place, UnitFileRow, UnitRow};
 

@@ -1,6 +1,6 @@
 //! Formats the tables of fleetctl 1.0, with the same columns, headings and tabs.
 
-use corediscover_model::scheduler::Metadata;
+use corediscover_base::metadata::Metadata;
 use serde::Serialize;
 
 /// Number of digits of a machine-id and of a hash that are shown without `--full`.
@@ -241,8 +241,9 @@ fn with_tabs(lines: &[Vec<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::metadata::parse_pairs;
+
     use super::{MachineRow, Metadata, Place, UnitFileRow, UnitRow, View, machines, unit_files, units};
-    use crate::metadata::parse_pairs;
 
     fn at(id: &str, ip: &str) -> Place {
         Place { name: ip.to_owned(), id: id.repeat(8), ip: ip.to_owned() }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use corediscover_host::hint::fault;
-use corediscover_model::scheduler::change::Change;
-use corediscover_model::scheduler::overview::{MachineView, NAMES_MAX, Overview};
-use corediscover_model::scheduler::rows::SignedUnit;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::overview::{MachineView, NAMES_MAX, Overview};
+use corediscover_catalog::schedule::rows::SignedUnit;
 use serde::de::DeserializeOwned;
 
 use super::transport::{Request, Transport};

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
-use corediscover_model::scheduler::change::Change;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::rows::Phase;
-use corediscover_model::scheduler::signer::fingerprint;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_catalog::schedule::signer::fingerprint;
 
 use super::cluster::{Cluster, check_adopted};
 use super::pins::before_unloading;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
-use corediscover_model::count::counted;
-use corediscover_model::duration;
-use corediscover_model::scheduler::change::Change;
-use corediscover_model::scheduler::forecast::unmovable;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::rows::{Drain, Role};
+use corediscover_base::count::counted;
+use corediscover_base::duration;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::{Drain, Role};
 
+use crate::model::forecast::unmovable;
 use super::cluster::{Cluster, find_node};
 use super::pins::{Departure, before_departure};
 use super::progress::{Progress, progress};

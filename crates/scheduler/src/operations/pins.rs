@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
-use corediscover_model::scheduler::change::Change;
-use corediscover_model::scheduler::forecast::Forecast;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::requirements::{HOSTNAME_KEY, Requirements};
-use corediscover_model::scheduler::rows::{Phase, Presence, SignedUnit};
-use corediscover_model::scheduler::volumes::unprotected;
-use corediscover_model::shell::quote;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements};
+use corediscover_catalog::schedule::rows::{Phase, Presence, SignedUnit};
+use corediscover_base::shell::quote;
 
+use crate::model::forecast::Forecast;
+use crate::model::volumes::unprotected;
 use super::cluster::Cluster;
 
 /// How long to wait for the machines' first markers. Executors of release 0.3 never report any.

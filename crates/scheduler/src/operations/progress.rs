@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
-use corediscover_model::duration;
-use corediscover_model::scheduler::companions;
-use corediscover_model::scheduler::detail::{self, NOT_RUNNING, PULLING, STARTING, STOPPING};
-use corediscover_model::scheduler::messages::Health;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::rows::{Drain, Phase};
+use corediscover_base::duration;
+use corediscover_catalog::schedule::detail::{NOT_RUNNING, PULLING, STARTING, STOPPING, self};
+use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::{Drain, Phase};
 
+use crate::model::companions;
 use super::cluster::Cluster;
 use super::report::report_failure;
 use crate::fleetctl::scheduled::{is_online, place};
-use crate::fleetctl::tables::{self, View};
+use crate::fleetctl::tables::{View, self};
 
 /// A command explains its delay after this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);

@@ -2,9 +2,9 @@
 
 use corediscover_host::console::Console;
 use corediscover_host::hint;
-use corediscover_model::scheduler::detail::expanded;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::table::indented;
+use corediscover_catalog::schedule::detail::expanded;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_base::table::indented;
 
 /// Prints the error of one unit or machine, always with a hint.
 pub fn report_failure(name: &str, error: &anyhow::Error, output: &mut dyn Console) {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
-use corediscover_model::duration;
-use corediscover_model::scheduler::change::{Change, Submission};
-use corediscover_model::scheduler::detail::{self, NOT_REGISTERED, PULL_FAILED};
-use corediscover_model::scheduler::executor::images;
-use corediscover_model::scheduler::messages::Health;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::services::containers;
+use corediscover_base::duration;
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::detail::{NOT_REGISTERED, PULL_FAILED, self};
+use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::services::containers;
 
+use crate::model::executor::images;
 use super::cluster::Cluster;
 use super::deploy::Update;
 use super::interruption::Interruption;

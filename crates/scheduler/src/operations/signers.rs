@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
-use corediscover_model::scheduler::change::Submission;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::rows::Presence;
-use corediscover_model::scheduler::signer::{Signer, fingerprint, parse_file};
-use corediscover_model::table::lay_out;
+use corediscover_catalog::schedule::change::Submission;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::Presence;
+use corediscover_catalog::schedule::signer::{Signer, fingerprint, parse_file};
+use corediscover_base::table::lay_out;
 
 use super::cluster::Cluster;
 use crate::signing::{SigningKey, signing_keys};

@@ -3,8 +3,8 @@
 use anyhow::Context as _;
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::runtime;
-use corediscover_model::scheduler::change::Change;
-use corediscover_model::scheduler::{CHANGES_PATH, STATE_PATH, UNITS_PATH};
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::{CHANGES_PATH, STATE_PATH, UNITS_PATH};
 use serde::{Deserialize, Serialize};
 
 /// A request to the scheduler's API. Its JSON form is exchanged with the binaries of other releases.
@@ -52,8 +52,7 @@ pub struct AgentTransport {
 impl Transport for AgentTransport {
     fn send(&self, request: &Request) -> anyhow::Result<String> {
         let Self { client, explain } = self;
-        let runtime = runtime::build().context("cannot start the runtime's threads")?;
-        let response = runtime.block_on(async {
+        let response = runtime::block_on(async {
             anyhow::Ok(match request {
                 Request::State => client.get(STATE_PATH, &[]).await,
                 Request::Units(names) => {

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
-use corediscover_model::scheduler::change::Change;
-use corediscover_model::scheduler::forecast::Forecast;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::rows::Phase;
-use corediscover_model::scheduler::volumes::unprotected;
-use corediscover_model::shell::{command_line, quote};
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_base::shell::{command_line, quote};
 
+use crate::model::forecast::Forecast;
+use crate::model::volumes::unprotected;
 use super::cluster::{Cluster, find_node};
 use super::pins::{all_files, has_rule, with_followers};
 use super::progress::finish;

@@ -120,7 +120,7 @@ impl<'a> Certificate<'a> {
     fn is_signed(&self) -> Option<bool> {
         let key = KeyData::decode(&mut Decoder::from_bytes(self.authority).ok()?).ok()?;
         let signature = Signature::decode(&mut Decoder::from_bytes(self.signature).ok()?).ok()?;
-        super::signature::verify(&key, &signature, self.signed)
+        corediscover_base::ssh_signature::verify(&key, &signature, self.signed)
     }
 }
 

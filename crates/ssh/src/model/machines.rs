@@ -1,14 +1,13 @@
 //! Parses the list of machines, from a flag or a file.
 
-use std::collections::BTreeMap;
+
+use corediscover_base::metadata::{InvalidMetadata, Metadata, parse_pairs};
 
 /// Default port of SSH.
 pub const SSH_PORT: u16 = 22;
 /// Maximum number of machines per command. Each needs a connection.
 pub const MACHINES_MAX: usize = 500;
 
-/// Metadata of a machine, for `MachineMetadata=` in units.
-pub type Metadata = BTreeMap<String, String>;
 
 /// A machine to connect to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +35,7 @@ pub enum MachinesError {
     )]
     Machine(String),
     /// Metadata is not a list of `key=value` pairs.
-    #[error("`{0}` is not valid metadata: use key=value pairs separated by commas, as in role=web,disk=ssd")]
+    #[error("{}", InvalidMetadata(.0.clone()))]
     Metadata(String),
     /// A line has more than a machine and its metadata.
     #[error("unexpected word `{0}`: each line has only a machine and its metadata")]
@@ -163,12 +162,7 @@ pub fn parse_file(text: &str) -> Result<Vec<Target>, MachinesError> {
 /// # Errors
 /// If the text is invalid.
 pub fn parse_metadata(text: &str) -> Result<Metadata, MachinesError> {
-    let pair = |word: &str| {
-        let (key, value) = word.split_once('=').filter(|(key, _)| !key.is_empty())?;
-        Some((key.to_owned(), value.to_owned()))
-    };
-    let pairs: Option<Metadata> = text.split(',').map(pair).collect();
-    pairs.ok_or_else(|| MachinesError::Metadata(text.to_owned()))
+    parse_pairs(text).map_err(|InvalidMetadata(text)| MachinesError::Metadata(text))
 }
 
 fn checked(targets: Vec<Target>) -> Result<Vec<Target>, MachinesError> {

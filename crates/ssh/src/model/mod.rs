@@ -8,6 +8,5 @@ pub mod machines;
 pub mod offers;
 pub mod patterns;
 pub mod route;
-pub mod signature;
 pub mod ssh_config;
 mod wire;

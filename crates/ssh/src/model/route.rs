@@ -30,9 +30,6 @@ pub struct LocalUser<'a> {
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::LocalUser as Here;
 
 /// How the connection gets to the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -35,9 +35,6 @@ pub struct MatchContext<'a> {
     pub local_user: &'a str,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::MatchContext as Asked;
 
 /// The lines that apply to a host. If several set the same option, the first takes precedence.
 #[derive(Debug, Default)]

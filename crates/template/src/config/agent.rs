@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use corediscover_client::Address;
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
 
 /// The settings from which the agent's client is built. `Debug` is not derived because they contain credentials.
 pub struct AgentConnection<'a> {
@@ -128,8 +128,8 @@ fn login(item: Item<'_>) -> Converted<Option<(String, String)>> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::configuration::item::Item;
-    use corediscover_model::lines::Lines;
+    use corediscover_base::configuration::item::Item;
+    use corediscover_base::lines::Lines;
     use serde_json::{Value, json};
 
     use super::AgentDraft;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corediscover_host::handler::Line;
 use corediscover_host::hint::fault;
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
 
 use super::process::Process;
 use super::values;

@@ -1,7 +1,7 @@
 //! Checks the keys of a configuration file against the table of known keys, and collects the problems.
 
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::configuration::table::{Keys, Row, Support, find};
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::configuration::table::{Keys, Row, Support, find};
 
 /// The errors and ineffective keys found in a file.
 #[derive(Default)]

@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use corediscover_host::files::read_text;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::configuration::json::{self, Repeated};
-use corediscover_model::configuration::table::{Row, Support, find};
-use corediscover_model::hcl;
-use corediscover_model::lines::Lines;
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::configuration::json::{Repeated, self};
+use corediscover_base::configuration::table::{Row, Support, find};
+use corediscover_base::hcl;
+use corediscover_base::lines::Lines;
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
@@ -21,7 +21,7 @@ use super::diagnostics::Diagnostics;
 use super::keys::{KEYS, MOVED_KEYS, TEMPLATE_KEYS};
 use super::process::Process;
 use super::values;
-use super::vault::{self, VaultDraft};
+use super::vault::{VaultDraft, self};
 use crate::{Preview, QuerySettings, Settings};
 
 /// The flag that names configuration files and directories.
@@ -397,7 +397,7 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
-    use corediscover_model::configuration::table::Support;
+    use corediscover_base::configuration::table::Support;
 
     use super::Draft;
     use crate::config::keys::{KEYS, TEMPLATE_KEYS};

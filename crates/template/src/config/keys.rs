@@ -1,7 +1,7 @@
 //! All configuration keys, and whether each is supported. `docs/templates.md` lists the supported ones.
 
-use corediscover_model::configuration::table::Keys;
-use corediscover_model::configuration::table::Support::{NoEffect, Works};
+use corediscover_base::configuration::table::Keys;
+use corediscover_base::configuration::table::Support::{NoEffect, Works};
 
 /// Top-level keys.
 pub(super) const KEYS: Keys = &[

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corediscover_host::handler::Line;
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
 use rustix::process::Signal;
 
 use super::values;

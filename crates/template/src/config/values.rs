@@ -4,9 +4,9 @@ use std::str::FromStr as _;
 use std::time::Duration;
 
 use corediscover_host::handler::Line;
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::duration::parse_positive;
-use corediscover_model::glob::is_pattern;
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::duration::parse_positive;
+use corediscover_base::glob::is_pattern;
 use rustix::process::Signal;
 
 use crate::Wait;
@@ -127,8 +127,8 @@ mod tests {
     use std::time::Duration;
 
     use corediscover_host::handler::Line;
-    use corediscover_model::configuration::item::{Converted, Item};
-    use corediscover_model::lines::Lines;
+    use corediscover_base::configuration::item::{Converted, Item};
+    use corediscover_base::lines::Lines;
     use rustix::process::Signal;
     use serde_json::{Value, json};
 

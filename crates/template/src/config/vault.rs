@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
 
 use crate::VaultSettings;
 

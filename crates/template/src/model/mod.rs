@@ -24,7 +24,7 @@ mod vault;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use corediscover_model::address;
+use corediscover_base::address;
 use jiff::Timestamp;
 
 pub use self::answer::{Answer, AnswerError};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use corediscover_model::watch;
+use corediscover_catalog::watch;
 
 use super::VaultQuery;
 

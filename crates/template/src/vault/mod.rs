@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_model::acl::Secret;
+use corediscover_base::secret::Secret;
 
 pub(crate) use self::client::Vault;
 pub(crate) use self::lease::renew_token;

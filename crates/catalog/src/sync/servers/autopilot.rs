@@ -85,9 +85,6 @@ pub struct AutopilotState {
     pub(super) activity: Activity,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::AutopilotState as Steward;
 
 impl AutopilotState {
     /// Observes the server table as a follower. Discards what this server observed as leader, because it may

@@ -23,9 +23,6 @@ pub struct DataSummary {
     pub age_seconds: Option<u64>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::DataSummary as Holdings;
 
 /// Formats a summary such as `12 keys, 3 services, created 2 days ago, last written 5 minutes ago`.
 impl fmt::Display for DataSummary {

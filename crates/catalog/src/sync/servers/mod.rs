@@ -28,17 +28,17 @@ use histories::mutants::{self, Mutant};
 use corediscover_base::names::ClusterId;
 use corediscover_gossip::{Member, MemberStatus, TAG_CLUSTER, TAG_NODE_ID};
 
-pub use self::autopilot::{Action, AutopilotState, Steward, View};
+pub use self::autopilot::{Action, AutopilotState, View};
 pub use self::change::ServerChange;
 pub use self::eligibility::{
     Obstacle, ServerSettings, TAG_OBSTACLE, TAG_SERVER_SETTINGS, why_no_client_can_serve,
 };
 pub use self::health::Health;
-pub use self::holdings::{DataSummary, Holdings};
+pub use self::holdings::{DataSummary};
 pub use self::old_versions::usable;
 pub use self::replacement_limit::{COOL_DOWN, REPLACEMENTS_PER_HOUR_MAX, Replacement};
 pub use self::report::{Proposal, Report, ServerReport};
-pub use self::requests::{CANCELLED, MembershipStatus, NotNow, RequestRejected, Standing};
+pub use self::requests::{CANCELLED, MembershipStatus, RequestRejected};
 
 /// Maximum number of servers in a cluster. Each write waits for a majority, so more servers make the cluster
 /// slower, not safer.

@@ -32,18 +32,12 @@ pub enum MembershipStatus {
     Unknown,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::MembershipStatus as Standing;
 
 /// Why a request cannot be executed now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{0}")]
 pub struct RequestRejected(pub String);
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::RequestRejected as NotNow;
 
 impl From<NoCandidate> for RequestRejected {
     fn from(none: NoCandidate) -> Self {

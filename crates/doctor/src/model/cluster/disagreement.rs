@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use corediscover_model::count::counted;
-use corediscover_model::membership::OtherCluster;
+use corediscover_base::count::counted;
+use corediscover_gossip::OtherCluster;
 
 use crate::model::gossip_port::CutOff;
 use crate::model::{acl_policy, other_cluster};

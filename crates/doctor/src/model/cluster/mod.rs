@@ -2,12 +2,12 @@
 
 mod disagreement;
 
-pub use corediscover_model::api::debug_config::{IGNORED_PROTECTION, WAITS_FOR_ACLS};
+
+use corediscover_gossip::other_cluster::Place;
 
 pub use self::disagreement::{Disagreement, Peer, disagreements};
-use super::gossip_port::{self, LocalMachine};
-use super::other_cluster::{self, Place};
-use super::{Check, Finding};
+use super::{other_cluster, Check, Finding};
+use super::gossip_port::{LocalMachine, self};
 
 pub const NAME: &str = "cluster";
 /// Maximum time without a message from the leader, in milliseconds. The leader sends several per second.
@@ -35,9 +35,6 @@ impl AgentView {
     }
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::AgentView as Told;
 
 /// The reason why the agent's view is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,9 +47,6 @@ pub enum AgentUnavailable {
     Isolated(String),
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::AgentUnavailable as Untold;
 
 impl AgentUnavailable {
     /// A short reason, for other checks that also need the agent.

@@ -1,10 +1,8 @@
 //! Tests the findings of the cluster check.
 
-use corediscover_model::sync::Blocked;
+use corediscover_catalog::sync::Blocked;
 
-use super::{
-    AgentUnavailable, AgentView, Disagreement, Facts, LocalMachine, Peer, Place, disagreements, judge,
-};
+use super::{AgentUnavailable, AgentView, Disagreement, Facts, LocalMachine, Peer, Place, disagreements, judge};
 use crate::model::Level;
 use crate::model::gossip_port::CutOff;
 

@@ -9,8 +9,8 @@ use anyhow::{Context as _, ensure};
 use corediscover_host::console::Console;
 use corediscover_host::files::{MODE_PRIVATE, sync_folder};
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::shell::quote;
-use corediscover_model::snapshot_file;
+use corediscover_base::shell::quote;
+use corediscover_snapshot::snapshot_file;
 
 use crate::Machine;
 use crate::model::departure::Leaving;

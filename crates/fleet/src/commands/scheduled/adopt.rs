@@ -6,21 +6,22 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::scheduler::change::{Change, Submission};
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::rows::{Phase, SignedUnit};
-use corediscover_model::scheduler::validation::parse_unit;
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
+use corediscover_catalog::schedule::validation::parse_unit;
 use corediscover_scheduler::operations::cluster::{Cluster, find_node};
 use corediscover_scheduler::operations::deploy::{RequestedUnit, next_version};
 use corediscover_scheduler::operations::pins::before_submission;
 use corediscover_scheduler::operations::progress::finish;
 use corediscover_scheduler::operations::signers::sign;
+use corediscover_base::unit_file::hash;
 
 use crate::Machine;
 use crate::commands::connected::Fleet;
 use crate::commands::machines::MachineOptions;
 use crate::commands::units::files::read_unit;
-use crate::model::survey::{Desired, UnitRecord, hash};
+use crate::model::survey::{Desired, UnitRecord};
 use crate::units::Step;
 
 pub fn run(

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
-use corediscover_model::scheduler::overview::Overview;
-use corediscover_model::scheduler::rows::Presence;
-use corediscover_model::scheduler::signer::Signer;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::Presence;
+use corediscover_catalog::schedule::signer::Signer;
 use corediscover_provision::model::scheduler::SCHEDULER;
 use corediscover_scheduler::operations::cluster::find_node;
 use corediscover_scheduler::operations::report::{note_alarms, report_failure};

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
-use corediscover_model::acl::SecurityMode;
-use corediscover_model::acl::audit::{AuditReport, AuditedRequest};
-use corediscover_model::table::lay_out;
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_catalog::acl::audit::{AuditReport, AuditedRequest};
+use corediscover_base::table::lay_out;
 
 use super::Run;
 use crate::model::securing::{mode, unlisted};

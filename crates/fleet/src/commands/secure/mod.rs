@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::{advise, fault};
-use corediscover_model::acl::SecurityMode;
+use corediscover_catalog::acl::SecurityMode;
 
 use super::connected::Fleet;
 use super::machines::MachineOptions;

@@ -7,13 +7,14 @@ use anyhow::Context as _;
 use corediscover_host::console::{Console, Usage};
 use corediscover_host::files;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::scheduler::rows::Phase;
-use corediscover_model::scheduler::validation::warnings;
-use corediscover_model::unit_file::template_of;
-use corediscover_provision::model::lint::unit_name_fault;
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_scheduler::model::warnings::warnings;
+use corediscover_base::unit_file::template_of;
+use corediscover_base::unit_name;
 use corediscover_scheduler::operations::deploy::RequestedUnit;
+use corediscover_base::unit_name::is_template;
 
-use crate::model::schedule::{is_template, whole_name};
+use crate::model::schedule::whole_name;
 
 /// Maximum size of a unit file in bytes; anything larger is assumed not to be a unit.
 const UNIT_BYTES_MAX: u64 = 1 << 20;
@@ -35,7 +36,7 @@ pub(crate) fn read_unit(unit: &str, must_be_file: bool) -> anyhow::Result<Reques
         return Err(error.context(Usage("a unit file is needed")));
     }
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    if let Some(why) = unit_name_fault(&name) {
+    if let Some(why) = unit_name::fault(&name) {
         let error = fault(
             format!("`{name}` is not a valid unit name: {why}"),
             "use a name such as `web.service` or `web@1.service`",

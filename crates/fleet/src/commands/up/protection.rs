@@ -2,8 +2,9 @@
 
 use corediscover_host::hint::fault;
 use corediscover_host::new_key::new_key;
-use corediscover_model::acl::SecurityMode;
-use corediscover_model::key_ring::{ClusterKey, KeyRing, PlainText};
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::{KeyRing, PlainText};
 
 use crate::model::formation::{Facts, Plan, security_mode};
 

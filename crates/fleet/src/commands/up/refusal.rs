@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use corediscover_host::console::Console;
 use corediscover_host::hint::advise;
-use corediscover_model::key_ring::KeyRing;
+use corediscover_base::key_ring::KeyRing;
 
 use crate::commands::connected::Fleet;
 use crate::commands::machines::{MachineOptions, SelectedMachines};

@@ -2,14 +2,13 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::acl::SecurityMode;
-use corediscover_model::key_ring::KeyId;
-use corediscover_model::names::ClusterId;
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_base::cluster_key::KeyId;
+use corediscover_base::names::ClusterId;
 use corediscover_provision::model::draft::Draft;
-use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::in_force::{InForce, flag_in_unit};
 use corediscover_provision::model::wan::Wan;
 
-use super::settings::flag_in_unit;
 use crate::model::networks::Networks;
 
 /// First comment in units that `fleet up` has written.
@@ -23,9 +22,6 @@ pub struct MemberView {
     pub address: IpAddr,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::MemberView as Seen;
 
 /// The state of a machine before any change.
 #[derive(Debug, Clone, Default)]

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use corediscover_provision::model::proxy::PROXY;
+use corediscover_doctor::model::proxy_exposure::ProxyCommand;
 
 use super::{Facts, Plan};
-use crate::model::proxy_exposure::ProxyCommand;
 
 /// The changes that an operator has made to a machine's units.
 #[derive(Debug, Clone, Default)]

@@ -18,23 +18,23 @@ mod tokens;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_model::architecture::Architecture;
-use corediscover_model::membership::OtherCluster;
-use corediscover_model::names::ClusterId;
+use corediscover_base::architecture::Architecture;
+use corediscover_gossip::OtherCluster;
+use corediscover_base::names::ClusterId;
 use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::spec::{SERVERS_DEFAULT, Servers};
 use corediscover_provision::model::units::AGENT;
+use corediscover_gossip::other_cluster::{NO_KEY, Place, moving_command};
 
-pub use self::facts::{Facts, HEAD, MemberView, Seen};
+pub use self::facts::{Facts, HEAD, MemberView};
 pub use self::inheritance::{Customisation, Inheritance};
 pub use self::inspection::SCRIPT;
 pub use self::program::{is_newer, keeps_program};
 pub use self::refusal::Refusal;
 pub use self::security::security_mode;
-pub use self::settings::{Asked, RequestedSettings, Settings, flag_in_unit};
+pub use self::settings::{RequestedSettings, Settings, flag_in_unit};
 pub use self::tokens::token_warning;
 use super::networks::{Networks, common};
-use crate::doctor::other_cluster::{NO_KEY, Place, moving_command};
 
 /// The agent's data directory, as in the units.
 const DATA_DIR: &str = "/var/lib/corediscover";

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 
 /// The reason why `fleet up` aborted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! Decides whether `fleet up` secures the machines that it sets up.
 
-use corediscover_model::acl::SecurityMode;
+use corediscover_catalog::acl::SecurityMode;
 
 use super::{Facts, Plan};
 
@@ -18,7 +18,7 @@ pub fn security_mode(plan: &Plan, facts: &[Facts], secure: bool) -> Option<Secur
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::acl::SecurityMode::{Audit, Off, On};
+    use corediscover_catalog::acl::SecurityMode::{Audit, Off, On};
     use corediscover_provision::model::spec::Servers;
 
     use super::super::{Part, Role, Settings};

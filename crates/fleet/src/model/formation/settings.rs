@@ -1,8 +1,8 @@
 //! Combines the user's flags with the settings of existing members, which `fleet up` does not change.
 
-use corediscover_model::names::Datacenter;
+use corediscover_base::names::Datacenter;
 use corediscover_provision::model::draft::Draft;
-pub use corediscover_provision::model::in_force::flag_in_unit;
+use corediscover_provision::model::in_force::flag_in_unit;
 use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
 
 use super::{Facts, Refusal};
@@ -27,9 +27,6 @@ pub struct RequestedSettings {
     pub dns_port: Option<DnsPort>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::RequestedSettings as Asked;
 
 /// The settings for new machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,14 +1,11 @@
 //! Tests of the plan for typical groups of machines.
 
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 use corediscover_provision::model::in_force::InForce;
+use corediscover_doctor::model::proxy_exposure::ProxyCommand;
 
-use super::{
-    Customisation, Facts, HEAD, Inheritance, Networks, Plan, RequestedSettings, Role, outsiders, plan,
-    smaller_first,
-};
+use super::{Customisation, Facts, HEAD, Inheritance, Networks, Plan, RequestedSettings, Role, outsiders, plan, smaller_first};
 use crate::model::probe::output_of;
-use crate::model::proxy_exposure::ProxyCommand;
 
 fn blank(number: u8) -> Facts {
     let address = Some([10, 0, 0, number].into());

@@ -9,9 +9,9 @@ mod tests;
 
 use std::time::Duration;
 
-use corediscover_model::acl::SecurityMode;
-use corediscover_model::duration;
-use corediscover_model::key_ring::PlainText;
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_base::duration;
+use corediscover_base::key_ring::PlainText;
 use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::tokens::TOKENS;
 

@@ -167,7 +167,7 @@ fn check_files<'a>(root: &'a Node, text: &str, findings: &mut Vec<Finding>) -> V
         let is_unit = name.contains("/systemd/system/")
             && name.rsplit('/').next().is_some_and(|file| {
                 Path::new(file).extension().is_some_and(|kind| kind == "conf")
-                    || unit_name::fault(file).is_none()
+                    || corediscover_base::unit_name::fault(file).is_none()
             });
         if let Some(content) = file.get("content").filter(|_| is_unit && is_plain) {
             findings.extend(embedded_unit(text, content, None));

@@ -1,7 +1,9 @@
 //! Detects the kind of a file to lint.
 
+use corediscover_base::unit_name;
+
 use super::super::spec_file;
-use super::{butane, cloud_config, cloud_init, unit_name_fault};
+use super::{butane, cloud_config, cloud_init};
 
 /// The kind of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +109,7 @@ impl Language {
             Self::of_cloud_config(&keys, text)
         } else if name.rsplit_once('.').is_some_and(|(_, kind)| kind == "conf") {
             Self::DropIn
-        } else if unit_name_fault(&name).is_none() || has_section {
+        } else if unit_name::fault(&name).is_none() || has_section {
             Self::Unit
         } else if has("variant") || keys.iter().any(|key| butane::is_top(key)) {
             Self::Butane

@@ -23,7 +23,6 @@ mod unit_parser;
 
 use std::fmt;
 
-pub use corediscover_model::unit_file::{LINE_BYTES_LIMIT, UnitOption, unit_options};
 
 pub use self::butane::butane;
 pub use self::cloud_config::cloud_config;
@@ -36,7 +35,6 @@ pub use self::original::original;
 pub use self::rule::{Rule, Severity};
 pub use self::source::Source;
 pub use self::unit::{unit, unit_file};
-pub use self::unit_name::fault as unit_name_fault;
 use self::unit_parser::Reader;
 use super::spec_file;
 use super::yaml::{self, Fault, Kind, Node, Style};

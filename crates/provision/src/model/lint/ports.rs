@@ -1,7 +1,9 @@
 //! Finds host ports that two units in one file publish. Only one of the containers could start.
 
+use corediscover_base::unit_file::unit_options;
+
 use super::yaml::{Kind, Node};
-use super::{Finding, Rule, placed, unit, unit_options};
+use super::{Finding, Rule, placed, unit};
 
 /// A host port that `docker run --publish` opens.
 #[derive(Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use corediscover_model::text::{NotText, decode};
+use corediscover_base::text::{NotText, decode};
 
 use super::{Finding, Language, Rule, lint};
 

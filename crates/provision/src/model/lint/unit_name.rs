@@ -1,6 +1,6 @@
 //! Checks the names of the units in user-data.
 
-pub use corediscover_model::unit_name::fault;
+use corediscover_base::unit_name::fault;
 
 use super::yaml::Node;
 use super::{Finding, Rule};

@@ -1,8 +1,8 @@
 //! Parses unit files and reports lines that systemd, fleet or Ignition cannot parse.
 
-use corediscover_model::unit_file::{self, Position, Remark, UnitOption, lines};
+use corediscover_base::unit_file::{Position, Remark, UnitOption, lines, LINE_BYTES_LIMIT, self};
 
-use super::{Finding, LINE_BYTES_LIMIT, Rule};
+use super::{Finding, Rule};
 
 /// The program that parses a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

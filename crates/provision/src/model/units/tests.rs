@@ -1,9 +1,11 @@
 //! Tests the generated unit files.
 
+use corediscover_base::address::AddressSource;
+
 use super::{Manager, UnitFile, unit_files};
 use crate::model::Spec;
 use crate::model::etcd::{Etcd, TlsFiles};
-use crate::model::spec::{AddressSource, NodeSource};
+use crate::model::spec::NodeSource;
 
 fn text(spec: &Spec, manager: Manager, name: &str) -> String {
     let files = unit_files(spec, manager).unwrap();

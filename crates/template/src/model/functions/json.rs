@@ -1,6 +1,6 @@
 //! JSON as Go's `encoding/json` reads and writes it.
 
-use corediscover_model::api::{go, syntax};
+use corediscover_catalog::encoding::{go, syntax};
 use serde_json::Value as Json;
 
 use super::super::value::numbers::format_float;

@@ -1,12 +1,11 @@
 //! Template functions that access things other than the catalog: the environment, files, plugins and named
 //! templates.
 
-use corediscover_model::address::template;
+use corediscover_base::address::template;
 
-use super::super::address;
+use super::super::{address, FileToWrite, Question};
 use super::super::value::numbers::signed;
 use super::super::value::{Channel, Type, Value};
-use super::super::{FileToWrite, Question};
 use super::{Function, Outcome, fixed, open};
 
 const STRING: Type = Type::String;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use corediscover_model::regexp;
+use corediscover_base::regexp;
 use regex::Regex;
 
 use super::super::value::{Type, Value};

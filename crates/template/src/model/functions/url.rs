@@ -1,6 +1,6 @@
 //! URL escaping, matching Go's `net/url`.
 
-pub(super) use corediscover_model::url::escape_query;
+pub(super) use corediscover_base::url::escape_query;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The characters that are escaped in a path or a fragment.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use corediscover_model::address;
+use corediscover_base::address;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use ring::digest;

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use corediscover_model::address;
+use corediscover_base::address;
 use jiff::Timestamp;
 use serde_json::Value as Json;
 

@@ -1,6 +1,6 @@
 //! Sprig date functions. Unless a time zone is given, they use the machine's local zone.
 
-use corediscover_model::duration;
+use corediscover_base::duration;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 

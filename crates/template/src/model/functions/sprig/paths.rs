@@ -1,6 +1,6 @@
 //! Sprig functions for paths and URLs.
 
-use corediscover_model::url::find_invalid_escape;
+use corediscover_base::url::find_invalid_escape;
 
 use super::super::super::value::types::MAP;
 use super::super::super::value::{Map, Value};
