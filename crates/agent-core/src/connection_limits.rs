@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The address of a client. Unix sockets have none; their connections count as one client's.
-pub(super) type Client = Option<IpAddr>;
+pub(crate) type Client = Option<IpAddr>;
 
 /// The value to pass as the per-client limit when there is none.
-pub(super) const ALL: usize = usize::MAX;
+pub const ALL: usize = usize::MAX;
 
 /// All connections of one port.
 #[derive(Clone, Default)]
-pub(super) struct Connections(Arc<Mutex<SlotTable>>);
+pub struct Connections(Arc<Mutex<SlotTable>>);
 
 #[derive(Default)]
 struct SlotTable {
@@ -37,14 +37,14 @@ struct ClientConnections {
 }
 
 /// A permit for one open connection. Dropping it frees the slot.
-pub(super) struct Slot {
+pub struct Slot {
     connections: Connections,
     client: Client,
     /// The `turn` at which the connection became idle, or [`BUSY`]. Changes only while `connections` is locked.
     idle_since: AtomicU64,
     requests: AtomicU64,
     /// Whether the whole response is buffered but not flushed yet.
-    is_answered: AtomicBool,
+    is_resolved: AtomicBool,
     /// In an `Arc`, because the token takes a lock whenever it is cloned or dropped, and each request does both.
     closed: Arc<CancellationToken>,
 }
@@ -58,7 +58,7 @@ impl Connections {
     ///
     /// When the port is full, an idle connection of the client with the most connections is closed, if that client has
     /// more than this one. So one client that hoards connections cannot lock out the others.
-    pub(super) fn admit(&self, client: Client, share: usize, total: usize) -> Option<Arc<Slot>> {
+    pub fn admit(&self, client: Client, share: usize, total: usize) -> Option<Arc<Slot>> {
         let mut taken = self.0.lock();
         if taken.held_by(client) >= share {
             return None;
@@ -68,12 +68,7 @@ impl Connections {
 
     /// Like [`Connections::admit`], but a client at its limit loses its oldest idle connection instead of
     /// being refused. The client may have forgotten that connection, for example after a power loss.
-    pub(super) fn admit_replacing_idle(
-        &self,
-        client: Client,
-        share: usize,
-        total: usize,
-    ) -> Option<Arc<Slot>> {
+    pub fn admit_replacing_idle(&self, client: Client, share: usize, total: usize) -> Option<Arc<Slot>> {
         let mut taken = self.0.lock();
         if taken.held_by(client) >= share && !taken.close_idle_of(client) {
             return None;
@@ -100,13 +95,13 @@ impl Connections {
             client,
             idle_since,
             requests: AtomicU64::new(0),
-            is_answered: AtomicBool::new(false),
+            is_resolved: AtomicBool::new(false),
             closed,
         }))
     }
 
     /// Closes an idle connection of the client that has the most connections. Returns `false` if all are busy.
-    pub(super) fn close_an_idle_one(&self) -> bool {
+    pub fn close_an_idle_one(&self) -> bool {
         self.0.lock().close_an_idle_one(|_, _| true)
     }
 }
@@ -148,12 +143,12 @@ impl SlotTable {
 }
 
 impl Slot {
-    pub(super) fn client(&self) -> Client {
+    pub fn client(&self) -> Client {
         self.client
     }
 
     /// Marks the connection as busy when a request arrives.
-    pub(super) fn begin(&self) {
+    pub fn begin(&self) {
         let mut taken = self.connections.0.lock();
         let idle_since = self.idle_since.swap(BUSY, Ordering::AcqRel);
         if let Some(held) = taken.of.get_mut(&self.client) {
@@ -161,11 +156,11 @@ impl Slot {
         }
         self.requests.fetch_add(1, Ordering::AcqRel);
         // A pipelined request can begin before the previous response is sent.
-        self.is_answered.store(false, Ordering::Release);
+        self.is_resolved.store(false, Ordering::Release);
     }
 
     /// Marks the connection as idle once the response is sent.
-    pub(super) fn end(&self) {
+    pub fn end(&self) {
         let mut taken = self.connections.0.lock();
         let turn = taken.next_turn();
         self.idle_since.store(turn, Ordering::Release);
@@ -178,29 +173,29 @@ impl Slot {
     }
 
     /// Records that the whole response is buffered. The connection becomes idle at the next [`Slot::flushed`].
-    pub(super) fn answered(&self) {
-        self.is_answered.store(true, Ordering::Release);
+    pub fn answered(&self) {
+        self.is_resolved.store(true, Ordering::Release);
     }
 
     /// Records that all buffered data has been sent.
-    pub(super) fn flushed(&self) {
-        if self.is_answered.swap(false, Ordering::AcqRel) {
+    pub fn flushed(&self) {
+        if self.is_resolved.swap(false, Ordering::AcqRel) {
             self.end();
         }
     }
 
     /// Whether a request is in progress. An idle connection may have received part of the next request.
-    pub(super) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         self.idle_since.load(Ordering::Acquire) == BUSY
     }
 
     /// The number of requests so far.
-    pub(super) fn requests(&self) -> u64 {
+    pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::Acquire)
     }
 
     /// Waits until this connection is evicted to make room for a new one.
-    pub(super) async fn closed_for_another(&self) {
+    pub async fn closed_for_another(&self) {
         self.closed.cancelled().await;
     }
 }

@@ -21,7 +21,7 @@ struct HostPort<'a> {
 }
 
 /// Resolves `text` (a host with an optional port) to all its socket addresses.
-pub(crate) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec<SocketAddr>> {
+pub async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec<SocketAddr>> {
     let HostPort { host, port } = parse(text, default_port)?;
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
@@ -39,13 +39,13 @@ pub(crate) async fn resolve(text: &str, default_port: u16) -> anyhow::Result<Vec
 }
 
 /// Returns a warning if no agent can ever be joined at `text`. Host names are not resolved.
-pub(crate) fn join_warning(text: &str) -> Option<String> {
+pub fn join_warning(text: &str) -> Option<String> {
     let error = parse(text, 0).err()?;
     Some(format!("retry_join: {}, so the agent cannot join through this entry; {ADVICE}", causes(&error)))
 }
 
 /// Returns `text` without the arguments of cloud auto-join, which may include credentials.
-pub(crate) fn without_credentials(text: &str) -> &str {
+pub fn without_credentials(text: &str) -> &str {
     provider(text).unwrap_or(text)
 }
 
@@ -87,6 +87,18 @@ fn parse(text: &str, default_port: u16) -> anyhow::Result<HostPort<'_>> {
         None => default_port,
     };
     Ok(HostPort { host, port })
+}
+
+/// Parses an address from a bootstrap certificate, with or without a port.
+pub fn rpc_address(text: &str, port: u16) -> anyhow::Result<SocketAddr> {
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        return Ok(address);
+    }
+    let ip: IpAddr = text
+        .trim_matches(['[', ']'])
+        .parse()
+        .with_context(|| format!("the bootstrap certificate contains `{text}`, which is not an address"))?;
+    Ok(SocketAddr::new(ip, port))
 }
 
 #[cfg(test)]

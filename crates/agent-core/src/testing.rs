@@ -1,4 +1,4 @@
-//! Helpers for the tests of several modules.
+//! Helpers for the tests of several crates.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Polling interval.
-const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Waits until `probe` returns true; panics with `what` after `patience`, measured by tokio's clock.
-pub(super) async fn poll(patience: Duration, what: impl Display, mut probe: impl FnMut() -> bool) {
-    let end = Instant::now() + patience;
+/// Waits until `probe` returns true; panics with `what` after `timeout`, measured by tokio's clock.
+pub async fn poll(timeout: Duration, what: impl Display, mut probe: impl FnMut() -> bool) {
+    let end = Instant::now() + timeout;
     while !probe() {
-        assert!(Instant::now() < end, "not within {patience:?}: {what}");
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        assert!(Instant::now() < end, "not within {timeout:?}: {what}");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,59 +1,85 @@
-//! The discovery agent. Its components interact only through [`handle`]; this module builds and starts them.
+//! The discovery agent: builds its components, forms the cluster, and runs the background tasks.
+//!
+//! The components interact only through [`corediscover_agent_core::handle`]. [`Agent`] is the running agent.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `startup` | builds the agent from its settings, and handles reloads |
+//! | [`federation`] | the connections to other datacenters, their lookups, and ACL replication |
+//! | `formation` | forming and joining a cluster; `cluster_node.rs` holds the cluster logic that simulated machines also run |
+//! | `role` | promotion and demotion, leaving, and recovery |
+//! | [`tasks`] | on servers: autopilot, session expiry, the scheduler and disk monitoring; on every agent: network coordinates, gossip port probing, user events, the change history, and `exec` |
+//! | [`tasks::leader`] | `serfHealth`, the service `consul`, tombstones, the initial autopilot settings, the cluster's CA and its ACL policy |
+//! | [`membership`] | the gossip sockets |
+//! | `keys` | the keyring on disk, and the certificates for RPC, HTTPS and checks |
+//! | [`login`] | the leader's verification of JWT signatures, and its cache of the issuers' keys |
+//! | [`watches`] | runs the handlers of the configuration's `watches` |
+//! | `simulation` | tests only: whole clusters on a simulated network, disk and clock |
+//!
+//! # Flows
+//!
+//! - **Leaving:** `Leaving::request` → `role/hand_over.rs` repeats `Order::Depart` → the leader nominates a
+//!   replacement, or admits one departure at a time → `role/leaving.rs` refuses if this is the last server → gossip →
+//!   a leader confirms the removal.
+//! - **A login:** the HTTP API sends `Order::VerifyLogin` → the leader checks the signature and the claims, and
+//!   evaluates the binding rules (`tasks/orders.rs`) → `AclAuthMethodCommand::Login` in the log, which is rejected if
+//!   the auth method or its rules have changed since.
+//! - **A certificate:** `tasks/leader/cluster_ca.rs` creates the CA. For a service, the HTTP API generates a key and
+//!   sends `Order::Sign`. For a client agent, `keys/auto_encrypt.rs` uses `rpc::enrollment`, which needs no certificate
+//!   and reaches no other RPC. In a secondary datacenter, `federation/trust_domain.rs` has the primary sign the CA's
+//!   key, and services receive that intermediate too.
+//!
+//! # Adding a feature
+//!
+//! - For a background task, add a module to `tasks`, and a line to its `mod.rs`.
+//! - A check that can stop a start also belongs in `startup/preflight.rs`, which `validate` runs.
+//!
+//! # Design decisions
+//!
+//! jwtk parses keys and verifies JWT signatures with OpenSSL. jsonwebtoken would add another cryptography library,
+//! and josekit enables `preserve_order` in `serde_json`. The checks of claims are our own, because they follow
+//! Consul's leeways and take the time as a value.
 
-pub mod acl;
-pub mod checks;
-pub mod config;
-mod connection_limits;
-pub mod consensus;
-pub mod dns;
-mod features;
+mod data_dir;
 pub mod federation;
 mod formation;
-pub mod handle;
 pub mod http;
-mod join_address;
 mod keys;
-pub mod leader;
-pub mod local;
 pub mod login;
-mod management;
 pub mod membership;
 pub mod protection;
-pub mod replica;
 mod role;
-pub mod rpc;
 #[cfg(test)]
 mod simulation;
+mod sockets;
 mod startup;
-pub mod telemetry;
-#[cfg(test)]
-mod testing;
+pub mod tasks;
 pub mod watches;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
+use corediscover_agent_core::acl::Acl;
+use corediscover_agent_core::handle::{ClusterKeys, Leaving};
+pub use corediscover_config::PEERS_FILE;
+use corediscover_config::{Settings, Source};
 use corediscover_host::disk::{FileLock, HostDisk};
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::tasks::{StopRequest, Tasks};
+use corediscover_local::local::LocalState;
 use corediscover_model::election::Certificate;
 use corediscover_model::key_ring::KeyRing;
 use corediscover_model::names::ClusterId;
+pub use corediscover_raft::rpc::probe;
 use tokio::sync::watch;
 
-use self::config::{Settings, Source};
-pub use self::formation::birth::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
-pub use self::formation::data_reset::reset as reset_data;
-pub use self::formation::members::{PEERS_FILE, PEERS_FORMAT};
-use self::handle::{ClusterKeys, Leaving};
+pub use self::formation::bootstrap::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
+pub use self::formation::members::PEERS_FORMAT;
 pub use self::keys::key_store::{KEY_RING_FILE, KEY_RING_FORMAT, NextKey};
-use self::local::LocalState;
 use self::role::Roles;
-use self::startup::assembly::Sockets;
-
-/// Timeout for the status request with which [`probe`] checks a machine's cluster.
-const PROBE_WAIT: Duration = Duration::from_secs(2);
+use self::sockets::Sockets;
+pub use self::startup::data_reset::reset as reset_data;
+pub use self::startup::preflight::preflight;
 
 /// How this agent finds or bootstraps its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +119,7 @@ pub struct Agent {
     roles: Arc<Roles>,
     leaving: Leaving,
     keys: ClusterKeys,
-    acl: acl::Acl,
+    acl: Acl,
     state: watch::Receiver<AgentState>,
     sockets: Sockets,
     /// Keeps other agents from using the data directory.
@@ -122,7 +148,7 @@ impl Agent {
     }
 
     /// The agent's ACL state, which includes its security mode.
-    pub fn acl(&self) -> acl::Acl {
+    pub fn acl(&self) -> Acl {
         self.acl.clone()
     }
 
@@ -189,41 +215,6 @@ pub fn was_server(data_dir: &std::path::Path) -> anyhow::Result<bool> {
     role::disk::is_past_first_life(&HostDisk, data_dir)
 }
 
-/// Queries the machines at `addresses` (with or without RPC port) for their cluster. Returns `None` if no
-/// responding machine is in a cluster that has committed an entry.
-///
-/// # Errors
-/// If an address is invalid.
-pub async fn probe(addresses: &[String], port: u16) -> anyhow::Result<Option<ClusterId>> {
-    let tasks = Tasks::default();
-    let asker = rpc::Identity::new(0, "probe", None);
-    for text in addresses {
-        let address = startup::assembly::rpc_address(text, port)?;
-        let connection = match rpc::Connection::open(address, &asker, &tasks.spawner()).await {
-            Ok(connection) => connection,
-            Err(rpc::RpcError::Unproven { needed, cluster: Some(cluster), .. }) => {
-                tracing::info!(%address, %cluster, "a known machine is in a cluster, but rejected this machine: {needed}");
-                return Ok(Some(cluster));
-            }
-            Err(error) => {
-                tracing::debug!(%address, %error, "a known machine does not respond");
-                continue;
-            }
-        };
-        let cluster = connection.peer().cluster.clone();
-        let status = connection.call(rpc::Method::Status, bytes::Bytes::new(), PROBE_WAIT).await;
-        let committed = status
-            .ok()
-            .and_then(|body| rpc::decode::<handle::ConsensusStatus>(&body).ok())
-            .is_some_and(|status| status.commit_index > 0);
-        connection.close();
-        if cluster.is_some() && committed {
-            return Ok(cluster);
-        }
-    }
-    Ok(None)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -256,23 +247,23 @@ mod tests {
         let source = Arc::new(Source::new(settings.clone(), read, |_| ()));
         let agent = Box::pin(Agent::start(settings, Birth::ByGossip, source)).await.unwrap();
         agent.state().wait_for(|state| state.leader && state.formed.is_some()).await.unwrap();
-        let told = std::fs::read_to_string(&pid_file).unwrap();
-        assert_eq!(told.trim(), std::process::id().to_string());
+        let content = std::fs::read_to_string(&pid_file).unwrap();
+        assert_eq!(content.trim(), std::process::id().to_string());
         let http = agent.sockets.http[0];
         let leaving = async {
             let mut stream = TcpStream::connect(http).await.unwrap();
             stream.write_all(b"PUT /v1/agent/leave HTTP/1.1\r\nHost: t\r\n\r\n").await.unwrap();
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.unwrap();
-            answer
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            response
         };
         let both = async { tokio::join!(agent.run_until(std::future::pending()), leaving) };
         let begin = std::time::Instant::now();
-        let (ended, answer) =
+        let (ended, response) =
             tokio::time::timeout(DEADLINE, both).await.expect("the agent leaves without waiting");
         histories::soak::at_most("leaving a cluster of one agent", begin.elapsed(), LEAVE_MAX);
         ended.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+        assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
         assert!(!pid_file.exists());
     }
 }

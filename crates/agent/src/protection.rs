@@ -1,18 +1,14 @@
-//! Builds the report on the agent's listeners and certificates.
-//!
-//! The agent inspects its own files, because `doctor` runs as another user and cannot know which certificate
-//! is loaded.
+//! Lists the agent's listeners and TLS files, for the report that `doctor` reads.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use corediscover_agent_core::protection::{Inspector, LoadedFiles};
+use corediscover_config::{HttpAddress, Settings};
 use corediscover_host::tls::TlsFiles;
-use corediscover_model::protection::{Certificates, Listener, Protection, Service, Validity};
+use corediscover_model::protection::{Listener, Service};
+use corediscover_raft::rpc::Encryption;
 
-use crate::config::{HttpAddress, Settings};
-use crate::rpc::Encryption;
-use crate::startup::assembly::Sockets;
+use crate::sockets::Sockets;
 
 /// Returns the TLS files that an agent with these settings depends on.
 pub fn tls_files(settings: &Settings) -> Vec<TlsFiles> {
@@ -35,72 +31,25 @@ pub fn tls_files(settings: &Settings) -> Vec<TlsFiles> {
     rpc.into_iter().chain(https).collect()
 }
 
-/// The TLS files in use, each with its certificate at the time of loading.
-#[derive(Debug, Default)]
-pub(crate) struct LoadedFiles(Vec<(TlsFiles, Option<Validity>)>);
-
-impl LoadedFiles {
-    pub(crate) fn read(settings: &Settings) -> Self {
-        Self(tls_files(settings).iter().map(|files| (files.clone(), files.inspect().own)).collect())
+/// Creates the source of the report for an agent that listens on `sockets`.
+pub(crate) fn inspector(settings: &Settings, sockets: &Sockets, encryption: &Encryption) -> Inspector {
+    let gossip = [SocketAddr::new(settings.bind, sockets.gossip.port())];
+    // A client opens this port when it is promoted.
+    let rpc = [sockets.rpc.unwrap_or(SocketAddr::new(settings.bind, settings.ports.server))];
+    let mut listeners = Vec::new();
+    for (service, addresses) in [
+        (Service::Gossip, &gossip[..]),
+        (Service::Rpc, &rpc[..]),
+        (Service::Dns, &sockets.dns[..]),
+        (Service::Https, &sockets.https[..]),
+        (Service::Http, &sockets.http[..]),
+    ] {
+        listeners.extend(addresses.iter().map(|address| Listener { service, address: address.to_string() }));
     }
-}
-
-/// The source of the report. Clones share the loaded files.
-#[derive(Debug, Clone, Default)]
-pub struct Inspector {
-    listeners: Vec<Listener>,
-    encryption: Encryption,
-    loaded: Arc<ArcSwap<LoadedFiles>>,
-}
-
-impl Inspector {
-    pub(crate) fn new(settings: &Settings, sockets: &Sockets, encryption: Encryption) -> Self {
-        let gossip = [SocketAddr::new(settings.bind, sockets.gossip.port())];
-        // A client opens this port when it is promoted.
-        let rpc = [sockets.rpc.unwrap_or(SocketAddr::new(settings.bind, settings.ports.server))];
-        let mut listeners = Vec::new();
-        for (service, addresses) in [
-            (Service::Gossip, &gossip[..]),
-            (Service::Rpc, &rpc[..]),
-            (Service::Dns, &sockets.dns[..]),
-            (Service::Https, &sockets.https[..]),
-            (Service::Http, &sockets.http[..]),
-        ] {
-            listeners
-                .extend(addresses.iter().map(|address| Listener { service, address: address.to_string() }));
-        }
-        for address in &settings.http {
-            if let HttpAddress::Unix(path) = address {
-                listeners.push(Listener { service: Service::Http, address: path.display().to_string() });
-            }
-        }
-        Self { listeners, encryption, loaded: Arc::new(ArcSwap::from_pointee(LoadedFiles::read(settings))) }
-    }
-
-    pub(crate) fn set_loaded(&self, loaded: LoadedFiles) {
-        self.loaded.store(Arc::new(loaded));
-    }
-
-    /// Builds the report. Blocks while it reads the files.
-    pub(crate) fn report(
-        &self,
-        is_server: bool,
-        wan: Option<SocketAddr>,
-        anonymous: Option<Vec<String>>,
-    ) -> Protection {
-        let listeners =
-            self.listeners.iter().filter(|listener| is_server || listener.service != Service::Rpc);
-        let loaded = self.loaded.load_full();
-        let certificates =
-            loaded.0.iter().map(|(files, own)| Certificates { loaded: own.clone(), ..files.inspect() });
-        Protection {
-            listeners: listeners
-                .cloned()
-                .chain(wan.map(|address| Listener { service: Service::Wan, address: address.to_string() }))
-                .collect(),
-            certificates: certificates.collect(),
-            rejections: self.encryption.rejections().recent(),
-            anonymous,
+    for address in &settings.http {
+        if let HttpAddress::Unix(path) = address {
+            listeners.push(Listener { service: Service::Http, address: path.display().to_string() });
         }
     }
+    Inspector::new(listeners, encryption.rejections().clone(), LoadedFiles::read(&tls_files(settings)))
 }

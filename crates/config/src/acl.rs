@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use corediscover_model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
-
-use super::item::{Converted, Item};
+use corediscover_model::configuration::item::{Converted, Item};
 
 const DEFAULT_POLICIES: [(&str, DefaultPolicy); 2] =
     [("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)];
@@ -47,7 +46,7 @@ pub struct Acl {
 impl AclFragment {
     /// Reads a supported key; returns `false` if it is not an ACL key. As in Consul, a current key takes
     /// precedence over the legacy key that it replaces, regardless of their order in the file.
-    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let mut given = Self::default();
         if !given.read_one(name, item)? {
             return Ok(false);
@@ -97,7 +96,7 @@ impl AclFragment {
 
     /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
-    pub(super) fn merge(self, later: Self) -> Self {
+    pub(crate) fn merge(self, later: Self) -> Self {
         let (old, new) = (self.tokens, later.tokens);
         Self {
             enabled: later.enabled.or(self.enabled),
@@ -123,11 +122,11 @@ impl AclFragment {
         }
     }
 
-    pub(super) fn check(self, warnings: &mut Vec<String>) -> Acl {
+    pub(crate) fn check(self, warnings: &mut Vec<String>) -> Acl {
         let usual = acl::Settings::default();
         let enabled = self.enabled.or(self.datacenter).unwrap_or(false);
         let secure = self.secure.unwrap_or(false);
-        warnings.extend(super::secure::warning(secure, self.default_policy));
+        warnings.extend(default_policy_warning(secure, self.default_policy));
         if !secure && !enabled && self.enabled.is_none() && self.default_policy == Some(DefaultPolicy::Deny) {
             warnings.push(
                 "`acl.default_policy = \"deny\"` has no effect without `acl.enabled = true`; add that key to enable ACLs".to_owned(),
@@ -158,13 +157,20 @@ fn choice<T: Copy>(text: Option<String>, choices: &[(&str, T)]) -> Converted<Opt
     })
 }
 
+/// A cluster that used default allow before it was secured keeps that setting for a return to the mode `off`.
+fn default_policy_warning(secure: bool, default_policy: Option<DefaultPolicy>) -> Option<String> {
+    (secure && default_policy == Some(DefaultPolicy::Allow)).then(|| {
+        "`acl.default_policy = \"allow\"` has no effect, because -secure denies by default".to_owned()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use corediscover_model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
 
-    use crate::config::{Dialect, Fragment, Settings, parse_file};
+    use crate::{Dialect, Fragment, Settings, parse_file};
 
     fn acl(dialect: Dialect, text: &str) -> Result<super::Acl, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use corediscover_host::hint::fault;
 use corediscover_model::health::OUTPUT_BYTES_MAX;
 
-use super::fragment::Fragment;
+use crate::fragment::Fragment;
 
 /// Agent-wide check settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl CheckPolicy {
     ///
     /// # Errors
     /// Fails if a key is invalid, or a file defines a script check while script checks are disabled.
-    pub(super) fn of(fragment: &Fragment) -> anyhow::Result<Self> {
+    pub(crate) fn of(fragment: &Fragment) -> anyhow::Result<Self> {
         let remote_commands = fragment.enable_script_checks.unwrap_or(false);
         let own_commands = remote_commands || fragment.enable_local_script_checks.unwrap_or(false);
         let mut definitions = fragment.services.iter().chain(&fragment.checks);
@@ -51,8 +51,8 @@ impl CheckPolicy {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Dialect, Fragment, Settings, parse_file};
     use super::CheckPolicy;
+    use crate::{Dialect, Fragment, Settings, parse_file};
 
     fn policy(text: &str) -> Result<CheckPolicy, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };

@@ -12,24 +12,23 @@ use corediscover_model::api::mesh::{CONNECT, LOCALITY, NO_SIDECARS, PROXY, UPSTR
 use corediscover_model::api::ports::NAMED_PORT;
 use corediscover_model::api::service_definition::{ADDRESS, SERVICE, WEIGHTS};
 use corediscover_model::api::{ApiError, decode_check, decode_service};
+use corediscover_model::configuration::item::{Converted, Item};
 use corediscover_model::duration;
 use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use serde_json::{Map, Value};
 
-use super::item::{Converted, Item};
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Service,
     Check,
 }
 
 /// Errors and warnings collected while reading definitions.
 #[derive(Debug, Default)]
-pub(super) struct Diagnostics {
+pub(crate) struct Diagnostics {
     /// Error messages with their line numbers.
-    pub(super) errors: Vec<(usize, String)>,
-    pub(super) warnings: Vec<String>,
+    pub(crate) errors: Vec<(usize, String)>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The definition of one service or check.
@@ -42,12 +41,12 @@ pub struct Definition {
     /// The definition, as the HTTP API would receive it.
     value: Value,
     /// Whether any of its checks runs a command.
-    pub(super) runs_command: bool,
+    pub(crate) runs_command: bool,
 }
 
 impl Definition {
     /// Reads the definition under `key`. If it is invalid, adds the errors to `notes` and returns `None`.
-    pub(super) fn read(
+    pub(crate) fn read(
         file: &str,
         kind: Kind,
         key: &str,
@@ -116,7 +115,7 @@ impl Definition {
     }
 
     /// Prefixes an error message with the definition's file and line.
-    pub(super) fn located(&self, wrong: impl Display) -> String {
+    pub(crate) fn located(&self, wrong: impl Display) -> String {
         format!("failed to parse {}: line {}: {wrong}", self.file, self.line)
     }
 }

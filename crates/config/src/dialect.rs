@@ -4,11 +4,10 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use corediscover_host::hint::WithHint as _;
+use corediscover_model::configuration::json::{self, Repeated};
 use corediscover_model::hcl;
 use corediscover_model::lines::Lines;
 use serde_json::{Map, Value};
-
-use super::json::{self, Repeated};
 
 /// The format of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +29,7 @@ impl Dialect {
     }
 
     /// Parses `text` into an object and the line numbers of its values. Empty input yields an empty object.
-    pub(super) fn read(self, name: &str, text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
+    pub(crate) fn read(self, name: &str, text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
         let begin =
             text.trim_start_matches(|character: char| character.is_whitespace() || character == '\u{feff}');
         if begin.is_empty() {

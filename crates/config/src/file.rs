@@ -1,15 +1,15 @@
-//! Parses a configuration file into a [`Fragment`]. [`super::keys`] lists how each key is handled.
+//! Parses a configuration file into a [`Fragment`]. [`crate::keys`] lists how each key is handled.
 
 use std::path::PathBuf;
 
 use anyhow::bail;
+use corediscover_model::configuration::item::{Converted, Item};
 
-use super::definition::{self, Definition};
-use super::dialect::Dialect;
-use super::fragment::{Fragment, Protection};
-use super::item::{Converted, Item};
-use super::keys::{self, Row, Support};
-use super::watch::WatchDefinition;
+use crate::definition::{self, Definition};
+use crate::dialect::Dialect;
+use crate::fragment::{Fragment, Protection};
+use crate::keys::{self, Row, Support};
+use crate::watch::WatchDefinition;
 
 /// Unsupported keys that warrant a warning when set to `false`. With `allow_stale = false`, Consul sends
 /// every DNS query to the leader. With `disable_kv_key_validation = false`, it rejects keys such as `a/../b`.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::item::{Converted, Item};
-use super::wan::WanFragment;
-use super::{
+use corediscover_model::configuration::item::{Converted, Item};
+
+use crate::wan::WanFragment;
+use crate::{
     AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment,
     TelemetryFragment, TlsFragment, WatchDefinition,
 };
@@ -109,7 +110,7 @@ macro_rules! later_wins {
 
 impl Fragment {
     /// Reads a key of a group that has its own fragment type; returns `false` for any other key.
-    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         // Configuration management tools write `""` for unset values, even for numbers.
         let is_blank = item.value.as_str().is_some_and(|text| text.trim().is_empty());
         let optional = |read: Converted<bool>| if is_blank { Ok(read.unwrap_or(true)) } else { read };

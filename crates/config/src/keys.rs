@@ -4,7 +4,7 @@
 //! row itself, such as `ports`, has a row for each of its keys.
 
 use Support::{NoEffect, NotSupported, Works};
-pub(super) use corediscover_model::configuration::table::Row;
+pub(crate) use corediscover_model::configuration::table::Row;
 pub use corediscover_model::configuration::table::Support;
 use corediscover_model::configuration::table::{self, Keys};
 
@@ -362,6 +362,6 @@ pub const KEYS: Keys = &[
 ];
 
 /// Looks up a key, ignoring case.
-pub(super) fn find(key: &str) -> Row {
+pub(crate) fn find(key: &str) -> Row {
     table::find(KEYS, key)
 }

@@ -1,5 +1,12 @@
-//! The agent's configuration, built in three stages: one fragment per source (flags, files), one merged fragment, and
-//! validated settings, which the rest of the program uses.
+//! The agent's configuration: reads flags and files, and validates them into settings.
+//!
+//! There are three stages: one [`Fragment`] per source (flags, files), one merged fragment, and the validated
+//! [`Settings`], which the rest of the program uses. A group of related keys has its own file, such as `log.rs`.
+//!
+//! # Adding a configuration key
+//!
+//! List it in `keys.rs`. To implement it, change `file.rs` and `fragment.rs` (or its group's file), `settings/mod.rs`
+//! and `settings/reloadable.rs`. Add a row to `docs/compatibility.md`.
 
 mod acl;
 mod addresses;
@@ -15,11 +22,9 @@ mod http;
 mod image;
 mod keys;
 mod log;
+mod machine;
 mod paths;
-mod protection;
-mod reloadable;
 mod secure;
-mod servers;
 mod settings;
 mod source;
 mod telemetry;
@@ -30,8 +35,6 @@ mod tls;
 mod usual_files;
 mod wan;
 mod watch;
-
-use corediscover_model::configuration::{item, json};
 
 pub use self::acl::{Acl, AclFragment};
 pub use self::autopilot::AutopilotFragment;
@@ -46,9 +49,11 @@ pub use self::http::{HttpFragment, HttpRules};
 pub use self::image::ConsulImage;
 pub use self::keys::{KEYS, Support};
 pub use self::log::LogFragment;
+pub use self::machine::HttpAddress;
 pub use self::paths::read_paths;
-pub use self::protection::{PROTECTION_FILE, remember_acls, remember_protection};
-pub use self::settings::{DnsTtl, HttpAddress, Ports, Settings, Soa};
+pub use self::settings::{
+    DnsTtl, PEERS_FILE, PROTECTION_FILE, Ports, Settings, Soa, remember_acls, remember_protection,
+};
 pub use self::source::Source;
 pub use self::telemetry::TelemetryFragment;
 pub use self::tls::{CheckTls, RpcTls, Tls, TlsFragment};

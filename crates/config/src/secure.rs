@@ -1,13 +1,13 @@
 //! Rejects settings that contradict `-secure`.
 
 use corediscover_host::hint::fault;
-use corediscover_model::acl::{DefaultPolicy, DownPolicy};
+use corediscover_model::acl::DownPolicy;
 
-use super::Fragment;
+use crate::Fragment;
 
 /// Checks the merged configuration. The cluster key is checked later, because it may come from the data directory
 /// or from etcd.
-pub(super) fn check(fragment: &Fragment) -> anyhow::Result<()> {
+pub(crate) fn check(fragment: &Fragment) -> anyhow::Result<()> {
     const REMOVE: &str = "remove that key from the agent's configuration";
     let (acl, encrypt) = (&fragment.acl, &fragment.encrypt);
     if acl.secure != Some(true) {
@@ -42,11 +42,4 @@ pub(super) fn check(fragment: &Fragment) -> anyhow::Result<()> {
         }
         None => Ok(()),
     }
-}
-
-/// A cluster that used default allow before it was secured keeps that setting for a return to the mode `off`.
-pub(super) fn warning(secure: bool, default_policy: Option<DefaultPolicy>) -> Option<String> {
-    (secure && default_policy == Some(DefaultPolicy::Allow)).then(|| {
-        "`acl.default_policy = \"allow\"` has no effect, because -secure denies by default".to_owned()
-    })
 }

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
-use super::{Dialect, Fragment, HttpAddress, Settings, parse_file, read_paths};
-use crate::formation::members::PEERS_FILE;
+use crate::{Dialect, Fragment, HttpAddress, PEERS_FILE, Settings, parse_file, read_paths};
 
 fn valid() -> Fragment {
     Fragment {

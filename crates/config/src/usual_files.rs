@@ -3,7 +3,7 @@
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use super::{Dialect, Fragment, KEYS, Settings, Support, parse_file, remember_acls, remember_protection};
+use crate::{Dialect, Fragment, KEYS, Settings, Support, parse_file, remember_acls, remember_protection};
 
 /// The file from the distribution packages, edited to configure a server.
 const PACKAGE: &str = r#"

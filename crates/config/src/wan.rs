@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use corediscover_agent_core::join_address::join_warning;
 use corediscover_host::hint::{causes, fault};
 use corediscover_model::address::networks::Network;
+use corediscover_model::configuration::item::{Converted, Item};
 use corediscover_model::federation::PORT;
 use corediscover_model::names::Datacenter;
 
-use super::addresses::{advertise_address, bind_address};
-use super::item::{Converted, Item};
-use crate::join_address::join_warning;
+use crate::machine::{advertise_address, bind_address};
 
 /// Consul's default for `retry_interval_wan`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -21,10 +21,10 @@ const JOIN_ADDRESSES_MAX: usize = 256;
 /// The keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WanFragment {
-    pub(crate) retry_join: Vec<String>,
+    pub retry_join: Vec<String>,
     retry_interval: Option<Duration>,
-    pub(super) advertise: Option<String>,
-    pub(super) bind: Option<String>,
+    pub(crate) advertise: Option<String>,
+    pub(crate) bind: Option<String>,
     port: Option<i64>,
     allowed: Vec<Network>,
     translates: Option<bool>,
@@ -58,7 +58,7 @@ pub struct Wan {
 
 impl WanFragment {
     /// Reads a supported key; returns `false` if another group must read it.
-    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         match self.read_value(name, item) {
             Err(_) if !item.asks_for_something() => Ok(true),
             Err(error) if !name.ends_with("join_wan") => {
@@ -103,7 +103,7 @@ impl WanFragment {
     }
 
     #[must_use]
-    pub(super) fn merge(self, later: Self) -> Self {
+    pub(crate) fn merge(self, later: Self) -> Self {
         Self {
             retry_join: [self.retry_join, later.retry_join].concat(),
             retry_interval: later.retry_interval.or(self.retry_interval),
@@ -121,7 +121,7 @@ impl WanFragment {
 
     /// Validates the settings, with the LAN addresses as defaults. Earlier releases ignored all of them except the
     /// join addresses. Without a join address, an invalid value therefore only keeps the WAN port closed.
-    pub(super) fn check(
+    pub(crate) fn check(
         self,
         bind: IpAddr,
         advertise: IpAddr,

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use corediscover_host::handler::Line;
 use corediscover_model::acl::Secret;
+use corediscover_model::configuration::item::{Converted, Item};
 use corediscover_model::watch::{Parameters, Watch};
-
-use super::item::{Converted, Item};
 
 /// Default timeout of an HTTP handler (Consul's default).
 const POST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -63,7 +62,7 @@ type LineError = (usize, String);
 impl WatchDefinition {
     /// Reads a definition; returns `None` if its type is not supported. Settings that have no effect are
     /// added to `unused`.
-    pub(super) fn read(item: Item<'_>, unused: &mut Vec<String>) -> Result<Option<Self>, LineError> {
+    pub(crate) fn read(item: Item<'_>, unused: &mut Vec<String>) -> Result<Option<Self>, LineError> {
         let mut given = Parameters::default();
         let (mut datacenter, mut token) = (None, Secret::default());
         let (mut script, mut args, mut kind, mut post) = (None, None, String::new(), None);
@@ -157,7 +156,7 @@ mod tests {
     use corediscover_host::handler::Line;
 
     use super::{PostSettings, WatchHandler};
-    use crate::config::{Dialect, parse_file};
+    use crate::{Dialect, parse_file};
 
     #[test]
     fn watches_are_read_from_json_and_hcl() {

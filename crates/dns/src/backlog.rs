@@ -9,7 +9,7 @@ use std::net::IpAddr;
 const WAITING_MAX: usize = 4096;
 
 /// Queued queries by client.
-pub(super) struct Backlog<Question> {
+pub(crate) struct Backlog<Question> {
     of: HashMap<IpAddr, VecDeque<Question>>,
     /// Clients with queued queries, in the order in which they are served.
     turns: VecDeque<IpAddr>,
@@ -23,13 +23,13 @@ impl<Question> Default for Backlog<Question> {
 }
 
 impl<Question> Backlog<Question> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Queues a query. If the queue is full, drops a query of the client with the longest backlog, possibly
     /// this query. Returns `false` if a query was dropped.
-    pub(super) fn push(&mut self, client: IpAddr, question: Question) -> bool {
+    pub(crate) fn push(&mut self, client: IpAddr, question: Question) -> bool {
         let full = self.count >= WAITING_MAX;
         if full {
             let own = self.of.get(&client).map_or(0, VecDeque::len);
@@ -48,7 +48,7 @@ impl<Question> Backlog<Question> {
     }
 
     /// Takes the next query, visiting the clients round-robin.
-    pub(super) fn pop(&mut self) -> Option<Question> {
+    pub(crate) fn pop(&mut self) -> Option<Question> {
         let client = self.turns.pop_front()?;
         let waiting = self.of.get_mut(&client)?;
         let question = waiting.pop_front();

@@ -32,12 +32,13 @@ impl Bound {
     }
 
     /// Combines the sockets of two ports.
-    pub(crate) fn and(mut self, other: Self) -> Self {
+    #[must_use]
+    pub fn and(mut self, other: Self) -> Self {
         self.sockets.extend(other.sockets);
         self
     }
 
-    pub(super) fn into_sockets(self) -> (Vec<UdpSocket>, Vec<TcpListener>) {
+    pub(crate) fn into_sockets(self) -> (Vec<UdpSocket>, Vec<TcpListener>) {
         let (udp, tcp): (Vec<_>, Vec<_>) = self.sockets.into_iter().map(|(_, udp, tcp)| (udp, tcp)).unzip();
         (udp.into_iter().flatten().collect(), tcp)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use corediscover_model::dns::wire::{HEADER_BYTES, Query};
 use corediscover_model::dns::{RecursorQuery, Target, Transport};
 
-use super::responder::{Dependency, Responder};
+use crate::responder::{Dependency, Responder};
 
 /// Number of cached variants per answer, each with its records in a different order.
 const VARIANTS_MAX: usize = 4;
@@ -20,14 +20,14 @@ const USES_MAX: u32 = 128;
 /// A variant is sent once for every this many bytes of its size, because larger answers cost more to encode.
 const BYTES_PER_USE: usize = 16;
 /// Maximum number of answers in one cache generation; two generations are kept.
-const ANSWERS_MAX: usize = 16_384;
+const RESPONSES_MAX: usize = 16_384;
 /// Maximum size of one cache generation, per worker.
 const BYTES_MAX: usize = 4 << 20;
 /// Estimated memory overhead per cached answer.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
 
 /// The result of looking up a query in the cache.
-pub(super) enum CacheOutcome {
+pub(crate) enum CacheOutcome {
     /// The answer was appended to the output.
     Answered,
     /// The query must be handed to the slow path.
@@ -57,7 +57,7 @@ struct Entry {
 }
 
 /// Encoded answers by name in lower case, record type and EDNS size.
-pub(super) struct Cache {
+pub(crate) struct Cache {
     responder: Arc<Responder>,
     young: HashMap<Box<[u8]>, Entry>,
     old: HashMap<Box<[u8]>, Entry>,
@@ -66,12 +66,12 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    pub(super) fn new(responder: Arc<Responder>) -> Self {
+    pub(crate) fn new(responder: Arc<Responder>) -> Self {
         Self { responder, young: HashMap::new(), old: HashMap::new(), young_bytes: 0, key: Vec::new() }
     }
 
     /// Appends the answer to a UDP question to `output`.
-    pub(super) fn serve(&mut self, query: &Query<'_>, output: &mut Vec<u8>) -> CacheOutcome {
+    pub(crate) fn serve(&mut self, query: &Query<'_>, output: &mut Vec<u8>) -> CacheOutcome {
         self.make_key(query);
         // Read the version before the catalog, so that a change in between invalidates the answer.
         let version = self.responder.replica.version();
@@ -140,7 +140,7 @@ impl Cache {
         let size = ANSWER_OVERHEAD_BYTES
             + key.len()
             + entry.orders.iter().map(|order| order.bytes.len()).sum::<usize>();
-        if self.young.len() >= ANSWERS_MAX || self.young_bytes + size > BYTES_MAX {
+        if self.young.len() >= RESPONSES_MAX || self.young_bytes + size > BYTES_MAX {
             self.old = std::mem::take(&mut self.young);
             self.young_bytes = 0;
         }

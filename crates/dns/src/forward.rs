@@ -20,19 +20,19 @@ pub enum Strategy {
 }
 
 /// Sends queries to the recursors.
-pub(super) struct Forwarder {
+pub(crate) struct Forwarder {
     recursors: Vec<SocketAddr>,
     strategy: Strategy,
     timeout: Duration,
 }
 
 impl Forwarder {
-    pub(super) fn new(recursors: Vec<SocketAddr>, strategy: Strategy, timeout: Duration) -> Self {
+    pub(crate) fn new(recursors: Vec<SocketAddr>, strategy: Strategy, timeout: Duration) -> Self {
         Self { recursors, strategy, timeout }
     }
 
     /// Returns the first NOERROR or NXDOMAIN response, or `None` if all recursors fail.
-    pub(super) async fn ask(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub(crate) async fn ask(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut recursors = self.recursors.clone();
         if self.strategy == Strategy::Random {
             recursors.shuffle(&mut rand::rng());

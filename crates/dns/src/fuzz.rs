@@ -10,7 +10,7 @@ use corediscover_model::dns::{
 };
 use hickory_proto::op::Message;
 
-use super::unusual::{DecodedRequest, error_reply, read, with_records_of};
+use crate::unusual::{DecodedRequest, error_reply, read, with_records_of};
 
 /// A few nodes with one service each, with all kinds of addresses.
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {

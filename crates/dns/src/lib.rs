@@ -1,9 +1,23 @@
-//! The DNS server, over UDP and TCP. Dedicated threads answer common queries; async tasks answer all others.
+//! The agent's DNS server, over UDP and TCP.
+//!
+//! Dedicated threads answer common queries; async tasks answer all others. hickory frames TCP messages and decodes
+//! unusual requests.
 //!
 //! A query for the agent's own zone never waits for the network (invariant I5 in `ARCHITECTURE.md`), except
 //! to resolve a CNAME to an external name, and for the first query of a name in another datacenter.
-//! `model::dns` computes the answers; this module provides the
-//! sockets, caches, limits and recursion.
+//! `model` computes the answers; the other modules provide the sockets, caches, limits and recursion.
+//!
+//! # The path of a query
+//!
+//! UDP thread → `model::wire` → the cached answer if the service's index is unchanged, otherwise
+//! `model::answer(&catalog, …)`. TCP queries and unusual requests reach the same `answer`. Large services and reverse
+//! lookups keep the result of their search, and apply only the changes to it (`searches.rs`). Names in other
+//! datacenters are followed with blocking lookups (`remote.rs`).
+//!
+//! # Design decisions
+//!
+//! The accept loop for TCP (`tcp.rs`) and recursion (`forward.rs`) are our own. hickory-server's accept loop has no
+//! connection limits, and it would re-encode a recursor's answer.
 
 mod backlog;
 mod bind;
@@ -12,6 +26,7 @@ mod forward;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod remote;
+mod reply_to;
 mod responder;
 mod searches;
 mod shares;
@@ -28,6 +43,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::handle::AgentHandle;
 use corediscover_host::interfaces;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::dns::{Name, Policy, Zones};
@@ -37,7 +53,6 @@ pub use self::bind::{Bound, bind};
 pub use self::forward::Strategy;
 use self::responder::Responder;
 use self::slow::{SlowPath, UNUSUAL_WAITING_MAX};
-use crate::handle::AgentHandle;
 
 #[derive(Debug, Clone)]
 pub struct DnsSettings {

@@ -5,6 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Call, Lookup, Reply, Subject};
+use corediscover_agent_core::handle::AgentHandle;
+use corediscover_agent_core::telemetry::DNS_STALE;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::catalog::NodeRow;
 use corediscover_model::dns::Target;
@@ -13,11 +17,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-
-use crate::federation::Failure;
-use crate::federation::messages::{Call, Lookup, Reply, Subject};
-use crate::handle::AgentHandle;
-use crate::telemetry::DNS_STALE;
 
 /// Maximum number of followed names for each datacenter.
 const NAMES_MAX: usize = 512;
@@ -33,15 +32,15 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 type Names = HashMap<(std::mem::Discriminant<Target>, String), Arc<RemoteName>>;
 
 #[derive(Clone)]
-pub(super) struct RemoteNames {
-    pub(super) agent: AgentHandle,
+pub(crate) struct RemoteNames {
+    pub(crate) agent: AgentHandle,
     spawner: Spawner,
     runtime: tokio::runtime::Handle,
     by_datacenter: Arc<Mutex<HashMap<String, Names>>>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) enum State {
+pub(crate) enum State {
     #[default]
     Loading,
     Known(Arc<Fetched>),
@@ -50,14 +49,14 @@ pub(super) enum State {
 }
 
 #[derive(Debug)]
-pub(super) struct Fetched {
-    pub(super) datacenter: String,
-    pub(super) query_ttl: String,
-    pub(super) rows: Vec<NodeRow>,
+pub(crate) struct Fetched {
+    pub(crate) datacenter: String,
+    pub(crate) query_ttl: String,
+    pub(crate) rows: Vec<NodeRow>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct RemoteName {
+pub(crate) struct RemoteName {
     state: watch::Sender<State>,
     /// Increases after each change of `state`. Reading it needs no lock.
     version: AtomicU64,
@@ -67,7 +66,7 @@ pub(super) struct RemoteName {
 
 impl RemoteName {
     /// Records a query, and returns the version that a cached answer must have.
-    pub(super) fn use_version(&self) -> u64 {
+    pub(crate) fn use_version(&self) -> u64 {
         // A write for every query would move the cache line between the workers.
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::Relaxed);
@@ -75,11 +74,11 @@ impl RemoteName {
         self.version.load(Ordering::Acquire)
     }
 
-    pub(super) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.state.borrow().clone()
     }
 
-    pub(super) async fn loaded(&self) {
+    pub(crate) async fn loaded(&self) {
         drop(
             timeout(FIRST_TIMEOUT, self.state.subscribe().wait_for(|state| !matches!(state, State::Loading)))
                 .await,
@@ -105,13 +104,13 @@ impl RemoteName {
 }
 
 impl RemoteNames {
-    pub(super) fn new(agent: AgentHandle, spawner: Spawner) -> Self {
+    pub(crate) fn new(agent: AgentHandle, spawner: Spawner) -> Self {
         Self { agent, spawner, runtime: tokio::runtime::Handle::current(), by_datacenter: Arc::default() }
     }
 
     /// Returns the name for `target`, which is followed from now on; `None` if the target needs no rows. The local
     /// datacenter stands for the failover of a prepared query.
-    pub(super) fn follow(&self, datacenter: &str, target: &Target) -> Option<Arc<RemoteName>> {
+    pub(crate) fn follow(&self, datacenter: &str, target: &Target) -> Option<Arc<RemoteName>> {
         let (text, subject): (_, fn(String) -> Subject) = match target {
             Target::Service { name, .. } | Target::Connect(name) => (name, Subject::Service),
             Target::Node(name) => (name, Subject::Node),
@@ -148,7 +147,7 @@ impl RemoteNames {
     /// Keeps a name up to date, until it is no longer used or its datacenter is removed.
     async fn refresh(&self, name: &RemoteName, datacenter: &str, subject: Subject) {
         let AgentHandle { federation, acl, .. } = &self.agent;
-        let max_stale = federation.settings().map_or(Duration::ZERO, |settings| settings.max_stale);
+        let max_stale = federation.max_stale();
         let (mut known, mut failed_since, mut last_use) = (None, None, Instant::now());
         while last_use.elapsed() < if name.has_rows() { IDLE_MAX } else { WAIT } {
             let token = acl.dns_token();

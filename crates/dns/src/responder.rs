@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
+use corediscover_agent_core::acl::{DnsFilter, DnsView};
+use corediscover_agent_core::handle::Replica;
 use corediscover_model::catalog::Catalog;
 use corediscover_model::catalog::tables::prepared_queries::PreparedQueries;
 use corediscover_model::dns::wire::{Edns, Head};
@@ -14,30 +16,28 @@ use corediscover_model::dns::{
     Transport, View, Zones, answer, answer_remote, datacenter_in, depends_on_client, fit, records_needed,
 };
 
-use super::remote::{RemoteName, RemoteNames, State};
-use super::searches::Searches;
-use crate::acl::{DnsFilter, DnsView};
-use crate::handle::Replica;
+use crate::remote::{RemoteName, RemoteNames, State};
+use crate::searches::Searches;
 
 /// The state from which answers are computed.
-pub(super) struct Responder {
-    pub(super) replica: Arc<Replica>,
-    pub(super) dead_nodes: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
-    pub(super) zones: Zones,
-    pub(super) policy: Policy,
+pub(crate) struct Responder {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) dead_nodes: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
+    pub(crate) zones: Zones,
+    pub(crate) policy: Policy,
     /// Whether recursors are configured.
-    pub(super) recursion: bool,
+    pub(crate) recursion: bool,
     /// The name of this agent's node.
-    pub(super) agent: String,
+    pub(crate) agent: String,
     /// The part of the catalog that DNS may expose, if ACLs are enabled.
-    pub(super) sight: Option<Arc<DnsFilter>>,
-    pub(super) searches: Searches,
-    pub(super) remote: RemoteNames,
+    pub(crate) sight: Option<Arc<DnsFilter>>,
+    pub(crate) searches: Searches,
+    pub(crate) remote: RemoteNames,
 }
 
 /// The data that an answer depends on, which determines when a cached answer expires.
 #[derive(Debug, Clone)]
-pub(super) enum Dependency {
+pub(crate) enum Dependency {
     /// The whole catalog.
     Catalog,
     /// One version of a name in another datacenter. A failover also depends on the whole catalog.
@@ -54,25 +54,25 @@ pub(super) enum Dependency {
 }
 
 /// An encoded answer.
-pub(super) struct Response {
-    pub(super) bytes: Vec<u8>,
+pub(crate) struct Response {
+    pub(crate) bytes: Vec<u8>,
     /// The part that a recursor has to add; always [`RecursorQuery::Nothing`] without recursors.
-    pub(super) outside: RecursorQuery,
-    pub(super) basis: Dependency,
+    pub(crate) outside: RecursorQuery,
+    pub(crate) basis: Dependency,
 }
 
 impl Responder {
-    pub(super) fn question(&self, name: &Name, kind: RecordType) -> Question {
+    pub(crate) fn question(&self, name: &Name, kind: RecordType) -> Question {
         Question::parse(name, kind, &self.zones)
     }
 
     /// Whether the answer varies by client and therefore cannot be cached.
-    pub(super) fn depends_on_client(&self, question: &Question) -> bool {
+    pub(crate) fn depends_on_client(&self, question: &Question) -> bool {
         depends_on_client(&self.replica.load(), question)
     }
 
     /// Returns a number that changes whenever the ACL visibility of the catalog changes.
-    pub(super) fn sight_number(&self) -> u64 {
+    pub(crate) fn sight_number(&self) -> u64 {
         self.sight.as_ref().map_or(0, |sight| sight.number())
     }
 
@@ -81,7 +81,7 @@ impl Responder {
     }
 
     /// Returns the index of a service, for comparison with [`Dependency::Service`].
-    pub(super) fn service_index(&self, name: &str) -> u64 {
+    pub(crate) fn service_index(&self, name: &str) -> u64 {
         match self.restricted() {
             Some(seen) => seen.visible.part.service_index(name),
             None => self.replica.load().service_index(name),
@@ -89,7 +89,7 @@ impl Responder {
     }
 
     /// Answers a question of `client`; `seed` determines the order of the records.
-    pub(super) fn respond(
+    pub(crate) fn respond(
         &self,
         question: &Question,
         mut head: Head,

@@ -7,7 +7,7 @@ use corediscover_model::dns::{AddressIndex, Candidates, Question};
 use parking_lot::Mutex;
 
 /// Maximum number of questions with kept candidates. The one that was unused for longest makes room.
-const QUESTIONS_MAX: usize = 128;
+const REQUESTS_MAX: usize = 128;
 /// Candidates refer to the catalog of their last answer. They are dropped once that is this many log entries old.
 const AGE_MAX: u64 = 10_000;
 
@@ -26,18 +26,18 @@ struct Questions {
 }
 
 #[derive(Default)]
-pub(super) struct Searches {
+pub(crate) struct Searches {
     questions: Mutex<Questions>,
-    pub(super) addresses: Mutex<AddressIndex>,
+    pub(crate) addresses: Mutex<AddressIndex>,
 }
 
 impl Searches {
     /// The candidates for a question at this log index. They have their own lock, so that a search delays no other name.
-    pub(super) fn candidates(&self, question: &Question, index: u64) -> Arc<Mutex<Candidates>> {
+    pub(crate) fn candidates(&self, question: &Question, index: u64) -> Arc<Mutex<Candidates>> {
         let key = (question.name.as_wire().to_ascii_lowercase(), question.kind.0);
         let Questions { kept, uses } = &mut *self.questions.lock();
         let candidates = kept.remove(&key).map(|kept| kept.candidates).unwrap_or_default();
-        let evicted = kept.values().map(|kept| kept.number).min().filter(|_| kept.len() >= QUESTIONS_MAX);
+        let evicted = kept.values().map(|kept| kept.number).min().filter(|_| kept.len() >= REQUESTS_MAX);
         kept.retain(|_, kept| kept.index.abs_diff(index) < AGE_MAX && Some(kept.number) != evicted);
         *uses += 1;
         kept.insert(key, Kept { index, number: *uses, candidates: candidates.clone() });

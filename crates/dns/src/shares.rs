@@ -8,17 +8,17 @@ use parking_lot::Mutex;
 
 /// Units in use, by client.
 #[derive(Clone, Default)]
-pub(super) struct Shares(Arc<Mutex<HashMap<IpAddr, usize>>>);
+pub(crate) struct Shares(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
 /// One unit in use by a client; freed when dropped.
-pub(super) struct Share {
+pub(crate) struct Share {
     shares: Shares,
     client: IpAddr,
 }
 
 impl Shares {
     /// Takes one more unit for `client` if it has fewer than `max`.
-    pub(super) fn take(&self, client: IpAddr, max: usize) -> Option<Share> {
+    pub(crate) fn take(&self, client: IpAddr, max: usize) -> Option<Share> {
         let mut held = self.0.lock();
         let own = held.entry(client).or_default();
         if *own >= max {

@@ -4,25 +4,25 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
+use corediscover_agent_core::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
 use corediscover_host::tasks::Spawner;
 use corediscover_model::dns::wire::{encode_query, parse_query};
 use corediscover_model::dns::{Name, Rcode, RecordType, RecursorQuery, Transport, bytes_max};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::Counters;
-use super::forward::Forwarder;
-use super::remote::RemoteName;
-use super::responder::{Dependency, Responder};
-use super::shares::{Share, Shares};
-use super::udp::ReplyTo;
-use super::unusual::{DecodedRequest, error_reply, read, with_records_of};
-use crate::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
+use crate::Counters;
+use crate::forward::Forwarder;
+use crate::remote::RemoteName;
+use crate::reply_to::ReplyTo;
+use crate::responder::{Dependency, Responder};
+use crate::shares::{Share, Shares};
+use crate::unusual::{DecodedRequest, error_reply, read, with_records_of};
 
 /// Capacity of the slow path's UDP queue. Further queries get SERVFAIL immediately.
-pub(super) const UNUSUAL_WAITING_MAX: usize = 1024;
+pub(crate) const UNUSUAL_WAITING_MAX: usize = 1024;
 /// Maximum number of queued slow-path queries per client. Answering this many takes a few milliseconds, so
 /// other clients never wait long.
-pub(super) const UNUSUAL_WAITING_PER_CLIENT_MAX: usize = 128;
+pub(crate) const UNUSUAL_WAITING_PER_CLIENT_MAX: usize = 128;
 /// Maximum number of concurrent recursions; further queries get SERVFAIL immediately. Each recursion holds a
 /// socket until the recursors respond.
 const RECURSIONS_MAX: usize = 256;
@@ -34,15 +34,15 @@ const RECURSIONS_PER_CLIENT_MAX: usize = 128;
 const REMOTE_QUERIES_MAX: usize = 1024;
 
 /// A UDP question that a worker handed to the slow path.
-pub(super) struct UnusualQuestion {
-    pub(super) bytes: Vec<u8>,
-    pub(super) reply_to: ReplyTo,
+pub(crate) struct UnusualQuestion {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) reply_to: ReplyTo,
     /// This query's slot in the client's share of the queue.
-    pub(super) share: Option<Share>,
+    pub(crate) share: Option<Share>,
 }
 
 /// The slow path, which can answer any query.
-pub(super) struct SlowPath {
+pub(crate) struct SlowPath {
     responder: Arc<Responder>,
     forwarder: Forwarder,
     recursions: Arc<Semaphore>,
@@ -80,7 +80,7 @@ enum RecursionTarget {
 /// Starts answering the queries that the workers hand over. A single task handles the local work sequentially
 /// and spawns recursions separately. Local queries thus never wait for recursors (invariant I5), and full
 /// catalog scans use at most one core.
-pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<SlowPath>, spawner: &Spawner) {
+pub(crate) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<SlowPath>, spawner: &Spawner) {
     let (slow, helpers, stop) = (slow.clone(), spawner.clone(), spawner.stop_token());
     spawner.start("dns unusual", async move {
         loop {
@@ -109,7 +109,7 @@ pub(super) fn start(mut waiting: mpsc::Receiver<UnusualQuestion>, slow: &Arc<Slo
 }
 
 impl SlowPath {
-    pub(super) fn new(responder: Arc<Responder>, forwarder: Forwarder, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(responder: Arc<Responder>, forwarder: Forwarder, counters: Arc<Counters>) -> Self {
         let recursions = Arc::new(Semaphore::new(RECURSIONS_MAX));
         Self {
             responder,
@@ -122,7 +122,7 @@ impl SlowPath {
     }
 
     /// Answers a request. Returns `None` if the bytes are not a DNS request.
-    pub(super) async fn answer(
+    pub(crate) async fn answer(
         &self,
         bytes: &[u8],
         peer: SocketAddr,

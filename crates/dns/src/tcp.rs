@@ -22,8 +22,8 @@ use hickory_server::server::TimeoutStream;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
-use super::Counters;
-use super::slow::SlowPath;
+use crate::Counters;
+use crate::slow::SlowPath;
 
 /// Maximum number of concurrent connections per listener.
 const CONNECTIONS_MAX: usize = 1024;
@@ -81,7 +81,7 @@ impl Drop for ConnectionSlot {
 /// a task for every connection, without a limit or a hook to refuse one, and it accepts only tokio's own listener type,
 /// so a wrapper cannot add our limits. It also retries a failed accept without a delay, which is a busy loop while the
 /// process has no free file descriptor.
-pub(super) fn start(
+pub(crate) fn start(
     listener: TcpListener,
     slow: &Arc<SlowPath>,
     counters: &Arc<Counters>,

@@ -11,6 +11,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use corediscover_agent_core::acl::{Acl, Setup};
+use corediscover_agent_core::handle::{
+    AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance,
+    Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
+};
 use corediscover_host::runtime;
 use corediscover_host::tasks::Tasks;
 use corediscover_model::acl::{self, DefaultPolicy};
@@ -30,12 +35,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Notify;
 
-use super::{Bound, Counters, DnsSettings, Strategy, bind, start};
-use crate::acl::{Acl, Setup};
-use crate::handle::{
-    AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance,
-    Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
-};
+use crate::{Bound, Counters, DnsSettings, Strategy, bind, start};
 
 /// Timeout that expires only if a test hangs.
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -162,16 +162,16 @@ impl Server {
             debug_config: BTreeMap::new(),
         };
         let agent = AgentHandle {
-            federation: crate::federation::Federation::default(),
+            federation: corediscover_agent_core::federation::Federation::default(),
             identity: Arc::new(identity),
             replica,
             consensus: Arc::new(Stub),
             members: Arc::new(Stub),
             local: Arc::new(Stub),
             dead_nodes: Arc::new(ArcSwap::from_pointee(BTreeSet::new())),
-            leaving: crate::handle::Leaving::default(),
-            history: crate::handle::History::default(),
-            keys: crate::handle::ClusterKeys::default(),
+            leaving: corediscover_agent_core::handle::Leaving::default(),
+            history: corediscover_agent_core::handle::History::default(),
+            keys: corediscover_agent_core::handle::ClusterKeys::default(),
             acl: acl.unwrap(),
         };
         let tasks = Tasks::default();
@@ -670,9 +670,9 @@ async fn external_service_address_yields_a_cname_and_its_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncated_recursor_response_for_a_cname_makes_client_retry_over_tcp() {
-    let asked = AtomicU16::new(0);
+    let queries_sent = AtomicU16::new(0);
     let recursor = upstream(move |question| {
-        if asked.fetch_add(1, Ordering::Relaxed) == 0 {
+        if queries_sent.fetch_add(1, Ordering::Relaxed) == 0 {
             let mut truncated = reply_to(question, ResponseCode::NoError, &[]);
             truncated.metadata.truncation = true;
             return Some(truncated);
@@ -691,10 +691,10 @@ async fn wildcard_socket_replies_from_the_queried_address() {
     let server = Server::on(bound, settings());
     server.web(1);
     let addresses: Vec<_> = (0..8).map(|_| SocketAddr::new(loopback(), server.address.port())).collect();
-    let asked = addresses.clone();
+    let queries_sent = addresses.clone();
     let answered = runtime::spawn_blocking(move || {
         // A connected socket only receives replies from the address that it queried.
-        let sockets: Vec<_> = asked.iter().map(|address| client_socket(*address)).collect();
+        let sockets: Vec<_> = queries_sent.iter().map(|address| client_socket(*address)).collect();
         let question = query("web.service.consul", RecordType::A);
         for _ in 0..20 {
             for socket in &sockets {
@@ -707,9 +707,9 @@ async fn wildcard_socket_replies_from_the_queried_address() {
             .sum::<usize>()
     });
     assert_eq!(answered.await.unwrap(), 160);
-    for asked in addresses {
+    for queries_sent in addresses {
         assert_eq!(
-            dig_at(asked, "+short -x 10.0.0.1").await,
+            dig_at(queries_sent, "+short -x 10.0.0.1").await,
             "n1.node.dc1.consul.\n",
             "also on the slow path"
         );
@@ -721,10 +721,10 @@ async fn ipv6_wildcard_also_serves_ipv4() {
     let server = Server::on(bind(&[Ipv6Addr::UNSPECIFIED.into()], 0).unwrap(), settings());
     server.web(1);
     for address in [loopback(), Ipv6Addr::LOCALHOST.into()] {
-        let asked = SocketAddr::new(address, server.address.port());
+        let queries_sent = SocketAddr::new(address, server.address.port());
         for transport in ["+notcp", "+tcp"] {
-            let found = dig_at(asked, &format!("+short {transport} web.service.consul")).await;
-            assert_eq!(found, "10.0.0.1\n", "{asked} {transport}");
+            let found = dig_at(queries_sent, &format!("+short {transport} web.service.consul")).await;
+            assert_eq!(found, "10.0.0.1\n", "{queries_sent} {transport}");
         }
     }
     drop(server);
@@ -772,7 +772,7 @@ async fn workers_exit_on_shutdown() {
     tasks.run_until(std::future::ready(())).await.unwrap();
     // A child process that another test has forked holds copies of all sockets until it calls exec.
     let is_free = || bind(&addresses, server.address.port()).is_ok();
-    crate::testing::poll(DEADLINE, "the sockets are free again", is_free).await;
+    corediscover_agent_core::testing::poll(DEADLINE, "the sockets are free again", is_free).await;
 }
 
 #[tokio::test]

@@ -2,33 +2,32 @@
 //! batches.
 
 use std::io::{IoSlice, IoSliceMut};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
+use corediscover_agent_core::telemetry::DNS_DOMAIN_QUERY;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::dns::Rcode;
 use corediscover_model::dns::wire::parse_query;
 use futures_util::future::{join_all, select_all};
 use nix::errno::Errno;
-use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
-use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmmsg, sendmsg,
-};
+use nix::libc::{in_pktinfo, in6_pktinfo};
+use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmmsg};
 use socket2::SockRef;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Counters;
-use super::backlog::Backlog;
-use super::cache::{Cache, CacheOutcome};
-use super::responder::Responder;
-use super::shares::Shares;
-use super::slow::{UNUSUAL_WAITING_PER_CLIENT_MAX, UnusualQuestion};
-use super::unusual::error_reply;
-use crate::telemetry::DNS_DOMAIN_QUERY;
+use crate::Counters;
+use crate::backlog::Backlog;
+use crate::cache::{Cache, CacheOutcome};
+use crate::reply_to::{LocalAddress, ReplyTo, socket_address};
+use crate::responder::Responder;
+use crate::shares::Shares;
+use crate::slow::{UNUSUAL_WAITING_PER_CLIENT_MAX, UnusualQuestion};
+use crate::unusual::error_reply;
 
 /// Maximum number of queries received with one system call.
 const BATCH_MAX: usize = 32;
@@ -39,94 +38,6 @@ const RECEIVES_MAX: usize = 64;
 const QUESTION_BYTES_MAX: usize = 1536;
 /// Size up to which a send buffer is reused; a larger one, after a huge answer, is freed.
 const KEPT_BUFFER_BYTES: usize = 16 << 10;
-
-/// The address that a datagram was sent to. The answer must come from it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LocalAddress {
-    /// The address that the socket is bound to.
-    Bound,
-    /// An IPv4 address, on a wildcard socket.
-    V4(Ipv4Addr),
-    /// An IPv6 address on a wildcard socket, and its interface index, which link-local addresses need.
-    V6(Ipv6Addr, u32),
-}
-
-/// [`LocalAddress`] as a control message for the kernel.
-enum Control {
-    None,
-    V4(in_pktinfo),
-    V6(in6_pktinfo),
-}
-
-impl LocalAddress {
-    fn of(message: &ControlMessageOwned) -> Option<Self> {
-        match message {
-            ControlMessageOwned::Ipv4PacketInfo(info) => {
-                Some(Self::V4(Ipv4Addr::from(info.ipi_spec_dst.s_addr.to_ne_bytes())))
-            }
-            ControlMessageOwned::Ipv6PacketInfo(info) => {
-                Some(Self::V6(Ipv6Addr::from(info.ipi6_addr.s6_addr), info.ipi6_ifindex))
-            }
-            _ => None,
-        }
-    }
-
-    fn control(self) -> Control {
-        match self {
-            Self::Bound => Control::None,
-            Self::V4(address) => {
-                let address = in_addr { s_addr: u32::from_ne_bytes(address.octets()) };
-                // The kernel's routing chooses the interface.
-                Control::V4(in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: address, ipi_addr: address })
-            }
-            Self::V6(address, interface) => {
-                let ipi6_ifindex = if address.is_unicast_link_local() { interface } else { 0 };
-                Control::V6(in6_pktinfo { ipi6_addr: in6_addr { s6_addr: address.octets() }, ipi6_ifindex })
-            }
-        }
-    }
-}
-
-impl Control {
-    fn messages(&self) -> Vec<ControlMessage<'_>> {
-        match self {
-            Self::None => Vec::new(),
-            Self::V4(info) => vec![ControlMessage::Ipv4PacketInfo(info)],
-            Self::V6(info) => vec![ControlMessage::Ipv6PacketInfo(info)],
-        }
-    }
-}
-
-/// The destination of a UDP answer.
-#[derive(Clone)]
-pub(super) struct ReplyTo {
-    socket: Arc<UdpSocket>,
-    peer: SockaddrStorage,
-    asked_at: LocalAddress,
-}
-
-impl ReplyTo {
-    pub(super) fn peer(&self) -> Option<SocketAddr> {
-        socket_address(&self.peer)
-    }
-
-    /// Sends without waiting. Errors are ignored, since datagrams may be lost anyway.
-    pub(super) fn send(&self, bytes: &[u8]) {
-        let control = self.asked_at.control();
-        let slices = [IoSlice::new(bytes)];
-        let fd = self.socket.as_raw_fd();
-        if let Err(error) =
-            sendmsg(fd, &slices, &control.messages(), MsgFlags::MSG_DONTWAIT, Some(&self.peer))
-        {
-            tracing::debug!(%error, "a DNS answer could not be sent");
-        }
-    }
-}
-
-fn socket_address(address: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::from((v4.ip(), v4.port())));
-    v4.or_else(|| address.as_sockaddr_in6().map(|v6| SocketAddr::from((v6.ip(), v6.port()))))
-}
 
 /// Stops the workers when dropped. Workers block without a timeout, so that an idle agent does not wake up.
 #[derive(Default)]
@@ -151,7 +62,7 @@ impl Drop for StopGuard {
 }
 
 /// Starts one worker per socket, and a task that finishes when all workers have exited.
-pub(super) fn start(
+pub(crate) fn start(
     sockets: Vec<UdpSocket>,
     responder: &Arc<Responder>,
     unusual: &mpsc::Sender<UnusualQuestion>,
@@ -219,7 +130,7 @@ struct Worker {
 struct QueuedQuery {
     bytes: Vec<u8>,
     peer: SockaddrStorage,
-    asked_at: LocalAddress,
+    local_address: LocalAddress,
 }
 
 /// Answers to be sent with one system call.
@@ -227,7 +138,7 @@ struct Outgoing {
     headers: MultiHeaders<SockaddrStorage>,
     answers: Vec<Vec<u8>>,
     peers: Vec<Option<SockaddrStorage>>,
-    asked: Vec<LocalAddress>,
+    local_addresses: Vec<LocalAddress>,
 }
 
 /// The kind of address that a socket is bound to.
@@ -255,7 +166,7 @@ impl Family {
 struct Datagram {
     length: usize,
     peer: SockaddrStorage,
-    asked_at: LocalAddress,
+    local_address: LocalAddress,
 }
 
 impl Worker {
@@ -269,7 +180,7 @@ impl Worker {
             headers: family.headers(),
             answers: vec![Vec::new(); BATCH_MAX],
             peers: Vec::with_capacity(BATCH_MAX),
-            asked: Vec::with_capacity(BATCH_MAX),
+            local_addresses: Vec::with_capacity(BATCH_MAX),
         };
         let mut receives = 0;
         while !stop.load(Ordering::Relaxed) {
@@ -288,7 +199,7 @@ impl Worker {
             }
             let begin = Instant::now();
             let has_address = |question: &Datagram| {
-                question.asked_at != LocalAddress::Bound || matches!(family, Family::OneAddress)
+                question.local_address != LocalAddress::Bound || matches!(family, Family::OneAddress)
             };
             if !arrived.iter().all(has_address) {
                 // When the kernel omits the packet info, it also shrinks the header's control length, so the
@@ -299,7 +210,7 @@ impl Worker {
             let questions = questions.map(|(buffer, question)| (&buffer[..question.length], question));
             if self.backlog.is_empty() && arrived.len() < BATCH_MAX {
                 for (bytes, question) in questions {
-                    self.answer_to(bytes, &question.peer, question.asked_at, &mut outgoing);
+                    self.answer_to(bytes, &question.peer, question.local_address, &mut outgoing);
                 }
             } else {
                 self.let_wait(questions);
@@ -309,7 +220,7 @@ impl Worker {
                 }
                 for _ in 0..BATCH_MAX {
                     let Some(waiting) = self.backlog.pop() else { break };
-                    self.answer_to(&waiting.bytes, &waiting.peer, waiting.asked_at, &mut outgoing);
+                    self.answer_to(&waiting.bytes, &waiting.peer, waiting.local_address, &mut outgoing);
                 }
             }
             receives = 0;
@@ -324,9 +235,9 @@ impl Worker {
 
     fn let_wait<'a>(&mut self, questions: impl Iterator<Item = (&'a [u8], &'a Datagram)>) {
         let mut lost = 0;
-        for (bytes, Datagram { peer, asked_at, .. }) in questions {
+        for (bytes, Datagram { peer, local_address, .. }) in questions {
             let client = socket_address(peer).map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
-            let waiting = QueuedQuery { bytes: bytes.to_vec(), peer: *peer, asked_at: *asked_at };
+            let waiting = QueuedQuery { bytes: bytes.to_vec(), peer: *peer, local_address: *local_address };
             lost += u64::from(!self.backlog.push(client, waiting));
         }
         if lost > 0 {
@@ -338,7 +249,7 @@ impl Worker {
         &mut self,
         question: &[u8],
         peer: &SockaddrStorage,
-        asked_at: LocalAddress,
+        local_address: LocalAddress,
         outgoing: &mut Outgoing,
     ) {
         let answer = &mut outgoing.answers[outgoing.peers.len()];
@@ -346,10 +257,10 @@ impl Worker {
             *answer = Vec::new();
         }
         answer.clear();
-        self.answer(question, peer, asked_at, answer);
+        self.answer(question, peer, local_address, answer);
         if !answer.is_empty() {
             outgoing.peers.push(Some(*peer));
-            outgoing.asked.push(asked_at);
+            outgoing.local_addresses.push(local_address);
         }
     }
 
@@ -358,7 +269,7 @@ impl Worker {
         &mut self,
         question: &[u8],
         peer: &SockaddrStorage,
-        asked_at: LocalAddress,
+        local_address: LocalAddress,
         answer: &mut Vec<u8>,
     ) {
         if let Some(query) = parse_query(question)
@@ -367,7 +278,7 @@ impl Worker {
             self.served += 1;
             return;
         }
-        let reply_to = ReplyTo { socket: self.socket.clone(), peer: *peer, asked_at };
+        let reply_to = ReplyTo { socket: self.socket.clone(), peer: *peer, local_address };
         let client = reply_to.peer().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
         let share = self.unusual_of.take(client, UNUSUAL_WAITING_PER_CLIENT_MAX);
         let fits = share.is_some();
@@ -382,13 +293,13 @@ impl Worker {
 impl Outgoing {
     fn send(&mut self, socket: &UdpSocket) {
         let mut done = 0;
-        for same in self.asked.chunk_by(|one, next| one == next) {
+        for same in self.local_addresses.chunk_by(|one, next| one == next) {
             let end = done + same.len();
             send(socket, &mut self.headers, &self.answers[done..end], &self.peers[done..end], same[0]);
             done = end;
         }
         self.peers.clear();
-        self.asked.clear();
+        self.local_addresses.clear();
     }
 }
 
@@ -411,7 +322,7 @@ fn receive(
             Some(peer) => (message.bytes, peer),
             None => (0, SockaddrStorage::from(SocketAddr::from(([0, 0, 0, 0], 0)))),
         };
-        arrived.push(Datagram { length, peer, asked_at: control.unwrap_or(LocalAddress::Bound) });
+        arrived.push(Datagram { length, peer, local_address: control.unwrap_or(LocalAddress::Bound) });
     }
     Ok(())
 }
@@ -431,9 +342,9 @@ fn send(
     headers: &mut MultiHeaders<SockaddrStorage>,
     answers: &[Vec<u8>],
     peers: &[Option<SockaddrStorage>],
-    asked_at: LocalAddress,
+    local_address: LocalAddress,
 ) {
-    let control = asked_at.control();
+    let control = local_address.control();
     let mut done = 0;
     while done < peers.len() {
         let slices: Vec<[IoSlice<'_>; 1]> =

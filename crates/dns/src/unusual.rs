@@ -22,7 +22,7 @@ const UDP_BYTES: u16 = 1232;
 
 /// A decoded request.
 #[derive(Debug)]
-pub(super) enum DecodedRequest {
+pub(crate) enum DecodedRequest {
     /// A question that can be answered.
     Question(Head),
     /// An error reply.
@@ -32,7 +32,7 @@ pub(super) enum DecodedRequest {
 }
 
 /// Decodes a request.
-pub(super) fn read(
+pub(crate) fn read(
     bytes: &[u8],
     peer: SocketAddr,
     transport: Transport,
@@ -114,7 +114,7 @@ fn refuse(request: &Request, code: ResponseCode) -> DecodedRequest {
 
 /// Builds an error reply to a possibly malformed request. The reply has a header and, if it can be copied,
 /// the question.
-pub(super) fn error_reply(request: &[u8], rcode: Rcode) -> Option<Vec<u8>> {
+pub(crate) fn error_reply(request: &[u8], rcode: Rcode) -> Option<Vec<u8>> {
     let header = request.get(..HEADER_BYTES).filter(|header| header[2] & 0x80 == 0)?;
     let question = question_end(request)
         .filter(|_| header[4..6] == [0, 1])
@@ -127,7 +127,7 @@ pub(super) fn error_reply(request: &[u8], rcode: Rcode) -> Option<Vec<u8>> {
 }
 
 /// Adds a recursor's records for the target of our answer's CNAME, as many as fit.
-pub(super) fn with_records_of(
+pub(crate) fn with_records_of(
     ours: &[u8],
     theirs: &[u8],
     has_edns: bool,

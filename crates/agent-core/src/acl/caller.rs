@@ -9,7 +9,7 @@ use corediscover_model::catalog::{Catalog, Command, Extent, Visible};
 use super::audit::Auditor;
 use super::known::ResolvedToken;
 use super::readable::{Reading, Subject};
-use crate::handle::Replica;
+use crate::cluster::Replica;
 
 /// The caller of a request. The default value has no permissions.
 #[derive(Clone)]
@@ -50,16 +50,16 @@ impl Caller {
     }
 
     /// The same caller, for repeating a check that the audit has already recorded.
-    pub(crate) fn without_auditor(&self) -> Self {
+    pub fn without_auditor(&self) -> Self {
         Self { auditor: None, ..self.clone() }
     }
 
-    pub(crate) fn auditor(&self) -> Option<&Auditor> {
+    pub fn auditor(&self) -> Option<&Auditor> {
         self.auditor.as_deref()
     }
 
     /// During an audit, records this access if security mode `on` would deny it.
-    pub(crate) fn audit(&self, resource: Resource<'_>, access: Access) {
+    pub fn audit(&self, resource: Resource<'_>, access: Access) {
         if let Some(auditor) = &self.auditor {
             auditor.note(resource, access);
         }
@@ -85,7 +85,7 @@ impl Caller {
     }
 
     /// The index at which this agent last saw the caller's permissions change; 0 if it never did.
-    pub(crate) fn changed_at(&self) -> u64 {
+    pub fn changed_at(&self) -> u64 {
         self.token().map_or(0, |token| token.origin.changed_at)
     }
 
@@ -131,13 +131,13 @@ impl Caller {
     ///
     /// A caller with `acl` write can grant itself any permission, and is exempt. Other tokens could otherwise make an
     /// operator's write fail by changing its target continually.
-    pub(crate) fn guard(&self, catalog: &Catalog, command: Command) -> Command {
+    pub fn guard(&self, catalog: &Catalog, command: Command) -> Command {
         if self.allows(Resource::Acl, Access::Write) { command } else { catalog.guard(command) }
     }
 
     /// Reads one subject of the current catalog. `index` returns the subject's index in the unfiltered catalog.
     /// `client_index` is the index of a blocking query, or 0.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         replica: &Replica,
         subject: &Subject,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::policy_file::{PolicyFile, Remembered};
 use super::{Acl, Denied, Inner};
-use crate::handle::{ReadMode, Topic};
+use crate::cluster::{ReadMode, Topic};
 
 /// How long a request waits for the policy: as long as it would wait for a leader (Consul's `rpc_hold_timeout`).
 const HOLD: Duration = Duration::from_secs(7);
@@ -85,17 +85,17 @@ impl Acl {
     }
 
     /// The security mode of the cluster; `None` until this agent has learned it.
-    pub(crate) fn cluster_mode(&self) -> Option<SecurityMode> {
+    pub fn cluster_mode(&self) -> Option<SecurityMode> {
         let state = self.0.as_ref()?.state();
         state.is_known.then_some(state.cluster_mode)
     }
 
     /// Whether this agent may have services or checks that it accepted before it knew the cluster's policy.
-    pub(crate) fn has_unchecked_registrations(&self) -> bool {
+    pub fn has_unchecked_registrations(&self) -> bool {
         self.0.as_ref().is_some_and(|acl| acl.state().has_unchecked_registrations)
     }
 
-    pub(crate) fn mark_registrations_checked(&self) {
+    pub fn mark_registrations_checked(&self) {
         if let Some(acl) = &self.0 {
             acl.update(|state| state.has_unchecked_registrations = false);
         }
@@ -266,9 +266,9 @@ impl Inner {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Acl {
-    pub(crate) fn force_mode(&self, mode: SecurityMode) {
-        self.0.as_ref().unwrap().update(|state| state.cluster_mode = mode);
+    pub fn force_mode(&self, mode: SecurityMode) {
+        self.0.as_ref().expect("the agent has ACLs").update(|state| state.cluster_mode = mode);
     }
 }

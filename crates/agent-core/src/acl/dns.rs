@@ -12,7 +12,7 @@ use corediscover_model::acl::SecurityMode;
 use corediscover_model::catalog::{Catalog, Visible};
 
 use super::known::FilteredViews;
-use crate::handle::Replica;
+use crate::cluster::Replica;
 
 /// The ACL-filtered view of the catalog for DNS.
 pub struct DnsFilter {

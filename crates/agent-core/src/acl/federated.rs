@@ -11,30 +11,30 @@ use super::upkeep::FOR_DNS;
 use super::{Acl, Caller, Denied, Inner, TokenKind};
 
 /// The primary datacenter, which holds the global tokens.
-pub(crate) trait PrimaryDatacenter: Send + Sync {
+pub trait PrimaryDatacenter: Send + Sync {
     /// Returns `None` if the token is unknown, if there is no primary datacenter, or if the request fails or times out.
     fn resolve_token(&self, request: ResolveToken) -> BoxFuture<'_, Option<Identity>>;
 }
 
 /// The token with which a request from another datacenter runs. It is never this agent's default token.
-pub(crate) fn or_anonymous(secret: Secret) -> Secret {
+pub fn or_anonymous(secret: Secret) -> Secret {
     if secret.is_empty() { Secret::ANONYMOUS.into() } else { secret }
 }
 
 impl Acl {
-    pub(crate) fn set_primary(&self, primary: Box<dyn PrimaryDatacenter>) {
+    pub fn set_primary(&self, primary: Box<dyn PrimaryDatacenter>) {
         if let Some(acl) = &self.0 {
             acl.primary.get_or_init(|| primary);
         }
     }
 
     /// Resolves the token of a request from another datacenter.
-    pub(crate) async fn remote_caller(&self, secret: Secret) -> Result<Caller, Denied> {
+    pub async fn remote_caller(&self, secret: Secret) -> Result<Caller, Denied> {
         self.caller(or_anonymous(secret)).await
     }
 
     /// The token that another datacenter receives for a request with this token.
-    pub(crate) fn token_to_forward(&self, secret: Secret) -> Secret {
+    pub fn token_to_forward(&self, secret: Secret) -> Secret {
         match &self.0 {
             Some(acl) if secret.is_empty() || acl.security.is_for_watches(&secret) => {
                 acl.tokens.of(TokenKind::Default)
@@ -44,12 +44,12 @@ impl Acl {
         }
     }
 
-    pub(crate) fn dns_token(&self) -> Secret {
+    pub fn dns_token(&self) -> Secret {
         self.0.as_ref().map(|acl| acl.tokens.first_of(&FOR_DNS)).unwrap_or_default()
     }
 
     /// Completes when this agent has a replication token that differs from `known`.
-    pub(crate) async fn replication_token_other_than(&self, known: &Secret) -> Secret {
+    pub async fn replication_token_other_than(&self, known: &Secret) -> Secret {
         self.token_when(|acl| {
             Some(acl.tokens.of(TokenKind::Replication)).filter(|token| !token.is_empty() && token != known)
         })
@@ -57,7 +57,7 @@ impl Acl {
     }
 
     /// Completes when the token for DNS differs from `known`.
-    pub(crate) async fn dns_token_other_than(&self, known: &Secret) -> Secret {
+    pub async fn dns_token_other_than(&self, known: &Secret) -> Secret {
         self.token_when(|acl| Some(acl.tokens.first_of(&FOR_DNS)).filter(|token| token != known)).await
     }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::caller::Denied;
 use super::readable::Stamps;
-use crate::handle::Replica;
+use crate::cluster::Replica;
 
 /// Maximum number of tokens in one cache generation. The cache has two generations.
 const TOKENS_MAX: usize = 4096;
@@ -27,7 +27,7 @@ pub(super) struct ResolvedToken {
     pub(super) sights: Arc<FilteredViews>,
     pub(super) origin: Origin,
     /// When the last refresh was started.
-    asked: Mutex<Option<Instant>>,
+    last_request: Mutex<Option<Instant>>,
     /// Held while the outdated entry is replaced, so that concurrent requests share one query.
     pub(super) replacing: tokio::sync::Mutex<()>,
 }
@@ -37,7 +37,7 @@ pub(super) struct ResolvedToken {
 pub(super) struct Origin {
     pub(super) authorization: Option<Authorization>,
     /// When a server resolved the token, and the epoch at that time.
-    answered: Option<(Instant, Epoch)>,
+    received: Option<(Instant, Epoch)>,
     /// The index at which this agent last saw the token's permissions change; 0 if it never did.
     pub(super) changed_at: u64,
 }
@@ -86,7 +86,7 @@ impl ResolvedToken {
             None => 0,
         };
         known.origin =
-            Origin { authorization: Some(token), answered: Some((Instant::now(), epoch)), changed_at };
+            Origin { authorization: Some(token), received: Some((Instant::now(), epoch)), changed_at };
         known
     }
 
@@ -97,7 +97,7 @@ impl ResolvedToken {
             identity,
             sights,
             origin: Origin::default(),
-            asked: Mutex::default(),
+            last_request: Mutex::default(),
             replacing: tokio::sync::Mutex::default(),
         }
     }
@@ -115,7 +115,7 @@ impl ResolvedToken {
             identity: Identity { permissions: sights.may.clone(), ..self.identity.clone() },
             sights,
             origin: self.origin.clone(),
-            asked: Mutex::default(),
+            last_request: Mutex::default(),
             replacing: tokio::sync::Mutex::default(),
         }
     }
@@ -131,18 +131,18 @@ impl ResolvedToken {
     }
 
     /// Whether a server has resolved the token since this agent started.
-    pub(super) fn is_answered(&self) -> bool {
-        self.origin.answered.is_some()
+    pub(super) fn is_resolved(&self) -> bool {
+        self.origin.received.is_some()
     }
 
     /// Whether a server has resolved the token within the last `ttl`.
     pub(super) fn is_fresh(&self, ttl: Duration) -> bool {
-        self.origin.answered.as_ref().is_some_and(|(at, _)| at.elapsed() < ttl)
+        self.origin.received.as_ref().is_some_and(|(at, _)| at.elapsed() < ttl)
     }
 
     /// Whether the token, or a policy or role, may have changed since a server resolved the token.
     pub(super) fn is_outdated(&self, catalog: &Catalog) -> bool {
-        let (Some(token), Some((_, epoch))) = (&self.origin.authorization, &self.origin.answered) else {
+        let (Some(token), Some((_, epoch))) = (&self.origin.authorization, &self.origin.received) else {
             return false;
         };
         !epoch.includes(catalog) || catalog.token_revision(&token.secret) > token.index
@@ -156,10 +156,10 @@ impl ResolvedToken {
     /// Returns whether the caller should refresh the entry, and records the attempt. Returns false if another
     /// request started a refresh within the last [`REFRESH_INTERVAL`].
     pub(super) fn begin_refresh(&self) -> bool {
-        let mut asked = self.asked.lock();
-        let is_due = asked.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
+        let mut last_request = self.last_request.lock();
+        let is_due = last_request.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
         if is_due {
-            *asked = Some(Instant::now());
+            *last_request = Some(Instant::now());
         }
         is_due
     }

@@ -25,7 +25,7 @@ use super::machine_files::{MachineFiles, Stored};
 use super::resolve::now;
 use super::security::TokenState;
 use super::{Acl, Denied, Inner};
-use crate::handle::{ReadMode, ServerRead, Topic, Watch};
+use crate::cluster::{ReadMode, ServerRead, Topic, Watch};
 
 /// Bounds of the backoff after a failure.
 const RETRY_FIRST: Duration = Duration::from_millis(128);
@@ -34,7 +34,7 @@ const RETRY_MAX: Duration = Duration::from_millis(4096);
 const PAUSE_PER_NODE: Duration = Duration::from_millis(5);
 
 /// One agent's task.
-pub(crate) struct MachineTokenTask {
+pub struct MachineTokenTask {
     acl: Arc<Inner>,
     node_id: String,
     files: MachineFiles,
@@ -45,7 +45,7 @@ pub(crate) struct MachineTokenTask {
 impl MachineTokenTask {
     /// Loads the tokens, and makes root's token work before the agent serves its first request. Returns `None` if
     /// the agent has no data directory for them.
-    pub(crate) fn open(acl: &Acl, node_id: &str, data_dir: Option<&Path>) -> anyhow::Result<Option<Self>> {
+    pub fn open(acl: &Acl, node_id: &str, data_dir: Option<&Path>) -> anyhow::Result<Option<Self>> {
         let (Some(acl), Some(data_dir)) = (acl.0.clone(), data_dir) else { return Ok(None) };
         if let Err(error) = agent_user::record(data_dir) {
             tracing::warn!(
@@ -79,7 +79,7 @@ impl MachineTokenTask {
     }
 
     /// Runs until `stop` is cancelled.
-    pub(crate) async fn run(mut self, stop: CancellationToken) -> anyhow::Result<()> {
+    pub async fn run(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         stop.run_until_cancelled(Box::pin(self.follow())).await;
         Ok(())
     }
@@ -178,8 +178,8 @@ impl MachineTokenTask {
         for (kind, ids) in &mut stored.secrets.tokens {
             let query =
                 ServerQuery::Acl(AclQuery::Token { accessor_id: ids.accessor_id.clone(), now: now() });
-            let (answer, _) = self.acl.consensus.read(ServerRead::new(query, ReadMode::Default)).await?;
-            if answer.rows.into_acl().is_empty() {
+            let (response, _) = self.acl.consensus.read(ServerRead::new(query, ReadMode::Default)).await?;
+            if response.rows.into_acl().is_empty() {
                 tracing::info!("this machine's {kind} token was deleted, and gets a new secret");
                 *ids = random_ids();
                 stored.identities.remove(kind);

@@ -16,8 +16,6 @@ mod machine_files;
 mod machine_tokens;
 mod policy_file;
 mod readable;
-#[cfg(test)]
-mod recorded;
 mod resolve;
 mod revocation;
 mod security;
@@ -39,24 +37,24 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::audit::AuditLog;
-pub(crate) use self::audit::{Auditor, Peer, RequestSource};
+pub use self::audit::{Auditor, Peer, RequestSource};
 pub use self::caller::{Caller, Denied};
 use self::cluster_policy::State;
 pub use self::dns::{DnsFilter, DnsSight, DnsView, Seen};
-pub(crate) use self::federated::{PrimaryDatacenter, or_anonymous};
+pub use self::federated::{PrimaryDatacenter, or_anonymous};
 use self::known::{Cache, ResolvedToken};
-pub(crate) use self::machine_tokens::MachineTokenTask;
+pub use self::machine_tokens::MachineTokenTask;
 pub use self::policy_file::PolicyFile;
 use self::policy_file::Remembered;
-pub(crate) use self::readable::{Readable, Reading, Subject};
+pub use self::readable::{Readable, Reading, Subject};
 use self::security::LocalTokens;
 use self::store::Store;
-pub(crate) use self::store::persist_tokens;
-pub(crate) use self::table_rows::TableRows;
+pub use self::store::persist_tokens;
+pub use self::table_rows::TableRows;
 use self::tokens::OwnTokens;
 pub use self::tokens::TokenKind;
 pub use self::upkeep::begun;
-use crate::handle::{Consensus, Replica};
+use crate::cluster::{Consensus, Replica};
 
 /// An agent's ACL state. Cheap to clone. The default value has ACLs disabled and allows everything.
 #[derive(Clone, Default)]
@@ -212,7 +210,7 @@ impl Acl {
     }
 
     /// The secret with which the agent acts for its node; empty if it has none.
-    pub(crate) fn agent_token(&self) -> Secret {
+    pub fn agent_token(&self) -> Secret {
         self.0
             .as_ref()
             .map(|acl| acl.tokens.first_of(&[TokenKind::Agent, TokenKind::Default]))
@@ -220,7 +218,7 @@ impl Acl {
     }
 
     /// The secret of the management token that this agent creates whenever it is the leader and the token is missing.
-    pub(crate) fn initial_management(&self) -> Option<&Secret> {
+    pub fn initial_management(&self) -> Option<&Secret> {
         let settings = &self.0.as_ref()?.settings;
         settings.tokens.initial_management.as_ref().filter(|_| settings.enabled || settings.secure)
     }

@@ -72,7 +72,7 @@ impl PolicyFile {
     }
 
     /// Whether the cluster was secured when this agent last ran.
-    pub(crate) fn was_secured(disk: &dyn Disk, data_dir: &Path) -> bool {
+    pub fn was_secured(disk: &dyn Disk, data_dir: &Path) -> bool {
         let bytes = read_if_there_on(disk, &data_dir.join(FILE)).ok().flatten();
         let stored = bytes.and_then(|bytes| FORMAT.decode::<Remembered>(&bytes).ok());
         stored.is_some_and(|stored| stored.mode == SecurityMode::On)

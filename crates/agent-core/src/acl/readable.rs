@@ -13,22 +13,22 @@ use corediscover_model::catalog::{Catalog, Selection, TableName, Visible};
 use parking_lot::Mutex;
 
 use super::TableRows;
-use crate::handle::{Replica, Topic};
+use crate::cluster::{Replica, Topic};
 
 /// Maximum number of results that a token remembers. A forgotten result gets the unfiltered index, as in Consul.
 const RESULTS_MAX: usize = 1024;
 
 /// The rows that a request reads, and the topic that announces their changes.
 #[derive(Debug, Hash)]
-pub(crate) struct Subject {
-    pub(crate) topic: Topic,
-    pub(crate) selection: Selection,
+pub struct Subject {
+    pub topic: Topic,
+    pub selection: Selection,
     /// Narrows the selection of a table. Only changes of these rows must raise the index.
     rows: Option<Box<TableRows>>,
 }
 
 impl Subject {
-    pub(crate) fn new(topic: Topic, selection: Selection) -> Self {
+    pub fn new(topic: Topic, selection: Selection) -> Self {
         Self { topic, selection, rows: None }
     }
 }
@@ -58,7 +58,7 @@ impl From<Topic> for Subject {
 
 /// Dereferences to the readable excerpt of a catalog. The excerpt is built on first use, because a cached response
 /// does not need it.
-pub(crate) struct Readable {
+pub struct Readable {
     whole: Arc<Catalog>,
     /// `None` if ACLs are disabled.
     filter: Option<(Permissions, Selection)>,
@@ -66,17 +66,17 @@ pub(crate) struct Readable {
 }
 
 impl Readable {
-    pub(crate) fn new(whole: Arc<Catalog>, may: Option<&Permissions>, selection: &Selection) -> Self {
+    pub fn new(whole: Arc<Catalog>, may: Option<&Permissions>, selection: &Selection) -> Self {
         Self { whole, filter: may.map(|may| (may.clone(), selection.clone())), excerpt: OnceLock::new() }
     }
 
     /// The unfiltered catalog.
-    pub(crate) fn whole(&self) -> &Arc<Catalog> {
+    pub fn whole(&self) -> &Arc<Catalog> {
         &self.whole
     }
 
     /// Whether the caller's rules allow all selected rows, whatever they are.
-    pub(crate) fn is_unfiltered(&self) -> bool {
+    pub fn is_unfiltered(&self) -> bool {
         self.filter.as_ref().is_none_or(|(may, selection)| selection.is_readable_in_full(may))
     }
 
@@ -116,12 +116,12 @@ impl Deref for Readable {
 }
 
 /// The result of a read.
-pub(crate) struct Reading {
-    pub(crate) catalog: Readable,
+pub struct Reading {
+    pub catalog: Readable,
     /// The blocking query index.
-    pub(crate) index: u64,
+    pub index: u64,
     /// Whether ACLs hid any of the selected rows.
-    pub(crate) hides: bool,
+    pub hides: bool,
 }
 
 impl Reading {

@@ -15,7 +15,7 @@ use super::Inner;
 use super::caller::{Caller, Denied};
 use super::known::{Epoch, ResolvedToken};
 use super::tokens::TokenKind;
-use crate::handle::{ReadMode, ServerRead};
+use crate::cluster::{ReadMode, ServerRead};
 
 /// How long a request waits for a server when a cached result is available as a fallback.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -76,7 +76,7 @@ impl Inner {
 
     /// Whether an entry must no longer be used.
     pub(super) fn is_outdated(&self, known: &ResolvedToken) -> bool {
-        if known.is_answered() {
+        if known.is_resolved() {
             known.is_outdated(&self.replica.load())
         } else {
             known.origin.authorization.is_some() && self.consensus.freshness().known_leader
@@ -111,7 +111,7 @@ impl Inner {
         let epoch = Epoch::of(&self.replica.load());
         let revision = revision.max(self.replica.load().token_revision(&secret));
         let ServerAnswer { index, rows } =
-            Box::pin(self.ask(secret, revision)).await.ok_or(Denied::NoServer)?;
+            Box::pin(self.request_identity(secret, revision)).await.ok_or(Denied::NoServer)?;
         let mut cache = self.known.lock();
         let Some(identity) = rows.into_identity() else {
             cache.remove(&secret);
@@ -125,17 +125,17 @@ impl Inner {
     }
 
     /// Queries a server; `None` if none responds. If this agent is a server, it queries itself.
-    async fn ask(&self, secret: SecretHash, revision: u64) -> Option<ServerAnswer> {
-        let question = ResolveToken {
+    async fn request_identity(&self, secret: SecretHash, revision: u64) -> Option<ServerAnswer> {
+        let request = ResolveToken {
             secret,
             default_policy: self.state().enforced().default_policy(),
             datacenter: self.datacenter.clone(),
             now: now(),
         };
-        let read = |mode| self.consensus.read(ServerRead::new(ServerQuery::WhoIs(question.clone()), mode));
+        let read = |mode| self.consensus.read(ServerRead::new(ServerQuery::WhoIs(request.clone()), mode));
         let (stale, _) = read(ReadMode::Stale).await.ok()?;
         if stale.index < revision {
-            return read(ReadMode::Default).await.ok().map(|(answer, _)| answer);
+            return read(ReadMode::Default).await.ok().map(|(response, _)| response);
         }
         if matches!(stale.rows, ServerRows::Identity(Some(_))) {
             return Some(stale);
@@ -144,7 +144,7 @@ impl Inner {
         // deleted, and its refusal should not wait for an election.
         let wait = if self.cached(&secret).is_some() { RESPONSE_TIMEOUT } else { Duration::MAX };
         match timeout(wait, read(ReadMode::Default)).await {
-            Ok(Ok((answer, _))) => Some(answer),
+            Ok(Ok((response, _))) => Some(response),
             _ => Some(stale),
         }
     }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 use super::known::ResolvedToken;
 use super::resolve::now;
 use super::{Acl, Caller, Denied, Inner};
-use crate::handle::{ReadMode, Topic};
+use crate::cluster::{ReadMode, Topic};
 
 /// How long a request that needs no leader waits for the latest ACL changes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,20 +25,20 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(256);
 impl Acl {
     /// The caller's token, for servers to check. `None` if the servers are too old for that, or if the caller's
     /// permissions do not come from them.
-    pub(crate) fn authorization(&self, caller: &Caller) -> Option<Authorization> {
+    pub fn authorization(&self, caller: &Caller) -> Option<Authorization> {
         let token = caller.token()?.origin.authorization?;
         self.0.as_ref()?.replica.load().has_acl_revisions().then_some(token)
     }
 
     /// Whether the caller's token has expired, or may have changed according to the replica.
-    pub(crate) fn is_outdated(&self, caller: &Caller) -> bool {
+    pub fn is_outdated(&self, caller: &Caller) -> bool {
         let (Some(acl), Some(token)) = (&self.0, caller.token()) else { return false };
         acl.is_outdated(token) || token.identity.is_expired(now())
     }
 
     /// Waits until the replica has every acknowledged change to the caller's token. Without a leader it gives up,
     /// because requests that concern only this agent must keep working.
-    pub(crate) async fn catch_up(&self, caller: &Caller) {
+    pub async fn catch_up(&self, caller: &Caller) {
         if let Some(acl) = &self.0
             && self.authorization(caller).is_some()
             && acl.consensus.freshness().known_leader
@@ -49,7 +49,7 @@ impl Acl {
     }
 
     /// Resolves the caller again after a server has refused its token.
-    pub(crate) async fn renew(&self, caller: &Caller, refusal: TokenChanged) -> Result<Caller, Denied> {
+    pub async fn renew(&self, caller: &Caller, refusal: TokenChanged) -> Result<Caller, Denied> {
         if let (Some(acl), Some(token)) = (&self.0, self.authorization(caller)) {
             acl.fetch(token.secret, refusal.revision).await?;
         }
@@ -58,7 +58,7 @@ impl Acl {
 
     /// Completes when the caller has other permissions than before, or its token has stopped working. It also
     /// completes when an audit begins or is cleared, so that the client sends a request that the audit sees.
-    pub(crate) async fn changed(&self, caller: &Caller) {
+    pub async fn changed(&self, caller: &Caller) {
         let Some(acl) = &self.0 else { return pending().await };
         let (mut states, mut own_tokens) = (acl.state.subscribe(), acl.token_replaced.subscribe());
         let first_mode = acl.state().mode();
@@ -97,10 +97,10 @@ impl Inner {
     async fn until_outdated(&self, token: &ResolvedToken) {
         let Some(authorization) = token.origin.authorization else { return pending().await };
         let mut changes = self.replica.watch(Topic::Tokens(authorization.secret.group()));
-        if token.is_answered() && self.is_outdated(token) {
+        if token.is_resolved() && self.is_outdated(token) {
             return;
         }
-        let polls = !token.is_answered()
+        let polls = !token.is_resolved()
             || !self.replica.load().has_acl_revisions()
             || self.settings.down_policy == DownPolicy::Deny;
         tokio::select! {

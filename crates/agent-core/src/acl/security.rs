@@ -85,17 +85,17 @@ impl Acl {
     }
 
     /// The settings that determine a caller's permissions, besides its token.
-    pub(crate) fn mode_and_policy(&self) -> (SecurityMode, Level) {
+    pub fn mode_and_policy(&self) -> (SecurityMode, Level) {
         (self.security_mode(), self.enforced().level)
     }
 
     /// The value of `acl.anonymous_reboot_lock`.
-    pub(crate) fn allows_anonymous_reboot_lock(&self) -> bool {
+    pub fn allows_anonymous_reboot_lock(&self) -> bool {
         self.0.as_ref().is_some_and(|acl| acl.settings.anonymous_reboot_lock)
     }
 
     /// The token for a configured watch that has none. Its permissions follow the mode, even during a blocking query.
-    pub(crate) fn watch_token(&self) -> Secret {
+    pub fn watch_token(&self) -> Secret {
         self.0.as_ref().map(|acl| acl.security.watches.0.clone()).unwrap_or_default()
     }
 }

@@ -74,7 +74,7 @@ impl Store {
 }
 
 /// Replaces the tokens that were set through the API. The agent's ACLs must not have been created yet.
-pub(crate) fn persist_tokens(
+pub fn persist_tokens(
     data_dir: &Path,
     tokens: impl Iterator<Item = (TokenKind, Secret)>,
 ) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@ use corediscover_model::catalog::{Catalog, TableName};
 
 /// The rows that a request names in its path.
 #[derive(Debug, Hash)]
-pub(crate) enum TableRows {
+pub enum TableRows {
     Session { id: String },
     Sessions { node: String },
     PreparedQuery { id: String },

@@ -19,7 +19,7 @@ use tokio::time::{advance, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Acl, Denied, PolicyFile, Setup, TokenKind};
-use crate::handle::{
+use crate::cluster::{
     Consensus, ConsensusStatus, Freshness, NoLeader, ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
 use crate::testing::poll;
@@ -36,7 +36,7 @@ struct Server {
     waits_for_leader: AtomicBool,
     /// Reads wait while a test holds this lock.
     delay: tokio::sync::Mutex<()>,
-    questions: AtomicUsize,
+    requests: AtomicUsize,
 }
 
 impl Server {
@@ -46,7 +46,7 @@ impl Server {
             is_there: AtomicBool::new(true),
             waits_for_leader: AtomicBool::new(false),
             delay: tokio::sync::Mutex::default(),
-            questions: AtomicUsize::new(0),
+            requests: AtomicUsize::new(0),
         }
     }
 
@@ -84,7 +84,7 @@ impl Server {
     }
 
     fn questions(&self) -> usize {
-        self.questions.load(Ordering::Relaxed)
+        self.requests.load(Ordering::Relaxed)
     }
 }
 
@@ -99,7 +99,7 @@ impl Consensus for Server {
     }
 
     async fn read(&self, read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
-        self.questions.fetch_add(1, Ordering::Relaxed);
+        self.requests.fetch_add(1, Ordering::Relaxed);
         drop(self.delay.lock().await);
         if !self.is_there.load(Ordering::Relaxed) {
             return Err(NoLeader.into());

@@ -22,7 +22,7 @@ use super::known::{FilteredViews, ResolvedToken};
 use super::resolve::{RESPONSE_TIMEOUT, now};
 use super::tokens::TokenKind;
 use super::{Acl, Inner};
-use crate::handle::{ProposeError, ReadMode, Replica, ServerRead, Topic};
+use crate::cluster::{ProposeError, ReadMode, Replica, ServerRead, Topic};
 
 /// The tokens for DNS questions, in order of precedence.
 pub(super) const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];
@@ -179,7 +179,7 @@ impl Inner {
         let query = ServerQuery::Acl(AclQuery::Token { accessor_id: ANONYMOUS.to_owned(), now: 0 });
         let read = self.consensus.read(ServerRead::new(query, ReadMode::Stale)).await;
         // A table that was never modified has index 1.
-        read.ok().map(|(answer, _)| answer.index > 1)
+        read.ok().map(|(response, _)| response.index > 1)
     }
 
     /// The tokens that are stored in prepared queries.

@@ -77,11 +77,11 @@ pub enum ProposeError {
 const OVER_LIMIT: &str = "Limit reached: ";
 
 impl ProposeError {
-    pub(crate) fn over_limit(reason: &str) -> Self {
+    pub fn over_limit(reason: &str) -> Self {
         Self::Unavailable(format!("{OVER_LIMIT}{reason}"))
     }
 
-    pub(crate) fn is_over_limit(&self) -> bool {
+    pub fn is_over_limit(&self) -> bool {
         matches!(self, Self::Unavailable(message) if message.starts_with(OVER_LIMIT))
     }
 }

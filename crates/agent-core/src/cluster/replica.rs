@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::telemetry::BLOCKING_QUERIES;
+use crate::metrics::counted::BLOCKING_QUERIES;
 
 /// A resource that a blocking query watches.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -230,7 +230,7 @@ impl Replica {
         for key in &changes.keys {
             wake(&Topic::Key(key.clone()));
             for sender in waiting.watching_prefix_of(key) {
-                #[cfg(test)]
+                #[cfg(any(test, feature = "testing"))]
                 if histories::mutants::is(histories::mutants::Mutant::WatcherNotWoken) {
                     continue;
                 }
@@ -296,16 +296,16 @@ pub async fn blocking<T>(
     let mut index_before = 0;
     loop {
         let catalog = replica.snapshot();
-        let answer = read(&catalog);
+        let response = read(&catalog);
         let replaced = first.as_ref().is_some_and(|cluster| catalog.cluster() != Some(cluster));
         let is_of_predecessor = catalog.servers().epoch > 0 && catalog.index() < min_index;
         // The index of a resource only decreases after a restore.
-        let restored = answer.0 < std::mem::replace(&mut index_before, answer.0);
-        if answer.0 > min_index || replaced || is_of_predecessor || restored {
-            return answer;
+        let restored = response.0 < std::mem::replace(&mut index_before, response.0);
+        if response.0 > min_index || replaced || is_of_predecessor || restored {
+            return response;
         }
         // A waiting query must not keep an old state of the catalog in memory.
-        drop((catalog, answer));
+        drop((catalog, response));
         if tokio::time::timeout_at(deadline, watch.changed()).await.is_err() {
             return read(&replica.snapshot());
         }
@@ -414,8 +414,8 @@ mod tests {
         write(&replica, "a/1", "x");
         let query = KvQuery::List { prefix: "a/".into() };
         let read = |catalog: &Catalog| {
-            let answer = catalog.kv_query(&query);
-            (answer.index, answer.rows)
+            let response = catalog.kv_query(&query);
+            (response.index, response.rows)
         };
         let topic = Topic::KeyPrefix("a/".into());
         let waiting = blocking(&replica, topic.clone(), 1, Duration::from_mins(1), read);

@@ -1,4 +1,4 @@
-//! The requests and responses of [`Method::FederatedRead`] and [`Method::FederatedWrite`].
+//! The requests and responses between datacenters.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,26 +12,17 @@ use corediscover_model::catalog::tables::prepared_queries::ServiceQuery;
 use corediscover_model::federation::{Problem, Record, RemoteRows, ReplicationStatus, Report};
 use serde::{Deserialize, Serialize};
 
-use crate::rpc::{Connection, Method, RpcError, decode, encode};
-
 /// Maximum size of a forwarded request's body. It leaves room for the rest of the RPC message.
-pub(crate) const BODY_BYTES_MAX: usize = 30 << 20;
+pub const BODY_BYTES_MAX: usize = 30 << 20;
 /// The time that a server may need for a request that does not block: it waits for a leader, then for a majority.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The slowest upload that does not time out.
 const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 /// Upper limit of the time that a call may block.
-pub(super) const WAIT_MAX: Duration = Duration::from_hours(24);
+pub const WAIT_MAX: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Envelope {
-    /// The datacenter that serves the call.
-    pub(crate) datacenter: String,
-    pub(crate) call: Call,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Call {
+pub enum Call {
     /// Exchanges records, and measures the round-trip time.
     Ping(Box<Record>),
     Api(Box<ApiRequest>),
@@ -55,18 +46,18 @@ pub(crate) enum Call {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct CaRequest {
+pub struct CaRequest {
     /// The replication token.
-    pub(crate) token: Secret,
+    pub token: Secret,
     /// The trust domain of the secondary's own root, which is also its common name.
-    pub(crate) name: String,
-    pub(crate) public_key: Bytes,
+    pub name: String,
+    pub public_key: Bytes,
     /// The id of the root that has signed the caller's intermediate, unless that is due for renewal.
-    pub(crate) known: Option<String>,
+    pub known: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum LocalCall {
+pub enum LocalCall {
     Report,
     ReplicationStatus,
     Join(String),
@@ -77,49 +68,49 @@ pub(crate) enum LocalCall {
 /// A request to the HTTP API.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ApiRequest {
-    pub(crate) method: String,
+pub struct ApiRequest {
+    pub method: String,
     /// The route's path, with `*` for the parameter.
-    pub(crate) route: String,
-    pub(crate) parameter: String,
+    pub route: String,
+    pub parameter: String,
     /// The encoded query, without the token.
-    pub(crate) query: String,
-    pub(crate) cache_control: String,
+    pub query: String,
+    pub cache_control: String,
     /// `None` only checks whether the token may use the route.
-    pub(crate) body: Option<Bytes>,
-    pub(crate) token: Secret,
-    pub(crate) wait: Duration,
+    pub body: Option<Bytes>,
+    pub token: Secret,
+    pub wait: Duration,
     /// The node whose agent received the request.
-    pub(crate) node: String,
+    pub node: String,
     /// How often the request has been forwarded, including this time.
-    pub(crate) hops: u8,
+    pub hops: u8,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ApiReply {
-    pub(crate) status: u16,
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) body: Bytes,
+pub struct ApiReply {
+    pub status: u16,
+    pub headers: Vec<(String, String)>,
+    pub body: Bytes,
     /// After an ACL write, the ACL index that includes it.
-    pub(crate) acl_index: u64,
+    pub acl_index: u64,
 }
 
 /// A read of the rows for one DNS name or for one failover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Lookup {
-    pub(crate) subject: Subject,
-    pub(crate) token: Secret,
+pub struct Lookup {
+    pub subject: Subject,
+    pub token: Secret,
     /// The digest of the last result. The call blocks for up to `wait` while the result is the same.
-    pub(crate) known: Option<u64>,
+    pub known: Option<u64>,
     /// The datacenter whose instances the caller is serving.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) held_from: Option<String>,
-    pub(crate) wait: Duration,
+    pub held_from: Option<String>,
+    pub wait: Duration,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Subject {
+pub enum Subject {
     Node(String),
     Service(String),
     /// A prepared query of the serving datacenter, including its failover.
@@ -134,16 +125,16 @@ pub(crate) enum Subject {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Pong {
-    pub(super) record: Record,
-    pub(super) has_leader: bool,
-    pub(super) coordinate: Coordinate,
+pub struct Pong {
+    pub record: Record,
+    pub has_leader: bool,
+    pub coordinate: Coordinate,
     /// The servers of other datacenters that the responding server reaches.
-    pub(super) reachable: Vec<(String, SocketAddr)>,
+    pub reachable: Vec<(String, SocketAddr)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Reply {
+pub enum Reply {
     Pong(Box<Pong>),
     Api(ApiReply),
     Rows {
@@ -169,7 +160,7 @@ pub(crate) enum Reply {
 
 /// Why a call failed. The first two messages are Consul's.
 #[derive(Debug, Clone, PartialEq, thiserror::Error, Serialize, Deserialize)]
-pub(crate) enum Failure {
+pub enum Failure {
     #[error("No path to datacenter")]
     NoPath,
     /// No server has executed the call, or the call is a read.
@@ -194,19 +185,19 @@ pub(crate) enum Failure {
     Other(String),
 }
 
-pub(crate) type Outcome = Result<Reply, Failure>;
+pub type Outcome = Result<Reply, Failure>;
 
 impl Failure {
-    pub(crate) fn other(error: impl std::fmt::Display) -> Self {
+    pub fn other(error: impl std::fmt::Display) -> Self {
         Self::Other(error.to_string())
     }
 
     /// The failure for a [`Reply`] that belongs to another kind of call.
-    pub(crate) fn unexpected() -> Self {
+    pub fn unexpected() -> Self {
         Self::other("the server sent an unexpected response")
     }
 
-    pub(super) fn into_problem(self, is_error: bool, message: String) -> Problem {
+    pub fn into_problem(self, is_error: bool, message: String) -> Problem {
         let (cause, fix) = match self {
             Self::Refused(cause, fix) => (cause, fix),
             other => (other.to_string(), "run `corediscover status` in both datacenters".to_owned()),
@@ -216,12 +207,12 @@ impl Failure {
 }
 
 impl Call {
-    pub(super) fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         matches!(self, Self::Api(request) if request.method != "GET" && request.body.is_some())
     }
 
     /// The token whose share of a budget the call uses.
-    pub(super) fn token(&self) -> Option<SecretHash> {
+    pub fn token(&self) -> Option<SecretHash> {
         match self {
             Self::Api(request) => Some(crate::acl::or_anonymous(request.token.clone()).hash()),
             Self::Lookup(lookup) => Some(crate::acl::or_anonymous(lookup.token.clone()).hash()),
@@ -230,7 +221,7 @@ impl Call {
         }
     }
 
-    pub(super) fn body_bytes(&self) -> usize {
+    pub fn body_bytes(&self) -> usize {
         match self {
             Self::Api(request) => request.body.as_ref().map_or(0, Bytes::len) + request.query.len(),
             _ => 0,
@@ -238,7 +229,7 @@ impl Call {
     }
 
     /// How long the call may block.
-    pub(super) fn wait(&self) -> Duration {
+    pub fn wait(&self) -> Duration {
         match self {
             Self::Api(request) => request.wait,
             Self::Lookup(lookup) => lookup.wait,
@@ -249,7 +240,7 @@ impl Call {
     }
 
     /// Deducts the time of a failed attempt, so that a repeated blocking query returns when its client expects it.
-    pub(super) fn spend(&mut self, elapsed: Duration) {
+    pub fn spend(&mut self, elapsed: Duration) {
         let rest = self.wait().saturating_sub(elapsed);
         match self {
             Self::Api(request) => request.wait = rest,
@@ -259,30 +250,9 @@ impl Call {
         }
     }
 
-    pub(super) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         let upload = Duration::from_secs((self.body_bytes() / BYTES_PER_SECOND_MIN) as u64);
         // A blocking query adds up to a sixteenth of jitter.
         self.wait() + self.wait() / 16 + upload + RESPONSE_TIMEOUT
-    }
-
-    /// The failure for a transport error; `None` if the call may be sent to another server.
-    pub(super) fn failure(&self, error: &RpcError) -> Option<Failure> {
-        match error {
-            RpcError::Remote(crate::rpc::RemoteError::Busy) => Some(Failure::Busy),
-            _ if error.may_repeat(!self.is_write()) => None,
-            _ if self.is_write() => Some(Failure::Uncertain(error.to_string())),
-            _ => Some(Failure::Other(format!("the other datacenter did not respond: {error}"))),
-        }
-    }
-}
-
-impl Envelope {
-    pub(super) async fn send(&self, connection: &Connection, timeout: Duration) -> Result<Outcome, RpcError> {
-        let method = if self.call.is_write() { Method::FederatedWrite } else { Method::FederatedRead };
-        if connection.peer().protocol < method.protocol() {
-            return Err(RpcError::TooOld(connection.peer().name.clone()));
-        }
-        let response = connection.call(method, encode(self)?, timeout).await?;
-        Ok(decode(&response).unwrap_or_else(|error| Err(Failure::other(error))))
     }
 }

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How an operator wants an agent to leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LeaveMode {
+pub enum LeaveMode {
     /// The agent leaves only if the cluster can spare it.
     Checked,
     /// The agent leaves even if no machine replaces it.
@@ -15,7 +15,7 @@ pub(crate) enum LeaveMode {
 }
 
 /// A warning for the operator, if there is one, or the reason why the leave failed.
-pub(crate) type LeaveResult = Result<Option<String>, String>;
+pub type LeaveResult = Result<Option<String>, String>;
 
 /// Signals a request to leave the cluster, and its completion. Clones share the state.
 #[derive(Debug, Clone, Default)]
@@ -44,7 +44,7 @@ impl Leaving {
     }
 
     /// Sends an operator's request, and waits for its result.
-    pub(crate) async fn request(&self, mode: LeaveMode) -> Option<LeaveResult> {
+    pub async fn request(&self, mode: LeaveMode) -> Option<LeaveResult> {
         let (sender, result) = oneshot::channel();
         self.requests.send_modify(|requests| requests.push((mode, sender)));
         tokio::select! {
@@ -56,14 +56,14 @@ impl Leaving {
     }
 
     /// Waits for a request, and returns the mode of the oldest one.
-    pub(crate) async fn next_request(&self) -> Option<LeaveMode> {
+    pub async fn next_request(&self) -> Option<LeaveMode> {
         let mut requests = self.requests.subscribe();
         let waiting = requests.wait_for(|requests| !requests.is_empty()).await.ok()?;
         waiting.first().map(|(mode, _)| *mode)
     }
 
     /// Sends the result to all requests with this mode.
-    pub(crate) fn respond(&self, mode: LeaveMode, result: &LeaveResult) {
+    pub fn respond(&self, mode: LeaveMode, result: &LeaveResult) {
         self.requests.send_modify(|requests| {
             for (_, sender) in requests.extract_if(.., |(requested, _)| *requested == mode) {
                 // The operator may have disconnected.

@@ -11,7 +11,6 @@ use crate::acl::{Caller, Denied};
 
 /// A change for [`super::Local::apply`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum LocalChange {
     RegisterService(Box<ServiceRegistration>),
     /// Removes the service with this id.
@@ -29,7 +28,6 @@ pub enum LocalChange {
 
 /// Why a change was not applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LocalChangeError {
     #[error(transparent)]
     Denied(#[from] Denied),
@@ -42,7 +40,7 @@ impl LocalChange {
     /// the registrations of the agent on `node` by id.
     ///
     /// A change to a service or check that does not exist fails, because no rule can allow it.
-    pub(crate) fn authorize(
+    pub fn authorize(
         &self,
         caller: &Caller,
         node: &str,

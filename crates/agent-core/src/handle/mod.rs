@@ -1,19 +1,16 @@
 //! The interfaces between the parts of the agent.
 //!
 //! HTTP, DNS, checks and the local state depend on this module and not on each other. Each implements or uses traits
-//! from here; `agent/mod.rs` connects them.
+//! from here; the crate `corediscover-agent` connects them.
 
 mod cluster_keys;
-mod consensus;
 mod history;
 mod leaving;
 mod local;
 mod local_change;
 mod members;
 mod probes;
-mod replica;
 mod round_trips;
-mod steward;
 mod user_events;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,22 +20,20 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 pub use self::cluster_keys::{ClusterKeys, Keys};
-pub use self::consensus::{
-    Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError,
-    ReadMode, ServerRead,
-};
 pub use self::history::History;
-pub use self::leaving::Leaving;
-pub(crate) use self::leaving::{LeaveMode, LeaveResult};
+pub use self::leaving::{LeaveMode, LeaveResult, Leaving};
 pub use self::local::{Local, LocalError, Maintenance};
 pub use self::local_change::{LocalChange, LocalChangeError};
 pub use self::members::{JoinReport, Members, NoSuchMember};
 pub use self::probes::{ProbeBoard, ProbeOrder, ProbeOrders};
-pub use self::replica::{Replica, Topic, Watch, blocking};
 pub use self::round_trips::RoundTrips;
-pub use self::steward::{AutopilotHandle, Order, OrderError, OrderReply, ServerSelector, Steward, Which};
 pub use self::user_events::UserEvents;
-use super::acl::Acl;
+use crate::acl::Acl;
+pub use crate::cluster::{
+    AutopilotHandle, Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order,
+    OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode, Replica, ServerRead, ServerSelector,
+    Steward, Topic, Watch, Which, blocking,
+};
 use crate::federation::Federation;
 
 /// Key in [`Identity::debug_config`]: whether the machines find each other through etcd or a shared file.

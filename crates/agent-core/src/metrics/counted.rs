@@ -13,28 +13,28 @@ use parking_lot::Mutex;
 use super::timer::Timer;
 
 /// Counts events since the start.
-pub(crate) struct Counter(AtomicU64);
+pub struct Counter(AtomicU64);
 
 impl Counter {
     const fn new() -> Self {
         Self(AtomicU64::new(0))
     }
 
-    pub(crate) fn count(&self) {
+    pub fn count(&self) {
         self.add(1);
     }
 
-    pub(crate) fn add(&self, number: u64) {
+    pub fn add(&self, number: u64) {
         self.0.fetch_add(number, Ordering::Relaxed);
     }
 
-    pub(super) fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// A gauge of the operations currently in progress.
-pub(crate) struct InFlight(AtomicU64);
+pub struct InFlight(AtomicU64);
 
 impl InFlight {
     const fn new() -> Self {
@@ -42,18 +42,18 @@ impl InFlight {
     }
 
     /// Increments the gauge until the returned guard is dropped.
-    pub(crate) fn enter(&'static self) -> InFlightGuard {
+    pub fn enter(&'static self) -> InFlightGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
         InFlightGuard(self)
     }
 
-    pub(super) fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// A guard that decrements its gauge on drop.
-pub(crate) struct InFlightGuard(&'static InFlight);
+pub struct InFlightGuard(&'static InFlight);
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
@@ -62,16 +62,16 @@ impl Drop for InFlightGuard {
 }
 
 /// A metric with its Consul name, without the prefix, and its help text.
-pub(super) struct Named<T: 'static> {
-    pub(super) name: &'static str,
-    pub(super) help: &'static str,
-    pub(super) metric: &'static T,
+pub(crate) struct Named<T: 'static> {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) metric: &'static T,
 }
 
 macro_rules! metrics {
     ($kind:ident, $all:ident: $($metric:ident $name:literal $help:literal;)*) => {
-        $(#[doc = $help] pub(crate) static $metric: $kind = $kind::new();)*
-        pub(super) static $all: &[Named<$kind>] = &[$(Named { name: $name, help: $help, metric: &$metric }),*];
+        $(#[doc = $help] pub static $metric: $kind = $kind::new();)*
+        pub(crate) static $all: &[Named<$kind>] = &[$(Named { name: $name, help: $help, metric: &$metric }),*];
     };
 }
 
@@ -119,11 +119,11 @@ metrics! { Counter, COUNTERS:
 }
 
 /// The blocking queries currently waiting at this agent.
-pub(crate) static BLOCKING_QUERIES: InFlight = InFlight::new();
+pub static BLOCKING_QUERIES: InFlight = InFlight::new();
 
 /// The kind of a write, which selects its timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriteKind {
+pub enum WriteKind {
     Key,
     Transaction,
     Session,
@@ -135,7 +135,7 @@ pub(crate) enum WriteKind {
 }
 
 impl WriteKind {
-    pub(crate) fn of(command: &Command) -> Self {
+    pub fn of(command: &Command) -> Self {
         match command {
             Command::KvWrite(_) | Command::KvDelete(_) => Self::Key,
             Command::Authorized(_, command) | Command::Guarded(_, command) => Self::of(command),
@@ -149,7 +149,7 @@ impl WriteKind {
     }
 
     /// Records an applied write.
-    pub(crate) fn record(self, took: Duration) {
+    pub fn record(self, took: Duration) {
         RAFT_APPLY.count();
         RAFT_COMMIT.record(took);
         let timer = match self {
@@ -166,18 +166,18 @@ impl WriteKind {
 }
 
 /// A timer for one combination of label values.
-pub(super) struct Labelled {
-    pub(super) name: &'static str,
-    pub(super) help: &'static str,
-    pub(super) labels: Vec<(&'static str, String)>,
-    pub(super) timer: Timer,
+pub(crate) struct Labelled {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) labels: Vec<(&'static str, String)>,
+    pub(crate) timer: Timer,
 }
 
 static LABELLED: Mutex<Vec<&'static Labelled>> = Mutex::new(Vec::new());
 
 /// Returns the timer for an HTTP method and path, creating and leaking it on first use. Several routes may
 /// share a path.
-pub(crate) fn http_timer(method: &str, path: &str) -> &'static Timer {
+pub fn http_timer(method: &str, path: &str) -> &'static Timer {
     let labels = vec![("method", method.to_owned()), ("path", path.to_owned())];
     let mut all = LABELLED.lock();
     if let Some(known) = all.iter().copied().find(|known| known.labels == labels) {
@@ -194,6 +194,6 @@ pub(crate) fn http_timer(method: &str, path: &str) -> &'static Timer {
 }
 
 /// All timers with labels, always in the same order.
-pub(super) fn labelled() -> Vec<&'static Labelled> {
+pub(crate) fn labelled() -> Vec<&'static Labelled> {
     LABELLED.lock().clone()
 }

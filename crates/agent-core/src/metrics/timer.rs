@@ -16,30 +16,30 @@ const BUCKETS: usize = 30 * PARTS;
 const NANOSECONDS_PER_MILLISECOND: f64 = 1e6;
 
 /// A histogram of all measurements since the start.
-pub(crate) struct Timer {
+pub struct Timer {
     buckets: [AtomicU64; BUCKETS],
     nanoseconds: AtomicU64,
 }
 
 impl Timer {
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self { buckets: [const { AtomicU64::new(0) }; BUCKETS], nanoseconds: AtomicU64::new(0) }
     }
 
     /// Adds a measurement.
-    pub(crate) fn record(&self, took: Duration) {
+    pub fn record(&self, took: Duration) {
         self.record_many(took, 1);
     }
 
     /// Adds `times` measurements of the same duration.
-    pub(crate) fn record_many(&self, each: Duration, times: u64) {
+    pub fn record_many(&self, each: Duration, times: u64) {
         let nanoseconds = u64::try_from(each.as_nanos()).unwrap_or(u64::MAX);
         self.buckets[bucket_of(nanoseconds)].fetch_add(times, Ordering::Relaxed);
         self.nanoseconds.fetch_add(nanoseconds.saturating_mul(times), Ordering::Relaxed);
     }
 
     /// All measurements so far.
-    pub(super) fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         Totals { buckets: self.buckets.iter().map(read).collect(), nanoseconds: read(&self.nanoseconds) }
     }
@@ -73,7 +73,7 @@ fn float(count: u64) -> f64 {
 
 /// The measurements of a period. All results are in milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Totals {
+pub(crate) struct Totals {
     /// Empty if there are no measurements.
     buckets: Vec<u64>,
     nanoseconds: u64,
@@ -81,26 +81,26 @@ pub(super) struct Totals {
 
 impl Totals {
     /// The measurements added since `earlier`.
-    pub(super) fn since(&self, earlier: &Self) -> Self {
+    pub(crate) fn since(&self, earlier: &Self) -> Self {
         let before = |bucket: usize| earlier.buckets.get(bucket).copied().unwrap_or(0);
         let added = self.buckets.iter().enumerate().map(|(bucket, now)| now.saturating_sub(before(bucket)));
         Self { buckets: added.collect(), nanoseconds: self.nanoseconds.saturating_sub(earlier.nanoseconds) }
     }
 
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    pub(super) fn sum(&self) -> f64 {
+    pub(crate) fn sum(&self) -> f64 {
         milliseconds(self.nanoseconds)
     }
 
-    pub(super) fn mean(&self) -> f64 {
+    pub(crate) fn mean(&self) -> f64 {
         self.sum() / float(self.count().max(1))
     }
 
     /// The midpoint and count of each non-empty bucket.
-    pub(super) fn filled(&self) -> impl DoubleEndedIterator<Item = (f64, u64)> {
+    pub(crate) fn filled(&self) -> impl DoubleEndedIterator<Item = (f64, u64)> {
         let filled = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
         filled.map(|(bucket, count)| (middle_of(bucket), *count))
     }
@@ -110,7 +110,7 @@ impl Totals {
     ///
     /// If there are more measurements, they are sorted and cut into `size_max` equal slices, and each value is
     /// the mean of one slice. Unlike a random sample, this keeps a rare slow measurement's effect on the mean.
-    pub(super) fn sample(&self, size_max: u64) -> Vec<(f64, u64)> {
+    pub(crate) fn sample(&self, size_max: u64) -> Vec<(f64, u64)> {
         // A measurement weighs `size` and a slice weighs `total`, so that no weight is a fraction.
         let total = self.count();
         let size = total.min(size_max);
@@ -138,16 +138,16 @@ impl Totals {
         values
     }
 
-    pub(super) fn min(&self) -> f64 {
+    pub(crate) fn min(&self) -> f64 {
         self.filled().next().map_or(0.0, |(middle, _)| middle.min(self.mean()))
     }
 
-    pub(super) fn max(&self) -> f64 {
+    pub(crate) fn max(&self) -> f64 {
         self.filled().next_back().map_or(0.0, |(middle, _)| middle.max(self.mean()))
     }
 
     /// The standard deviation.
-    pub(super) fn deviation(&self) -> f64 {
+    pub(crate) fn deviation(&self) -> f64 {
         let count = self.count();
         if count < 2 {
             return 0.0;
@@ -158,7 +158,7 @@ impl Totals {
     }
 
     /// The quantile for `share` between 0 and 1; `None` without measurements.
-    pub(super) fn quantile(&self, share: f64) -> Option<f64> {
+    pub(crate) fn quantile(&self, share: f64) -> Option<f64> {
         let wanted = float(self.count()) * share;
         let mut seen = 0;
         self.filled().find_map(|(middle, count)| {

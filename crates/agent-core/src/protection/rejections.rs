@@ -10,32 +10,28 @@ use corediscover_model::protection::Rejection;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{RequiredCredential, RpcError};
-
 /// How long a failure is reported. An agent that still needs the server retries sooner.
 const AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The last failure for each server.
 #[derive(Debug, Default)]
-pub(crate) struct Rejections(Mutex<BTreeMap<SocketAddr, (Instant, Rejection)>>);
+pub struct Rejections(Mutex<BTreeMap<SocketAddr, (Instant, Rejection)>>);
 
 impl Rejections {
     /// Records the result of a handshake with `server`.
-    pub(super) fn record(&self, server: SocketAddr, error: Option<&RpcError>) {
+    pub fn record(&self, server: SocketAddr, rejection: Option<Rejection>) {
         let mut all = self.0.lock();
         all.retain(|address, (at, _)| *address != server && at.elapsed() < AGE_MAX);
-        if let Some(error) = error.filter(|error| error.is_about_trust()) {
-            let is_about_key = matches!(error, RpcError::Unproven { needed: RequiredCredential::Key, .. });
-            let rejection = Rejection { server: server.to_string(), is_about_key, error: error.to_string() };
+        if let Some(rejection) = rejection {
             all.insert(server, (Instant::now(), rejection));
         }
     }
 
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         self.0.lock().clear();
     }
 
-    pub(crate) fn recent(&self) -> Vec<Rejection> {
+    pub fn recent(&self) -> Vec<Rejection> {
         self.0
             .lock()
             .values()

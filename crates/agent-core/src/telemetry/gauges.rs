@@ -5,14 +5,13 @@ use corediscover_model::catalog::Catalog;
 use corediscover_model::catalog::tables::config_entries::ConfigEntries;
 use corediscover_model::catalog::tables::sessions::Sessions;
 use corediscover_model::membership::{Member, MemberStatus};
-use corediscover_model::scheduler::Schedule;
-use corediscover_model::scheduler::messages;
 use corediscover_model::scheduler::rows::Presence;
+use corediscover_model::scheduler::{Schedule, messages};
 use corediscover_model::sync::servers::Health;
 use corediscover_model::version::CONSUL_VERSION;
 
-use super::counted::BLOCKING_QUERIES;
 use crate::handle::{AgentHandle, ConsensusState, Order, OrderReply};
+use crate::metrics::counted::BLOCKING_QUERIES;
 
 /// A value that goes up and down.
 pub(super) struct Gauge {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::Metrics;
 use super::report::INTERVAL;
-use super::timer::Totals;
+use crate::metrics::timer::Totals;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

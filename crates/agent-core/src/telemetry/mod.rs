@@ -1,33 +1,25 @@
 //! The agent's metrics, under the names that Consul dashboards expect.
 //!
-//! Counters and timers are defined in `counted.rs` and updated lock-free where events occur. All other values
+//! Counters and timers are defined in `metrics/counted.rs` and updated lock-free where events occur. All other values
 //! are computed on demand. Names have the prefix `consul.`, and use underscores in the Prometheus format.
 
-mod counted;
 mod gauges;
 mod json;
 mod prometheus;
 mod push;
 mod report;
 mod settings;
-mod timer;
 
 use corediscover_host::tasks::Spawner;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::counted::{
-    BLOCKING_QUERIES, CATALOG_SERVICE, CLIENT_RPC, CLIENT_RPC_FAILED, DNS_DOMAIN_QUERY, DNS_PTR_QUERY,
-    DNS_STALE, HEALTH_SERVICE, PROBE_NODE, RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER, RPC_ACCEPT,
-    RPC_CROSS_DC, RPC_CROSS_DC_FAILED, RPC_ERROR, RPC_QUERY, RPC_REQUEST, SCHEDULER_MOVES, SERF_EVENTS,
-    SERF_FAILED, SERF_FLAP, SERF_JOIN, SERF_LEFT, SERF_UPDATE, SUSPECTED, TCP_ACCEPT, TCP_CONNECT,
-    UDP_RECEIVED, UDP_SENT, WriteKind, http_timer,
-};
 use self::gauges::Gauge;
 use self::report::{CounterRow, INTERVAL, TimerRow};
 pub use self::settings::Settings;
-pub(crate) use self::timer::Timer;
-use super::handle::AgentHandle;
+use crate::handle::AgentHandle;
+pub use crate::metrics::counted::*;
+pub use crate::metrics::timer::Timer;
 
 /// A snapshot of all metrics, with the settings that determine their names.
 pub struct Metrics {
@@ -74,7 +66,7 @@ fn labels<'a>(
 }
 
 /// Starts the task that records intervals and pushes them to the configured sinks.
-pub(super) fn start(agent: AgentHandle, settings: Settings, spawner: &Spawner) {
+pub fn start(agent: AgentHandle, settings: Settings, spawner: &Spawner) {
     spawner.start("telemetry", run(agent, settings, spawner.stop_token()));
 }
 
@@ -105,9 +97,9 @@ mod tests {
 
     use serde_json::Value;
 
-    use super::counted::{KVS_APPLY, RAFT_APPLY};
     use super::gauges::Gauge;
     use super::{Metrics, Settings, Timer, WriteKind, http_timer, push, report};
+    use crate::metrics::counted::{KVS_APPLY, RAFT_APPLY};
 
     /// Metrics for two KV writes of 5 ms each, on the host `web-1`.
     fn metrics(settings: Settings) -> Metrics {

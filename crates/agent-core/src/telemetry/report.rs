@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::counted::{COUNTERS, TIMERS, labelled};
-use super::timer::Totals;
+use crate::metrics::counted::{COUNTERS, TIMERS, labelled};
+use crate::metrics::timer::Totals;
 
 /// Consul's aggregation interval. JSON reports and pushed metrics cover the last complete interval.
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);

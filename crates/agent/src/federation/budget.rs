@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corediscover_agent_core::federation::Failure;
 use corediscover_model::acl::SecretHash;
 use parking_lot::Mutex;
-
-use super::Failure;
 
 /// A message takes one permit, and one more for each this many bytes.
 const PERMIT_BYTES: usize = 64 << 10;

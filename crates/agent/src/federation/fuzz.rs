@@ -1,13 +1,14 @@
 //! The fuzz target for messages between datacenters.
 
+use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
 use corediscover_model::catalog::tables::acl::{AclReplication, ReplicationCommand};
 use corediscover_model::catalog::tables::datacenters::Datacenters;
 use corediscover_model::catalog::{Catalog, Command, TableCommand};
 use corediscover_model::federation::translate_json;
 use corediscover_model::protocol;
+use corediscover_raft::rpc::{decode, encode};
 
-use super::messages::{Call, Envelope, Outcome, Reply};
-use crate::rpc::{decode, encode};
+use super::envelope::Envelope;
 
 /// Decodes a request and a response, and uses their content as a server does.
 pub fn messages(bytes: &[u8]) {

@@ -1,36 +1,34 @@
 //! Receives calls on a server: from local agents on the RPC port, and from other datacenters on the WAN port.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Call, LocalCall, Outcome, Reply};
+use corediscover_agent_core::handle::ReadMode;
+use corediscover_agent_core::telemetry::{RPC_CROSS_DC, RPC_CROSS_DC_FAILED};
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::tables::acl::{AclMachines, AclReplication, AclTokens};
 use corediscover_model::federation::Record;
+use corediscover_raft::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
 use futures_util::future::BoxFuture;
 
+use super::Inner;
 use super::budget::Budget;
-use super::messages::{Call, Envelope, LocalCall, Outcome, Reply};
-use super::{Failure, Inner};
-use crate::handle::ReadMode;
-use crate::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
-use crate::telemetry::{RPC_CROSS_DC, RPC_CROSS_DC_FAILED};
+use super::envelope::Envelope;
+use crate::role::Relay;
 
 const FORBIDDEN: u16 = 403;
 
-/// The handler on the RPC port. That port opens before federation starts, so it is attached later.
-#[derive(Clone, Default)]
-pub(crate) struct Relay(Arc<OnceLock<Weak<Inner>>>);
+/// The handler on the RPC port.
+pub(super) struct LanHandler(pub(super) Weak<Inner>);
 
-impl Relay {
-    pub(super) fn attach(&self, inner: &Arc<Inner>) {
-        self.0.get_or_init(|| Arc::downgrade(inner));
-    }
-
+impl LanHandler {
     async fn respond(&self, body: Bytes) -> Result<Bytes, RemoteError> {
-        let inner = self.0.get().and_then(Weak::upgrade).filter(|inner| inner.roles.is_whole_server());
-        let inner = inner.ok_or_else(|| RemoteError::Unavailable("the server is starting".to_owned()))?;
+        let inner = self.0.upgrade().filter(|inner| inner.roles.is_whole_server());
+        let inner = inner.ok_or_else(Relay::unavailable)?;
         let envelope: Envelope = decode(&body)?;
         drop(body);
         encode(&match inner.permit_for(&envelope) {
@@ -41,7 +39,7 @@ impl Relay {
 }
 
 #[async_trait]
-impl Handler for Relay {
+impl Handler for LanHandler {
     async fn call(&self, _: &Hello, request: Request) -> Answer {
         Answer::One(self.respond(request.body).await)
     }

@@ -8,19 +8,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Call, LocalCall, Outcome, Pong, Reply};
+use corediscover_agent_core::handle::ReadMode;
+use corediscover_agent_core::join_address;
 use corediscover_host::hint::causes;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::catalog::tables::datacenters::{DatacentersCommand, Mode};
 use corediscover_model::federation::{PORT, Record};
+use corediscover_raft::rpc::{Connection, RpcError};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::envelope::Envelope;
 use super::links::{Link, PING_INTERVAL, PING_TIMEOUT};
-use super::messages::{Call, Envelope, LocalCall, Outcome, Pong, Reply};
-use super::{Failure, Federation, Inner, ServerName};
-use crate::handle::ReadMode;
-use crate::join_address;
-use crate::rpc::{Connection, RpcError};
+use super::{Inner, ServerName, WanFederation};
 
 /// Maximum number of addresses that are being contacted.
 const CONTACTS_MAX: usize = 1024;
@@ -61,17 +63,17 @@ fn connection_failure(error: RpcError) -> Failure {
     Failure::Refused(cause, fix.to_owned())
 }
 
-impl Federation {
+impl WanFederation {
     /// Enables federation, and joins the datacenter of the server at `address`.
     pub(crate) async fn join(&self, address: &str) -> Result<(), Failure> {
         self.set_enabled(true).await?;
         self.call_local(LocalCall::Join(address.to_owned())).await?;
-        self.inner()?.catch_up().await
+        self.0.catch_up().await
     }
 
     /// Makes the servers open the WAN port, or close it and remove all other datacenters.
     pub(crate) async fn set_enabled(&self, is_enabled: bool) -> Result<(), Failure> {
-        let inner = self.inner()?;
+        let inner = &self.0;
         let to = if is_enabled { Mode::Enabled } else { Mode::Disabled };
         if is_enabled {
             // A client need not have a server's certificate.
@@ -119,8 +121,8 @@ impl Federation {
         }
         let forget =
             DatacentersCommand::Forget { datacenter: datacenter.to_owned(), node: node.map(str::to_owned) };
-        self.inner()?.propose(forget).await.map_err(Failure::other)?;
-        self.inner()?.catch_up().await.map(|()| true)
+        self.0.propose(forget).await.map_err(Failure::other)?;
+        self.0.catch_up().await.map(|()| true)
     }
 }
 

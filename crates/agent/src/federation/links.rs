@@ -9,18 +9,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Call, Outcome, Pong, Reply};
+use corediscover_agent_core::handle::Topic;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers::next_tick;
 use corediscover_model::catalog::Listed as _;
 use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
 use corediscover_model::catalog::tables::datacenters::Datacenters;
 use corediscover_model::sync::servers::ServerMember;
+use corediscover_raft::rpc::Connection;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::messages::{Call, Envelope, Outcome, Pong, Reply};
-use super::{Failure, Inner, ServerName};
-use crate::handle::Topic;
-use crate::rpc::Connection;
+use super::envelope::Envelope;
+use super::{Inner, ServerName};
 
 pub(super) const PING_INTERVAL: Duration = Duration::from_millis(1024);
 /// A server has failed if a ping takes longer. This allows for four retransmissions at a round trip of 100 ms.
@@ -229,7 +231,7 @@ impl Inner {
             let Ok(Some(connection)) = connection else { break };
             match envelope.send(&connection, envelope.call.timeout()).await {
                 Ok(outcome) => return outcome,
-                Err(error) => envelope.call.failure(&error).map_or(Ok(()), Err)?,
+                Err(error) => envelope.failure(&error).map_or(Ok(()), Err)?,
             }
             envelope.call.spend(begin.elapsed());
         }

@@ -6,6 +6,10 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
+use corediscover_agent_core::acl::{Caller, Denied, Readable};
+use corediscover_agent_core::federation::messages::{Call, Lookup, Outcome, Reply, Subject};
+use corediscover_agent_core::federation::{FailedOver, Failure};
+use corediscover_agent_core::handle::{AgentHandle, Topic};
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::tables::prepared_queries::{
@@ -14,13 +18,10 @@ use corediscover_model::catalog::tables::prepared_queries::{
 use corediscover_model::catalog::{Catalog, Instance, Selection, Status, key_of};
 use corediscover_model::federation::{RemoteRow, RemoteRows};
 use corediscover_model::limits::Repeats;
+use corediscover_raft::rpc::encode;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::messages::{Call, Lookup, Outcome, Reply, Subject};
-use super::{Failure, Federation};
-use crate::acl::{Caller, Denied, Readable};
-use crate::handle::{AgentHandle, Topic};
-use crate::rpc::encode;
+use super::WanFederation;
 
 /// Interval at which a blocking lookup runs a prepared query again. Its result also depends on other datacenters,
 /// whose changes cannot be watched.
@@ -30,20 +31,7 @@ const CHANGE_DELAY: Duration = Duration::from_millis(20);
 /// The number of instances from which a lookup would delay other tasks.
 const LARGE_SERVICE_INSTANCES: usize = 1000;
 
-/// The result of a failover.
-#[derive(Default)]
-pub(crate) struct FailedOver {
-    /// The rows of the last datacenter that responded.
-    pub(crate) found: Option<RemoteRows>,
-    /// The number of datacenters that were tried.
-    pub(crate) tried: u64,
-    /// The datacenters that responded.
-    pub(crate) responded: Vec<String>,
-    /// The datacenters that did not respond.
-    pub(crate) failed: Vec<String>,
-}
-
-impl Federation {
+impl WanFederation {
     /// Searches the query's failover datacenters until one has instances.
     pub(crate) async fn fail_over(
         &self,

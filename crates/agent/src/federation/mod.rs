@@ -4,14 +4,15 @@
 //! requests through a local server (`routing.rs`). The receiving server authorizes each request with the token in
 //! it (`services.rs`). The list of datacenters is a catalog table, which `joining.rs` maintains.
 
+mod access;
 mod budget;
+mod envelope;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod handlers;
 mod joining;
 mod links;
 mod lookup;
-pub(crate) mod messages;
 mod primary;
 #[cfg(test)]
 mod recorded;
@@ -28,6 +29,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use corediscover_agent_core::acl::PrimaryDatacenter;
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
+use corediscover_agent_core::handle::{Consensus, ProposeError, Replica};
+use corediscover_config::Wan;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::acl::{Identity, ResolveToken};
 use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
@@ -36,22 +42,16 @@ use corediscover_model::catalog::{Command, TableCommand};
 use corediscover_model::federation::{Problem, ReplicationStatus};
 use corediscover_model::membership::MemberList;
 use corediscover_model::names::Datacenter;
+use corediscover_raft::rpc;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-pub(crate) use self::handlers::Relay;
-pub(crate) use self::messages::Failure;
-use self::messages::{Call, Outcome, Reply};
 pub(crate) use self::services::serve_agent;
 use crate::AgentState;
-use crate::acl::PrimaryDatacenter;
-use crate::config::Wan;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
-use crate::handle::{Consensus, ProposeError, Replica};
 use crate::role::Roles;
-use crate::rpc;
 
 /// How long a request with an unknown token waits for the primary datacenter.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,9 +61,9 @@ pub(crate) trait Backend: Send + Sync {
     fn serve(&self, call: Call) -> BoxFuture<'_, Outcome>;
 }
 
-/// An agent's access to other datacenters. Cheap to clone. The default value has no other datacenter.
-#[derive(Clone, Default)]
-pub struct Federation(Option<Arc<Inner>>);
+/// Access to other datacenters through the WAN ports of the servers. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct WanFederation(Arc<Inner>);
 
 /// A datacenter's name and the node name of one of its servers.
 type ServerName = (String, String);
@@ -109,7 +109,7 @@ impl Inner {
     }
 }
 
-impl Federation {
+impl WanFederation {
     /// Starts the task that opens the WAN port whenever this agent is a server of a federated cluster.
     pub(crate) fn start(node: &ClusterNode, running: &RunningNode) -> Self {
         let settings = &node.settings;
@@ -140,14 +140,14 @@ impl Federation {
             token_failure: Mutex::default(),
             has_primary_failed: AtomicBool::new(false),
         });
-        node.relay.attach(&inner);
+        node.relay.attach(Box::new(handlers::LanHandler(Arc::downgrade(&inner))));
         node.spawner.start_cancellable("federation", inner.clone().run(node.has_formed_cluster.clone()));
-        Self(Some(inner))
+        Self(inner)
     }
 
     /// Passes calls to `backend` until the agent stops.
     pub(crate) fn set_backend(&self, backend: Arc<dyn Backend>) {
-        let Some(inner) = &self.0 else { return };
+        let inner = &self.0;
         inner.backend.get_or_init(|| Arc::downgrade(&backend));
         let stop = inner.spawner.stop_token();
         inner.spawner.start("federation backend", async move {
@@ -157,48 +157,44 @@ impl Federation {
         });
     }
 
-    fn inner(&self) -> Result<&Arc<Inner>, Failure> {
-        self.0.as_ref().ok_or(Failure::NoPath)
-    }
-
     /// The catalog's list of datacenters.
     pub(crate) fn table(&self) -> Datacenters {
-        self.0.as_ref().map(|inner| inner.table()).unwrap_or_default()
+        self.0.table()
     }
 
-    pub(crate) fn settings(&self) -> Option<&Wan> {
-        Some(&self.0.as_ref()?.settings)
+    /// How long DNS serves the names of an unreachable datacenter.
+    pub(crate) fn max_stale(&self) -> Duration {
+        self.0.settings.max_stale
     }
 
     /// Whether the addresses of other datacenters are replaced with their WAN addresses.
     pub(crate) fn translates(&self) -> bool {
-        self.settings().is_some_and(|settings| settings.translates) && self.table().is_federated()
+        self.0.settings.translates && self.table().is_federated()
     }
 
     /// Whether the cluster or this agent's configuration requests federation.
     pub(crate) fn is_requested(&self) -> bool {
-        self.table().is_federated() || self.settings().is_some_and(|settings| !settings.retry_join.is_empty())
+        self.table().is_federated() || !self.0.settings.retry_join.is_empty()
     }
 
     /// Whether a token that was just refused as unknown may exist in the primary datacenter.
     pub(crate) fn has_primary_failed(&self) -> bool {
-        self.0.as_ref().is_some_and(|inner| inner.has_primary_failed.load(Ordering::Relaxed))
-            && self.table().primary.is_some()
+        self.0.has_primary_failed.load(Ordering::Relaxed) && self.table().primary.is_some()
     }
 
     /// The address of the WAN port, while it is open.
     pub(crate) fn listener(&self) -> Option<SocketAddr> {
-        Some(self.0.as_ref()?.listening.lock().as_ref()?.0)
+        Some(self.0.listening.lock().as_ref()?.0)
     }
 }
 
-impl PrimaryDatacenter for Federation {
+impl PrimaryDatacenter for WanFederation {
     fn resolve_token(&self, request: ResolveToken) -> BoxFuture<'_, Option<Identity>> {
         Box::pin(async move {
             let primary = self.table().primary?;
             let outcome = timeout(PRIMARY_TIMEOUT, self.call(&primary, Call::WhoIs(request))).await;
             let reply = outcome.ok().and_then(Result::ok);
-            self.0.as_ref()?.has_primary_failed.store(reply.is_none(), Ordering::Relaxed);
+            self.0.has_primary_failed.store(reply.is_none(), Ordering::Relaxed);
             match reply? {
                 Reply::Identity(identity) => Some(*identity?),
                 _ => None,

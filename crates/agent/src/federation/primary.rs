@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use corediscover_agent_core::acl::Denied;
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Outcome, Reply};
+use corediscover_agent_core::handle::{AgentHandle, ReadMode, Topic};
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::{Access, ResolveToken, Resource, Secret};
 use corediscover_model::catalog::Listed as _;
 use corediscover_model::catalog::tables::acl::{AclDelta, AclReplication, AclRevisions, AclTokens};
 use tokio::time::Instant;
-
-use super::Failure;
-use super::messages::{Outcome, Reply};
-use crate::acl::Denied;
-use crate::handle::{AgentHandle, ReadMode, Topic};
 
 async fn require_primary(agent: &AgentHandle) -> Result<(), Failure> {
     let own = &agent.identity.datacenter;

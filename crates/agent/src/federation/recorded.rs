@@ -1,13 +1,14 @@
 //! Tests that the messages and commands of federation keep their format.
 
+use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::tables::acl::{AclReplication, AclRow, AclTokens, Token};
 use corediscover_model::catalog::tables::datacenters::Datacenters;
 use corediscover_model::catalog::{Catalog, Command};
+use corediscover_raft::rpc::fixtures::recorded_by;
+use corediscover_raft::rpc::{decode, encode};
 
-use super::messages::{Call, Envelope, Outcome, Reply};
-use crate::rpc::recorded::recorded_by;
-use crate::rpc::{decode, encode};
+use super::envelope::Envelope;
 
 #[test]
 fn messages_between_datacenters_keep_their_format() {

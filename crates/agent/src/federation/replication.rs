@@ -4,6 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{ApiRequest, Call, LocalCall, Reply};
+use corediscover_agent_core::handle::{AgentHandle, NoLeader, ReadMode, Topic, blocking};
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_host::runtime::compute;
 use corediscover_model::acl::Secret;
@@ -16,10 +19,9 @@ use corediscover_model::federation::{Problem, ReplicationStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::messages::{ApiRequest, Call, Envelope, LocalCall, Reply};
-use super::{Failure, Federation, Inner};
-use crate::handle::{AgentHandle, NoLeader, ReadMode, Topic, blocking};
-use crate::leader::while_leading;
+use super::envelope::Envelope;
+use super::{Inner, WanFederation};
+use crate::tasks::leader::while_leading;
 
 /// How long the leader's request blocks in the primary.
 const WAIT: Duration = Duration::from_secs(5);
@@ -36,10 +38,10 @@ const CONFLICTS_SHOWN_MAX: usize = 10;
 const SET_TOKEN: &str = "create a global token with `acl = \"write\"` in the primary datacenter, and pass it to \
     `corediscover acl set-agent-token replication -` on one machine of this datacenter";
 
-impl Federation {
-    /// Reads the status from the leader.
+impl WanFederation {
+    /// Reads the status of ACL replication from the leader.
     pub(crate) async fn replication_status(&self) -> Result<ReplicationStatus, Failure> {
-        let inner = self.inner()?;
+        let inner = &self.0;
         if inner.state.borrow().leader {
             return Ok(inner.replication.lock().clone());
         }
@@ -58,6 +60,7 @@ impl Federation {
         }
     }
 
+    /// The reason why ACLs are not replicated completely from the primary, if there is one.
     pub(crate) async fn replication_problem(&self) -> Option<Problem> {
         let primary = self.table().primary?;
         let (cause, conflicts) = match self.replication_status().await {
@@ -73,7 +76,7 @@ impl Federation {
             });
         };
         let is_about_token = cause.contains("token") || cause.contains("ACL not found");
-        if is_about_token && let Some(failure) = &*self.inner().ok()?.token_failure.lock() {
+        if is_about_token && let Some(failure) = &*self.0.token_failure.lock() {
             cause = format!("{cause}. The token of this agent was refused: {failure}");
         }
         let fix = if is_about_token {
@@ -322,7 +325,7 @@ struct Source {
 fn batch_length(rows: &[AclRow]) -> usize {
     let mut bytes = 0;
     let is_full = |row: &AclRow| {
-        bytes += crate::rpc::encode(row).map_or(0, |encoded| encoded.len());
+        bytes += corediscover_raft::rpc::encode(row).map_or(0, |encoded| encoded.len());
         bytes >= BATCH_BYTES
     };
     rows.iter().position(is_full).map_or(rows.len(), |last| last + 1)

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{LocalCall, Reply};
 use corediscover_model::catalog::tables::datacenters::{Datacenters, Mode};
 use corediscover_model::federation::{DatacenterView, Problem, Report, ServerView, WanServer};
 use corediscover_model::membership::MemberStatus;
@@ -10,13 +12,12 @@ use tokio::time::timeout;
 
 use super::joining::CHECK_THE_PORT;
 use super::links::Link;
-use super::messages::{LocalCall, Reply};
-use super::{Failure, Federation, Inner};
+use super::{Inner, WanFederation};
 
 /// How long a client waits for the order of the datacenters. After that, it lists them by name.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Federation {
+impl WanFederation {
     /// The view of this agent if it is a server, and otherwise of a local server.
     pub(crate) async fn view(&self) -> Result<Report, Failure> {
         let table = self.table();
@@ -33,7 +34,7 @@ impl Federation {
     /// The section `serf_wan` of the agent's statistics, while its WAN port is open.
     pub(crate) fn stats(&self) -> Option<BTreeMap<&'static str, String>> {
         self.listener()?;
-        let report = self.0.as_ref()?.report();
+        let report = self.0.report();
         let servers = report.datacenters.iter().flat_map(|view| &view.servers);
         Some(BTreeMap::from([
             ("encrypted", "true".to_owned()),

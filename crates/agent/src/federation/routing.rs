@@ -5,16 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Call, LocalCall, Outcome, Reply};
 use corediscover_model::catalog::tables::acl::RowId;
 use corediscover_model::names::ClusterId;
+use corediscover_raft::rpc::{self, Channel, RpcError};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::budget::{Budget, Permit};
-use super::messages::{Call, Envelope, LocalCall, Outcome, Reply};
-use super::{Failure, Federation, Inner};
-use crate::formation::members::server_addresses;
-use crate::rpc::{self, Channel, RpcError};
+use super::envelope::Envelope;
+use super::{Inner, WanFederation};
+use crate::membership::server_addresses;
 
 /// Added to the timeout of a relayed call, so that the server's own error arrives first.
 const RELAY_MARGIN: Duration = Duration::from_secs(10);
@@ -26,15 +28,15 @@ pub(super) struct Channels {
     open: BTreeMap<(SocketAddr, String), Arc<Channel>>,
 }
 
-impl Federation {
+impl WanFederation {
     /// Sends a call to a server of `datacenter`.
     pub(crate) fn call<'a>(&'a self, datacenter: &str, call: Call) -> BoxFuture<'a, Outcome> {
         let envelope = Envelope { datacenter: datacenter.to_owned(), call };
-        Box::pin(async move { self.inner()?.route(envelope).await })
+        Box::pin(async move { self.0.route(envelope).await })
     }
 
     pub(super) async fn call_local(&self, call: LocalCall) -> Outcome {
-        self.call(self.inner()?.datacenter.as_str(), Call::Local(call)).await
+        self.call(self.0.datacenter.as_str(), Call::Local(call)).await
     }
 
     /// Whether an ACL row belongs to this datacenter rather than to the primary.
@@ -60,7 +62,7 @@ impl Inner {
                 None => Ok(self.dispatch(envelope.clone()).await),
                 Some(address) => self.send_to_local(address, &envelope).await,
             };
-            match sent.map_err(|error| envelope.call.failure(&error)) {
+            match sent.map_err(|error| envelope.failure(&error)) {
                 Ok(Err(error @ (Failure::Unreachable | Failure::NoPath | Failure::Busy))) => failure = error,
                 Ok(outcome) => return outcome,
                 Err(Some(error)) => return Err(error),

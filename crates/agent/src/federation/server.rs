@@ -5,20 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::handle::{ProposeError, Topic};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::timers::next_tick;
 use corediscover_model::catalog::Listed as _;
 use corediscover_model::catalog::tables::datacenters::{Datacenters, DatacentersCommand, Mode};
 use corediscover_model::federation::WanServer;
 use corediscover_model::names::Datacenter;
+use corediscover_raft::rpc;
 use tokio::time::sleep_until;
 
 use super::handlers::WanHandler;
 use super::links::PING_INTERVAL;
-use super::{Failure, Federation, Inner};
+use super::{Inner, WanFederation};
 use crate::formation::cluster_node::ClusterNode;
-use crate::handle::{ProposeError, Topic};
-use crate::rpc;
 
 /// The gossip tags that other datacenters receive.
 const TAGS: [&str; 11] =
@@ -34,7 +35,7 @@ pub(super) fn no_credentials() -> Failure {
     Failure::Refused(NO_CREDENTIALS.to_owned(), ADD_CREDENTIALS.to_owned())
 }
 
-impl Federation {
+impl WanFederation {
     /// Fails if a server could not encrypt the connections to its WAN join addresses.
     pub(crate) fn check_credentials(encryption: &rpc::Encryption) -> anyhow::Result<()> {
         if !encryption.can_federate() {

@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
+use corediscover_agent_core::handle::AgentHandle;
 use corediscover_host::tasks::Spawner;
 use futures_util::future::BoxFuture;
 
-use super::messages::{Call, Outcome, Reply};
-use super::{Backend, Failure, lookup, primary, replication, trust_domain};
-use crate::handle::AgentHandle;
+use super::{Backend, WanFederation, lookup, primary, replication, trust_domain};
 use crate::http::InProcessApi;
-use crate::management::acl_tasks::leading;
+use crate::tasks::leadership::agent_leads;
 
 struct Services {
     agent: AgentHandle,
@@ -18,13 +19,18 @@ struct Services {
 }
 
 /// Lets other datacenters use this agent, and starts the tasks of a secondary datacenter.
-pub(crate) fn serve_agent(agent: &AgentHandle, api: InProcessApi, spawner: &Spawner) {
-    let Some(inner) = &agent.federation.0 else { return };
-    agent.acl.set_primary(Box::new(agent.federation.clone()));
-    agent.federation.set_backend(Arc::new(Services { agent: agent.clone(), api }));
+pub(crate) fn serve_agent(
+    federation: &WanFederation,
+    agent: &AgentHandle,
+    api: InProcessApi,
+    spawner: &Spawner,
+) {
+    let inner = &federation.0;
+    agent.acl.set_primary(Box::new(federation.clone()));
+    federation.set_backend(Arc::new(Services { agent: agent.clone(), api }));
     let task = replication::Replicator { inner: inner.clone(), agent: agent.clone() };
-    spawner.start_cancellable("ACL replication", task.run(leading(inner.state.clone(), spawner)));
-    let task = trust_domain::run(agent.clone(), leading(inner.state.clone(), spawner));
+    spawner.start_cancellable("ACL replication", task.run(agent_leads(inner.state.clone(), spawner)));
+    let task = trust_domain::run(agent.clone(), agent_leads(inner.state.clone(), spawner));
     spawner.start_cancellable("trust domain", task);
 }
 

@@ -6,6 +6,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{CaRequest, Call, Outcome, Reply};
+use corediscover_agent_core::handle::{AgentHandle, ReadMode, Topic};
 use corediscover_host::tls::cluster_ca::{new_root, permits_intermediate, public_key_of, sign_intermediate};
 use corediscover_model::acl::{Access, Resource};
 use corediscover_model::catalog::tables::acl::AclReplication;
@@ -15,10 +18,7 @@ use corediscover_model::catalog::{Catalog, Command, Listed as _, TableCommand};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::Failure;
-use super::messages::{CaRequest, Call, Outcome, Reply};
-use crate::handle::{AgentHandle, ReadMode, Topic};
-use crate::leader::while_leading;
+use crate::tasks::leader::while_leading;
 
 /// How often a secondary checks whether the primary has a new root.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
@@ -145,10 +145,10 @@ mod tests {
     use corediscover_host::files::{MODE_PRIVATE, write_atomic};
     use corediscover_host::tls::cluster_ca::{new_key, sign as sign_leaf};
     use corediscover_model::catalog::tables::cluster_ca::{SigningRequest, Subject};
+    use corediscover_raft::rpc::fixtures::recorded_by;
+    use corediscover_raft::rpc::{decode, encode};
 
     use super::*;
-    use crate::rpc::recorded::recorded_by;
-    use crate::rpc::{decode, encode};
 
     const FIXTURE: &str =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/protocol-10/intermediate-ca");

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use corediscover_agent_core::handle::Replica;
 use corediscover_host::disk::{self, Disk};
 use corediscover_host::files::MODE_PRIVATE;
 use corediscover_host::hint::WithHint as _;
@@ -22,12 +23,13 @@ use corediscover_model::election::{
 use corediscover_model::membership::{MemberList, MemberStatus};
 use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::ServerMember;
+use corediscover_raft::rpc::{
+    Answer, Channel, Handler, Hello, Identity, Method, RemoteError, Request, decode, encode,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::members::TAG_INCARNATION;
-use crate::handle::Replica;
-use crate::rpc::{Answer, Channel, Handler, Hello, Identity, Method, RemoteError, Request, decode, encode};
 
 /// File with this server's state in the gossip bootstrap protocol. It must survive a crash.
 pub const GOSSIP_BIRTH_FILE: &str = "gossip-birth.json";
@@ -38,12 +40,12 @@ const TIMER_INTERVAL: Duration = Duration::from_millis(100);
 /// The timer interval after the cluster has formed. Longer, so that an idle machine can sleep.
 const TIMER_INTERVAL_FORMED: Duration = Duration::from_millis(2048);
 /// Request timeout. The protocol retries requests that get no response.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Capacity of the queue of requests from other servers. There are few servers, and each sends one request at
 /// a time.
-const QUESTIONS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;
 /// Capacity of the queue of replies from other servers.
-const ANSWERS_MAX: usize = 64;
+const RESPONSES_MAX: usize = 64;
 
 /// Outcome of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,20 +74,20 @@ pub(crate) struct Context {
     pub(crate) spawner: Spawner,
 }
 
-type Question = (BirthRequest, oneshot::Sender<BirthReply>);
+type PendingRequest = (BirthRequest, oneshot::Sender<BirthReply>);
 
 /// Accepts the requests of other servers.
-pub(crate) struct BootstrapHandler(mpsc::Sender<Question>);
+pub(crate) struct BootstrapHandler(mpsc::Sender<PendingRequest>);
 
 #[async_trait]
 impl Handler for BootstrapHandler {
     async fn call(&self, _peer: &Hello, request: Request) -> Answer {
-        Answer::One(self.ask(&request.body).await)
+        Answer::One(self.submit(&request.body).await)
     }
 }
 
 impl BootstrapHandler {
-    async fn ask(&self, body: &[u8]) -> Result<bytes::Bytes, RemoteError> {
+    async fn submit(&self, body: &[u8]) -> Result<bytes::Bytes, RemoteError> {
         let request = decode::<BirthRequest>(body)?;
         let (sender, reply) = oneshot::channel();
         let gone = || {
@@ -97,23 +99,23 @@ impl BootstrapHandler {
 }
 
 /// Creates the request handler for the router, and the queue through which it passes requests to [`run`].
-pub(crate) fn desk() -> (BootstrapHandler, mpsc::Receiver<Question>) {
-    let (sender, receiver) = mpsc::channel(QUESTIONS_MAX);
+pub(crate) fn channel() -> (BootstrapHandler, mpsc::Receiver<PendingRequest>) {
+    let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
     (BootstrapHandler(sender), receiver)
 }
 
 /// Runs the protocol until the process stops. The outcome is published once in `decided`.
 pub(crate) async fn run(
     mut context: Context,
-    mut questions: mpsc::Receiver<Question>,
+    mut requests: mpsc::Receiver<PendingRequest>,
     decided: watch::Sender<Option<Decided>>,
 ) -> anyhow::Result<()> {
     let path = context.data_dir.as_ref().map(|dir| dir.join(GOSSIP_BIRTH_FILE));
     let record = load(&*context.disk, path.as_ref())?;
-    let birth = GossipBirth::new(context.me.clone(), context.alone, record, context.raft_state);
-    let (answers_sender, mut answers) = mpsc::channel(ANSWERS_MAX);
+    let protocol = GossipBirth::new(context.me.clone(), context.alone, record, context.raft_state);
+    let (response_sender, mut responses) = mpsc::channel(RESPONSES_MAX);
     let mut driver = Driver {
-        birth,
+        protocol,
         disk: context.disk,
         platform: context.platform,
         path,
@@ -121,7 +123,7 @@ pub(crate) async fn run(
         waiting: std::collections::BTreeMap::new(),
         identity: context.identity,
         spawner: context.spawner.clone(),
-        answers: answers_sender,
+        responses: response_sender,
         decided,
     };
     let stop = context.spawner.stop_token();
@@ -157,18 +159,18 @@ pub(crate) async fn run(
                 let servers = seen(&context.members.borrow_and_update());
                 driver.step(GossipEvent::Seen(servers))?;
             }
-            Some((request, sender)) = questions.recv() => {
+            Some((request, sender)) = requests.recv() => {
                 number += 1;
                 driver.waiting.insert(number, sender);
                 driver.step(GossipEvent::Request { number, request })?;
             }
-            Some((from, reply)) = answers.recv() => driver.step(GossipEvent::Reply { from, reply })?,
+            Some((from, reply)) = responses.recv() => driver.step(GossipEvent::Reply { from, reply })?,
         }
     }
 }
 
 struct Driver {
-    birth: GossipBirth,
+    protocol: GossipBirth,
     disk: Arc<dyn Disk>,
     platform: Arc<dyn Platform>,
     path: Option<PathBuf>,
@@ -176,7 +178,7 @@ struct Driver {
     waiting: std::collections::BTreeMap<u64, oneshot::Sender<BirthReply>>,
     identity: Arc<Identity>,
     spawner: Spawner,
-    answers: mpsc::Sender<(Incarnation, BirthReply)>,
+    responses: mpsc::Sender<(Incarnation, BirthReply)>,
     decided: watch::Sender<Option<Decided>>,
 }
 
@@ -184,7 +186,7 @@ impl Driver {
     fn step(&mut self, event: GossipEvent) -> anyhow::Result<()> {
         let random = self.platform.random_bits();
         let is_history = matches!(event, GossipEvent::Formed(_));
-        for action in self.birth.step(self.began.elapsed(), random, event) {
+        for action in self.protocol.step(self.began.elapsed(), random, event) {
             match action {
                 GossipAction::Persist(record) => match self.persist(&record) {
                     // This record repeats what is in the Raft log. If it is not saved, the next start derives
@@ -223,8 +225,8 @@ impl Driver {
     }
 
     fn send(&self, to: InitialMember, request: BirthRequest) {
-        let (identity, spawner, answers) =
-            (self.identity.clone(), self.spawner.clone(), self.answers.clone());
+        let (identity, spawner, responses) =
+            (self.identity.clone(), self.spawner.clone(), self.responses.clone());
         self.spawner.start_short("bootstrap request", async move {
             let Ok(address) = to.address.parse() else {
                 tracing::warn!(address = to.address, "an initial server has an invalid RPC address");
@@ -232,12 +234,12 @@ impl Driver {
             };
             let channel = Channel::new(address, Some(to.incarnation.node_id()), identity, spawner);
             let Ok(body) = encode(&request) else { return };
-            match channel.call(Method::Birth, body, ANSWER_WAIT).await {
+            match channel.call(Method::Birth, body, RESPONSE_TIMEOUT).await {
                 Ok(body) => match decode::<BirthReply>(&body) {
                     Ok(reply) => {
                         log_rejection(&to.address, &request, &reply);
                         // The receiver only goes away when the process stops.
-                        drop(answers.send((to.incarnation, reply)).await);
+                        drop(responses.send((to.incarnation, reply)).await);
                     }
                     Err(error) => {
                         tracing::warn!(%address, %error, "invalid response to a bootstrap request");

@@ -9,27 +9,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use corediscover_agent_core::handle::{ClusterKeys, Replica, Topic};
+use corediscover_agent_core::join_address::rpc_address;
+use corediscover_config::Settings;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::election::{Certificate, Incarnation, SeenServer};
 use corediscover_model::membership::Tags;
 use corediscover_model::sync::servers::ServerSettings;
+use corediscover_raft::consensus::{self, Peer, Server};
+use corediscover_raft::rpc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::birth::{self, Decided};
+use super::bootstrap::{self, Decided};
 use super::copied_disk;
 use super::members::{self, AnnouncedRole, ClusterInfo, PromotionTags, TagSource};
-use crate::config::Settings;
-use crate::consensus::{self, Peer, Server};
-use crate::federation::Relay;
-use crate::handle::{ClusterKeys, Replica, Topic};
 use crate::keys::key_store::KeyStore;
 use crate::keys::{plain_text, rpc_certificates};
 use crate::membership::{self, BoundGossip, Gossip};
-use crate::role::{self, Machine, Part, Roles, Running, RunningServer, disk};
-use crate::startup::assembly;
-use crate::{AgentState, Birth, leader, rpc};
+use crate::role::{self, Machine, Part, Relay, Roles, Running, RunningServer, disk};
+use crate::tasks::leader;
+use crate::{AgentState, Birth, data_dir};
 
 /// An agent that has read its role from disk but has not started any task yet.
 pub(crate) struct ClusterNode {
@@ -70,19 +71,20 @@ pub(crate) struct RunningNode {
 
 impl ClusterNode {
     /// Reads the agent's role from disk.
-    pub(crate) fn look(
+    pub(crate) fn load(
         mut settings: Settings,
         how: Birth,
         site: Site,
         spawner: Spawner,
     ) -> anyhow::Result<Self> {
-        let incarnation = assembly::incarnation(&settings, &site)?;
+        let incarnation = data_dir::incarnation(&settings, &site)?;
         let known = match &how {
             Birth::Decided { keys, .. } => keys.as_ref(),
             Birth::ByGossip => None,
         };
         let key_store = KeyStore::open(&settings, site.disk.clone(), known)?;
-        let role = disk::look(&*site.disk, settings.data_dir.as_deref(), settings.server, &incarnation)?;
+        let role =
+            disk::startup_role(&*site.disk, settings.data_dir.as_deref(), settings.server, &incarnation)?;
         let mut server_settings = ServerSettings::default();
         // With a bootstrap through etcd, the election has set `server`, and not the operator.
         server_settings.is_preferred = settings.server && matches!(how, Birth::ByGossip);
@@ -195,7 +197,7 @@ impl ClusterNode {
             node_id: self.node_id.clone(),
             replica: self.replica.clone(),
             spawner: self.spawner.clone(),
-            told: self.identity.cluster(),
+            known_cluster: self.identity.cluster(),
             relay: self.relay.clone(),
             promises: Arc::new(role::Promises::new(
                 self.settings.node_name.clone(),
@@ -211,7 +213,7 @@ impl ClusterNode {
         if let Running::Server(server) = &running
             && self.role.by_flags
         {
-            self.start_birth(server, &gossip, &tags).await?;
+            self.start_bootstrap(server, &gossip, &tags).await?;
         }
         self.spawner.start("role", roles.clone().run(running));
         let dead_nodes = Arc::<ArcSwap<BTreeSet<Arc<str>>>>::default();
@@ -301,7 +303,7 @@ impl ClusterNode {
     }
 
     /// Initialises Raft with a given bootstrap certificate, or takes part in the protocol that agrees on one.
-    async fn start_birth(
+    async fn start_bootstrap(
         &self,
         running: &RunningServer,
         gossip: &Gossip,
@@ -325,11 +327,11 @@ impl ClusterNode {
                     expect: settings.expect,
                     cluster: None,
                 };
-                let (desk, questions) = birth::desk();
-                running.router.set_birth(desk);
+                let (handler, requests) = bootstrap::channel();
+                running.router.set_birth(handler);
                 let (decided, outcome) = watch::channel(None);
                 let group = running.group.clone();
-                let context = birth::Context {
+                let context = bootstrap::Context {
                     me,
                     alone: settings.bootstrap,
                     data_dir: settings.data_dir.clone(),
@@ -342,7 +344,7 @@ impl ClusterNode {
                     replica: self.replica.clone(),
                     spawner: group.clone(),
                 };
-                group.start("bootstrap", birth::run(context, questions, decided));
+                group.start("bootstrap", bootstrap::run(context, requests, decided));
                 let stop = group.stop_token();
                 group.start(
                     "initialise",
@@ -390,7 +392,7 @@ async fn initialise_when_decided(
 async fn initialise(server: &Server, certificate: &Certificate, port: u16) -> anyhow::Result<()> {
     let mut peers = BTreeMap::new();
     for member in &certificate.initial {
-        let address = assembly::rpc_address(&member.address, port)?;
+        let address = rpc_address(&member.address, port)?;
         let peer = Peer {
             name: member.machine_id.to_string(),
             address,
@@ -411,7 +413,7 @@ async fn publish_state(
     tags: TagSource,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let mut told = None;
+    let mut announced = None;
     // A successor cluster's catalog replaces the old one.
     let mut servers = replica.watch(Topic::Servers);
     let (mut keys, mut tls) = (tags.keys.changes(), tags.promotion.tls.clone());
@@ -427,9 +429,9 @@ async fn publish_state(
             .as_mut()
             .is_some_and(|leaders| leaders.borrow_and_update().as_ref().is_some_and(|leader| leader.here));
         let wanted = tags.tags(shown(&part), &belonging);
-        if told.as_ref() != Some(&wanted) {
+        if announced.as_ref() != Some(&wanted) {
             gossip.set_tags(checked(wanted.clone())?).await;
-            told = Some(wanted);
+            announced = Some(wanted);
         }
         let formed = belonging.cluster;
         let is_formed = formed.is_some();

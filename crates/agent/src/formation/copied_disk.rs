@@ -20,7 +20,7 @@ use crate::membership::{BoundGossip, Gossip, PeerIdentity};
 const FILE: &str = "address.json";
 const FORMAT: Format = Format::new(1);
 /// Timeout of the request to the machine that the directory may have been copied from.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of requests, since a packet may be lost.
 const PROBE_ATTEMPTS: usize = 2;
 
@@ -98,7 +98,7 @@ enum Original {
 
 async fn find_original(address: SocketAddr, me: ThisAgent<'_>, bound: &BoundGossip) -> Original {
     for _ in 0..PROBE_ATTEMPTS {
-        match Gossip::who_is_at(bound, me.name, address, ANSWER_WAIT).await {
+        match Gossip::who_is_at(bound, me.name, address, RESPONSE_TIMEOUT).await {
             Some(PeerIdentity::Agent(_, tags)) => {
                 let is_original = tags.as_map().get(TAG_NODE_ID).is_some_and(|id| id == me.node_id);
                 return if is_original { Original::Lives } else { Original::Gone };

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_agent_core::handle::{
+    Consensus, JoinReport, Members, NoSuchMember, Order, OrderReply, Replica, RoundTrips, UserEvents,
+};
 use corediscover_host::tasks::Spawner;
 use corediscover_model::catalog::SERF_HEALTH;
 use corediscover_model::count::counted;
 use corediscover_model::membership::{Locked, MemberList, OtherCluster, UserEvent};
 use corediscover_model::sync::servers::DataSummary;
+use corediscover_raft::rpc::{Identity, RpcError};
 use tokio::sync::watch;
 
-use crate::handle::{
-    Consensus, JoinReport, Members, NoSuchMember, Order, OrderReply, Replica, RoundTrips, UserEvents,
-};
-use crate::management::cluster_report;
 use crate::membership::Gossip;
-use crate::rpc::{Identity, RpcError};
+use crate::tasks::cluster_report;
 
 /// The default server RPC port, assumed for an agent that rejects our gossip and so cannot report its port.
 const SERVER_PORT: u16 = 8300;
@@ -29,7 +29,7 @@ pub(crate) struct GossipMembers {
     pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) replica: Arc<Replica>,
     /// An identity that belongs to no cluster, for requests to servers of any cluster.
-    pub(crate) asker: Arc<Identity>,
+    pub(crate) requester: Arc<Identity>,
     pub(crate) spawner: Spawner,
 }
 
@@ -68,8 +68,8 @@ impl GossipMembers {
     /// the key.
     async fn cluster_there(&self, locked: &Locked) -> Option<String> {
         let server = SocketAddr::new(locked.address.ip(), SERVER_PORT);
-        let asked = cluster_report::ask(server, &self.asker, &self.spawner);
-        match tokio::time::timeout(cluster_report::ANSWER_WAIT, asked).await.ok()? {
+        let result = cluster_report::fetch(server, &self.requester, &self.spawner);
+        match tokio::time::timeout(cluster_report::RESPONSE_TIMEOUT, result).await.ok()? {
             Ok((cluster, _)) => Some(cluster.to_string()),
             Err(error) => match error.downcast_ref::<RpcError>()? {
                 RpcError::Unproven { cluster, .. } => cluster.as_ref().map(ToString::to_string),
@@ -79,7 +79,7 @@ impl GossipMembers {
     }
 
     /// Explains the join failures that are due to a missing or different encryption key.
-    async fn tell_clusters(&self, report: &mut JoinReport) {
+    async fn report_clusters(&self, report: &mut JoinReport) {
         for locked in &mut report.locked {
             locked.own_members = locked.own_members.max(self.known_members().await);
             locked.cluster = self.cluster_there(locked).await;
@@ -103,7 +103,7 @@ impl GossipMembers {
     async fn compare(&self, other: &OtherCluster) -> String {
         let mut theirs = None;
         for server in &other.servers {
-            if let Ok((_, report)) = cluster_report::ask(*server, &self.asker, &self.spawner).await {
+            if let Ok((_, report)) = cluster_report::fetch(*server, &self.requester, &self.spawner).await {
                 theirs = report.holds;
                 break;
             }
@@ -167,7 +167,7 @@ impl Members for GossipMembers {
         for other in &report.other_clusters {
             report.failures.push((other.address.to_string(), self.compare(other).await));
         }
-        self.tell_clusters(&mut report).await;
+        self.report_clusters(&mut report).await;
         report
     }
 

@@ -1,5 +1,4 @@
-//! Builds this agent's gossip tags, tracks the addresses of servers, and saves the addresses of members to
-//! disk.
+//! Builds this agent's gossip tags, and saves the addresses of members to disk.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,31 +6,29 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::ClusterKeys;
+use corediscover_config::PEERS_FILE;
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::{Format, VersionedError};
 use corediscover_model::acl::{Announcement, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
 use corediscover_model::catalog::Catalog;
-use corediscover_model::membership::{MemberList, MemberStatus, TAG_BOUND, TAG_KEYS, TAG_ORIGIN, Tags};
+use corediscover_model::membership::{TAG_BOUND, TAG_KEYS, TAG_ORIGIN, Tags};
 use corediscover_model::names::ClusterId;
-use corediscover_model::pace;
-use corediscover_model::protocol;
 use corediscover_model::sync::servers::{
-    Obstacle, ROLE_CLIENT, ROLE_SERVER, ServerMember, ServerSettings, TAG_CLUSTER, TAG_DATACENTER, TAG_EPOCH,
-    TAG_EXPECT, TAG_NODE_ID, TAG_NOMINATION, TAG_OBSTACLE, TAG_RAFT_ID, TAG_ROLE, TAG_RPC_PORT,
-    TAG_SERVER_SETTINGS, TAG_SPARE,
+    Obstacle, ROLE_CLIENT, ROLE_SERVER, ServerSettings, TAG_CLUSTER, TAG_DATACENTER, TAG_EPOCH, TAG_EXPECT,
+    TAG_NODE_ID, TAG_NOMINATION, TAG_OBSTACLE, TAG_RAFT_ID, TAG_ROLE, TAG_RPC_PORT, TAG_SERVER_SETTINGS,
+    TAG_SPARE,
 };
 use corediscover_model::version::{CONSUL_VERSION, REVISION};
+use corediscover_model::{pace, protocol};
+use corediscover_raft::rpc::ServerTls;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::handle::ClusterKeys;
 use crate::membership::Gossip;
-use crate::rpc::ServerTls;
 
-/// File with the addresses of members, so that an agent can rejoin its cluster after a restart.
-pub const PEERS_FILE: &str = "peers.json";
 /// Format of [`PEERS_FILE`], which holds a list of addresses.
 pub const PEERS_FORMAT: Format = Format::new(1);
 /// Maximum number of addresses saved. One live member is enough to find all others.
@@ -206,35 +203,6 @@ pub(crate) enum AnnouncedRole {
 impl AnnouncedRole {
     fn is_server(self) -> bool {
         self != Self::None
-    }
-}
-
-/// RPC addresses of the live servers, except this machine.
-pub(crate) fn server_addresses(members: &MemberList, own_name: &str) -> Vec<SocketAddr> {
-    let others = members.servers().filter(|member| member.name != own_name);
-    let servers = others.filter_map(ServerMember::of);
-    servers.filter(|server| server.status == MemberStatus::Alive).map(|server| server.address).collect()
-}
-
-/// Updates `servers` whenever the members change.
-pub(crate) async fn follow_servers(
-    mut members: watch::Receiver<MemberList>,
-    own_name: String,
-    servers: watch::Sender<Vec<SocketAddr>>,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
-    loop {
-        let now = server_addresses(&members.borrow_and_update(), &own_name);
-        servers.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now;
-            changed
-        });
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return Ok(()),
-            changed = members.changed() => if changed.is_err() { return Ok(()) },
-        }
     }
 }
 

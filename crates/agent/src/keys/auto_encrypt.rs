@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::handle::{AgentHandle, ClusterKeys, Topic};
+use corediscover_config::{Connect, Settings};
 use corediscover_host::hint::fault;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::tls::cluster_ca::{new_key, renewal_delay};
@@ -15,14 +17,11 @@ use corediscover_model::catalog::tables::cluster_ca::{
 };
 use corediscover_model::membership::MemberStatus;
 use corediscover_model::sync::servers::ServerMember;
+use corediscover_raft::rpc::enrollment::{Enrollment, Issuer, enroll};
+use corediscover_raft::rpc::{Encryption, Identity};
 use futures_util::future::BoxFuture;
 use rand::seq::IteratorRandom as _;
 use tokio::time::{Instant, sleep, sleep_until};
-
-use crate::config::{Connect, Settings};
-use crate::handle::{AgentHandle, ClusterKeys, Topic};
-use crate::rpc::enrollment::{Enrollment, Issuer, enroll};
-use crate::rpc::{Encryption, Identity};
 
 const RETRY_FIRST: Duration = Duration::from_millis(256);
 /// The maximum backoff, and the interval at which a client checks whether servers reject its certificate.

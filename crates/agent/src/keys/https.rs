@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use corediscover_config::Settings;
 use corediscover_host::tls::{self, Authorities, AutoTls, Identity, Requirements, SharedServerConfig};
 use corediscover_model::names::is_dns_label;
 use rustls::ServerConfig;
-
-use crate::config::Settings;
 
 /// The API's ALPN protocol id.
 const PROTOCOL: &str = "http/1.1";

@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_agent_core::acl::PolicyFile;
+use corediscover_agent_core::handle::{ClusterKeys, Keys};
+use corediscover_config::Settings;
 use corediscover_host::data_dir::has_cluster_state;
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
@@ -17,10 +20,6 @@ use corediscover_host::versioned::Format;
 use corediscover_model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-
-use crate::acl::PolicyFile;
-use crate::config::Settings;
-use crate::handle::{ClusterKeys, Keys};
 
 /// Name of the keyring file.
 pub const KEY_RING_FILE: &str = "keyring.json";
@@ -265,13 +264,13 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_config::{EncryptFragment, Fragment, Settings};
     use corediscover_host::disk::HostDisk;
     use corediscover_host::files::write_atomic;
     use corediscover_host::platform::HostPlatform;
     use corediscover_model::key_ring::{ClusterKey, KeyRing, PlainText};
 
     use super::{KEY_RING_FILE, KeyStore, NextKey};
-    use crate::config::{EncryptFragment, Fragment, Settings};
 
     fn key(byte: u8) -> ClusterKey {
         ClusterKey::new(&[byte; 32]).unwrap()

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use corediscover_agent_core::handle::ClusterKeys;
 use corediscover_model::key_ring::{KeyRing, RingState};
 use corediscover_model::membership::{MemberList, MemberStatus, TAG_KEYS};
 use tokio::sync::watch;
@@ -10,7 +11,6 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::AgentState;
-use crate::handle::ClusterKeys;
 
 /// How long all members must have had the key before plaintext is disabled. The delay is needed because an
 /// agent that restarts without the key goes unnoticed for a few seconds.

@@ -1,15 +1,14 @@
 //! Compatibility tests with the log entries, snapshot and messages of logins in `tests/fixtures/protocol-5`.
 
+use corediscover_agent_core::handle::Order;
 use corediscover_model::catalog::tables::acl::{AclAuthMethods, AclTokens};
 use corediscover_model::catalog::{Catalog, Command};
 use corediscover_model::snapshot_file;
+use corediscover_raft::rpc::fixtures::recorded_by;
+use corediscover_raft::rpc::messages::OrderAnswer;
+use corediscover_raft::rpc::{decode, encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::handle::Order;
-use crate::rpc::messages::OrderAnswer;
-use crate::rpc::recorded::recorded_by;
-use crate::rpc::{decode, encode};
 
 /// Decodes a fixture, and asserts that it encodes to the same bytes.
 fn round_trip<T: Serialize + DeserializeOwned>(name: &str) -> T {

@@ -5,6 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Keys, RoundTrips, UserEvents};
+use corediscover_agent_core::telemetry::{
+    PROBE_NODE, SERF_EVENTS, SERF_FAILED, SERF_FLAP, SERF_JOIN, SERF_LEFT, SERF_UPDATE, SUSPECTED,
+    UDP_RECEIVED, UDP_SENT,
+};
 use corediscover_host::net::Datagrams;
 use corediscover_model::membership::{
     Change, DATAGRAM_BYTES_MAX, Event, Input, JoinFailure, Member, MemberList, Note, Output, Swim, Tags,
@@ -20,11 +25,6 @@ use tracing::{debug, info, warn};
 use super::flaps::Failures;
 use super::secured::GossipSecurity;
 use super::streams::{Report, Streams};
-use crate::handle::{Keys, RoundTrips, UserEvents};
-use crate::telemetry::{
-    PROBE_NODE, SERF_EVENTS, SERF_FAILED, SERF_FLAP, SERF_JOIN, SERF_LEFT, SERF_UPDATE, SUSPECTED,
-    UDP_RECEIVED, UDP_SENT,
-};
 
 /// Maximum number of datagrams read before other events are handled.
 const DATAGRAMS_PER_TURN: usize = 128;
@@ -68,7 +68,7 @@ pub(super) struct Driver {
     secured: GossipSecurity,
     keys: watch::Receiver<Keys>,
     joins: BTreeMap<u64, oneshot::Sender<Result<(), JoinFailure>>>,
-    questions: BTreeMap<u64, oneshot::Sender<Option<Vec<u8>>>>,
+    requests: BTreeMap<u64, oneshot::Sender<Option<Vec<u8>>>>,
     leavers: Vec<oneshot::Sender<()>>,
     /// Whether the member list has changed since it was last published.
     unpublished: bool,
@@ -106,7 +106,7 @@ impl Driver {
             traffic,
             user_events,
             joins: BTreeMap::new(),
-            questions: BTreeMap::new(),
+            requests: BTreeMap::new(),
             leavers: Vec::new(),
             unpublished: false,
             publish_at: Instant::now(),
@@ -193,7 +193,7 @@ impl Driver {
                     return;
                 }
                 let stream = self.next_number();
-                self.questions.insert(stream, reply);
+                self.requests.insert(stream, reply);
                 self.step(Input::StreamRequest { stream, bytes });
             }
             Report::Progress(input) => self.step(input),
@@ -214,16 +214,16 @@ impl Driver {
             Command::ForceLeave { name, prune, reply } => {
                 self.step(Input::ForceLeave { name, prune });
                 self.publish();
-                answer(reply, ());
+                respond(reply, ());
             }
             Command::SetTags { tags, reply } => {
                 self.step(Input::SetTags(tags));
                 self.publish();
-                answer(reply, ());
+                respond(reply, ());
             }
             Command::Fire { event, reply } => {
                 self.step(Input::Fire(event));
-                answer(reply, ());
+                respond(reply, ());
             }
         }
     }
@@ -237,8 +237,8 @@ impl Driver {
                     self.streams.begin(exchange, to, bytes, timeout);
                 }
                 Output::Reply { stream, bytes } => {
-                    if let Some(reply) = self.questions.remove(&stream) {
-                        answer(reply, bytes);
+                    if let Some(reply) = self.requests.remove(&stream) {
+                        respond(reply, bytes);
                     }
                 }
                 Output::Event(event) => self.event(event),
@@ -282,12 +282,12 @@ impl Driver {
                 // The caller must see the new members.
                 self.publish();
                 if let Some(reply) = self.joins.remove(&request) {
-                    answer(reply, result);
+                    respond(reply, result);
                 }
             }
             Event::LeaveEnded => {
                 self.publish();
-                self.leavers.drain(..).for_each(|reply| answer(reply, ()));
+                self.leavers.drain(..).for_each(|reply| respond(reply, ()));
             }
             Event::Refused { name, address, refusal } => {
                 warn!(member = name, %address, "rejected an agent as a member: {refusal}");
@@ -345,7 +345,7 @@ impl Driver {
 }
 
 /// Replies to a caller that may have stopped waiting.
-fn answer<T>(reply: oneshot::Sender<T>, value: T) {
+fn respond<T>(reply: oneshot::Sender<T>, value: T) {
     if reply.send(value).is_err() {
         debug!("dropping a gossip reply because the caller stopped waiting");
     }

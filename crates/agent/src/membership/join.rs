@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::JoinReport;
+use corediscover_agent_core::join_address;
 use corediscover_model::membership::{MemberStatus, OtherCluster};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use super::{Gossip, Joining};
-use crate::handle::JoinReport;
-use crate::join_address;
 
 /// Initial delay between join rounds. Machines that boot at the same time find each other in the second round.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);

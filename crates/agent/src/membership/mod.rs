@@ -6,6 +6,7 @@ mod driver;
 mod flaps;
 mod join;
 mod secured;
+mod servers;
 mod streams;
 
 #[cfg(test)]
@@ -17,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use corediscover_agent_core::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
+use corediscover_agent_core::join_address::{self, without_credentials};
 use corediscover_host::interfaces::not_bound;
 use corediscover_host::net::{Datagrams, Listener, Network};
 use corediscover_host::platform::Platform;
@@ -38,8 +41,7 @@ use tracing::debug;
 use self::driver::{Command, Driver, Traffic};
 use self::secured::GossipSecurity;
 pub use self::secured::{Found, PeerIdentity};
-use crate::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
-use crate::join_address::{self, without_credentials};
+pub(crate) use self::servers::{follow_servers, server_addresses};
 
 /// Gossip's port, UDP and TCP (Consul's `serf_lan`).
 pub const PORT: u16 = 8301;
@@ -49,7 +51,7 @@ const COMMANDS_WAITING_MAX: usize = 256;
 /// "leaving" for its `leaving_time` and then "left" for at most `LEAVE_TIME_MAX` (1 s).
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Timeout for fetching the name and tags of an agent that rejected this one.
-const LOOK_WAIT_MAX: Duration = Duration::from_secs(2);
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Attempts to find a port that is free for both TCP and UDP, when the system chooses it.
 const PORT_ATTEMPTS: usize = 16;
 /// Hint for an address that is in use.
@@ -175,13 +177,13 @@ impl Gossip {
         to: SocketAddr,
         wait: Duration,
     ) -> Option<PeerIdentity> {
-        bound.secured.ask_who(&bound.network, bound.address.ip(), own_name, to, wait).await
+        bound.secured.request_identity(&bound.network, bound.address.ip(), own_name, to, wait).await
     }
 
-    async fn ask_who(&self, to: SocketAddr) -> Option<PeerIdentity> {
+    async fn request_identity(&self, to: SocketAddr) -> Option<PeerIdentity> {
         // Connect from the bound address, like all gossip connections.
         let from = self.own_addresses[1].ip();
-        self.secured.ask_who(&self.network, from, &self.name, to, LOOK_WAIT_MAX).await
+        self.secured.request_identity(&self.network, from, &self.name, to, IDENTITY_TIMEOUT).await
     }
 
     /// Starts the member. It joins no address before [`Gossip::start_joining`].
@@ -266,7 +268,7 @@ impl Gossip {
     /// Whether an agent responds over TCP at `to`. The response arrives on an ephemeral port, so this works
     /// even if this agent's gossip port is blocked.
     pub async fn answers(&self, to: SocketAddr) -> bool {
-        self.ask_who(to).await.is_some()
+        self.request_identity(to).await.is_some()
     }
 
     /// The user events that match this agent.
@@ -276,7 +278,7 @@ impl Gossip {
 
     /// Sends a user event to all members.
     pub async fn fire(&self, event: UserEvent) {
-        if self.ask(|reply| Command::Fire { event, reply }).await.is_none() {
+        if self.send_command(|reply| Command::Fire { event, reply }).await.is_none() {
             debug!("dropping a user event because gossip has stopped");
         }
     }
@@ -327,7 +329,8 @@ impl Gossip {
         if self.own_addresses.contains(&to) {
             return Ok(JoinOutcome::Well);
         }
-        let result: Option<Result<(), JoinFailure>> = self.ask(|reply| Command::Join { to, reply }).await;
+        let result: Option<Result<(), JoinFailure>> =
+            self.send_command(|reply| Command::Join { to, reply }).await;
         if let Some(Err(failure)) = &result
             && let Some(reason) = self.wrong_datacenter(to, failure).await
         {
@@ -363,7 +366,7 @@ impl Gossip {
             }
             // An agent that rejects this one sends no reason.
             JoinFailure::Stream(StreamFailure::NoReply) => {
-                let PeerIdentity::Agent(name, tags) = self.ask_who(to).await? else { return None };
+                let PeerIdentity::Agent(name, tags) = self.request_identity(to).await? else { return None };
                 (name, tags)
             }
             _ => return None,
@@ -382,8 +385,8 @@ impl Gossip {
 
     /// Leaves the cluster. Returns when the leave has been announced, or after 2 s.
     pub async fn leave(&self) {
-        let told = self.ask(|reply| Command::Leave { reply });
-        if tokio::time::timeout(LEAVE_WAIT_MAX, told).await.is_err() {
+        let announced = self.send_command(|reply| Command::Leave { reply });
+        if tokio::time::timeout(LEAVE_WAIT_MAX, announced).await.is_err() {
             debug!("some members may not know yet that this agent has left");
         }
     }
@@ -397,7 +400,7 @@ impl Gossip {
             return Err(NoSuchMember(name.to_owned()));
         }
         let name = name.to_owned();
-        if self.ask(|reply| Command::ForceLeave { name, prune, reply }).await.is_none() {
+        if self.send_command(|reply| Command::ForceLeave { name, prune, reply }).await.is_none() {
             debug!("ignoring force-leave because gossip has stopped");
         }
         Ok(())
@@ -405,16 +408,16 @@ impl Gossip {
 
     /// Replaces this member's tags.
     pub async fn set_tags(&self, tags: Tags) {
-        if self.ask(|reply| Command::SetTags { tags, reply }).await.is_none() {
+        if self.send_command(|reply| Command::SetTags { tags, reply }).await.is_none() {
             debug!("ignoring new tags because gossip has stopped");
         }
     }
 
     /// Sends a command to the driver and waits for the reply. Returns `None` if the driver has stopped.
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+    async fn send_command<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        let (reply, response) = oneshot::channel();
         self.commands.send(command(reply)).await.ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 }
 

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{ClusterKeys, Keys};
 use corediscover_host::net::Network;
 use corediscover_host::platform::{HostPlatform, Platform};
 use corediscover_model::membership::{
@@ -12,7 +13,6 @@ use corediscover_model::membership::{
 use tracing::debug;
 
 use super::streams::converse;
-use crate::handle::{ClusterKeys, Keys};
 
 /// An agent's response to an identity query from a non-member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub use self::PeerIdentity as Found;
 pub(super) struct GossipSecurity {
     pub(super) keys: ClusterKeys,
     pub(super) platform: Arc<dyn Platform>,
-    /// See [`crate::config::Encrypt::never_plain`].
+    /// See [`corediscover_config::Encrypt::never_plain`].
     pub(super) never_plain: bool,
 }
 
@@ -56,7 +56,7 @@ impl GossipSecurity {
     }
 
     /// Sends an identity query to the agent at `to`: once with each key, and in plaintext if that is allowed.
-    pub(super) async fn ask_who(
+    pub(super) async fn request_identity(
         &self,
         network: &Network,
         from: IpAddr,
@@ -65,23 +65,23 @@ impl GossipSecurity {
         wait: Duration,
     ) -> Option<PeerIdentity> {
         let Keys { ring, demanded } = self.keys.current();
-        let question = who_are_you(own_name);
+        let request = who_are_you(own_name);
         let mut forms = Vec::new();
         if let Some(ring) = &ring {
             let mut sealer = Sealer::new(self.platform.random_bits());
-            forms.extend(ring.keys().map(|key| sealer.seal(key, &question)));
+            forms.extend(ring.keys().map(|key| sealer.seal(key, &request)));
         }
         if !demanded {
-            forms.push(question);
+            forms.push(request);
         }
         let mut found = None;
-        let asked = async {
+        let result = async {
             for form in forms {
                 match converse(network, from, to, &form).await {
-                    Ok(answer) => match open(ring.as_deref(), &answer) {
+                    Ok(response) => match open(ring.as_deref(), &response) {
                         Opened::Sealed(_, content) => found = who_answered(&content).map(agent),
-                        Opened::Plain if is_refusal(&answer) => found = Some(PeerIdentity::KeyNeeded),
-                        Opened::Plain if !demanded => found = who_answered(&answer).map(agent),
+                        Opened::Plain if is_refusal(&response) => found = Some(PeerIdentity::KeyNeeded),
+                        Opened::Plain if !demanded => found = who_answered(&response).map(agent),
                         Opened::Plain | Opened::Locked => {}
                     },
                     Err(error) => debug!(%to, %error, "no agent responds at this address"),
@@ -91,7 +91,7 @@ impl GossipSecurity {
                 }
             }
         };
-        if tokio::time::timeout(wait, asked).await.is_err() {
+        if tokio::time::timeout(wait, result).await.is_err() {
             debug!(%to, "no agent responds at this address within {wait:?}");
         }
         found

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::connection_limits::{Connections, Slot};
+use corediscover_agent_core::telemetry::{TCP_ACCEPT, TCP_CONNECT};
 use corediscover_host::net::{Listener, Network, ReadHalf, Stream, WriteHalf};
 use corediscover_host::tasks::Spawner;
 use corediscover_model::membership::{FRAME_BYTES_MAX, Input, StreamFailure};
@@ -12,9 +14,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
-
-use crate::connection_limits::{Connections, Slot};
-use crate::telemetry::{TCP_ACCEPT, TCP_CONNECT};
 
 /// Maximum number of incoming connections: enough for a thousand agents that start together on busy machines.
 /// Requests take milliseconds, so reaching it means that connections are being held open. A new connection
@@ -105,7 +104,7 @@ impl Streams {
             tokio::select! {
                 biased;
                 () = slot.closed_for_another() => debug!(%from, "a gossip connection was evicted to make room for a new one"),
-                answered = timeout(INCOMING_TIMEOUT, answer(stream, reports, &slot)) => match answered {
+                received = timeout(INCOMING_TIMEOUT, respond(stream, reports, &slot)) => match received {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => debug!(%from, %error, "a gossip connection broke"),
                     Err(_) => debug!(%from, "a gossip connection timed out"),
@@ -121,7 +120,7 @@ impl Streams {
         TCP_CONNECT.add(slot.is_ok().into());
         self.spawner.start_short("gossip request", async move {
             let outcome = match &slot {
-                Ok(_) => ask(exchange, &network, own, to, &bytes, limit, &reports).await,
+                Ok(_) => send_request(exchange, &network, own, to, &bytes, limit, &reports).await,
                 Err(_) => Err(StreamFailure::Unreachable),
             };
             let input = match outcome {
@@ -135,20 +134,20 @@ impl Streams {
     }
 }
 
-async fn answer(stream: Stream, reports: mpsc::Sender<Report>, slot: &Slot) -> anyhow::Result<()> {
+async fn respond(stream: Stream, reports: mpsc::Sender<Report>, slot: &Slot) -> anyhow::Result<()> {
     let (mut reading, mut writing) = stream.into_split();
     let bytes = read_frame(&mut reading).await?;
     // Once the request is complete, the connection cannot be evicted.
     slot.begin();
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     reports.send(Report::Request { bytes, reply }).await?;
-    if let Some(bytes) = answer.await? {
+    if let Some(bytes) = response.await? {
         write_frame(&mut writing, &bytes).await?;
     }
     Ok(())
 }
 
-async fn ask(
+async fn send_request(
     exchange: u64,
     network: &Network,
     own: IpAddr,
@@ -195,10 +194,10 @@ pub(super) async fn converse(
     network: &Network,
     own: IpAddr,
     to: SocketAddr,
-    question: &[u8],
+    request: &[u8],
 ) -> std::io::Result<Vec<u8>> {
     let (mut reading, mut writing) = network.connect(Some(own), to).await?.into_split();
-    write_frame(&mut writing, question).await?;
+    write_frame(&mut writing, request).await?;
     read_frame(&mut reading).await
 }
 

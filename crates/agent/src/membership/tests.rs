@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Gossip, JoinReport, Joining, NoSuchMember, Settings};
 
 /// Timeout for every wait in these tests. Generous, for busy machines.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A loopback address that no other test uses.
 fn address() -> SocketAddr {
@@ -69,7 +69,7 @@ impl Agent {
 
     async fn sees(&self, what: &str, wanted: impl Fn(&MemberList) -> bool) {
         let mut changes = self.gossip.changes();
-        let seen = tokio::time::timeout(PATIENCE, changes.wait_for(|members| wanted(members))).await;
+        let seen = tokio::time::timeout(TIMEOUT, changes.wait_for(|members| wanted(members))).await;
         let seen = seen.map(|members| members.is_ok());
         assert_eq!(seen, Ok(true), "{what}; members are {:?}", self.gossip.members());
     }
@@ -186,8 +186,8 @@ async fn agents_measure_round_trips_and_exchange_notes() {
             }
         }
     };
-    let round_trip = tokio::time::timeout(PATIENCE, with_note).await.expect("a round trip");
-    assert!(!round_trip.time.is_zero() && round_trip.time < PATIENCE, "{round_trip:?}");
+    let round_trip = tokio::time::timeout(TIMEOUT, with_note).await.expect("a round trip");
+    assert!(!round_trip.time.is_zero() && round_trip.time < TIMEOUT, "{round_trip:?}");
     histories::soak::at_most("a round trip on loopback", round_trip.time, Duration::from_secs(1));
     third.sees_alive(3).await;
 }
@@ -212,7 +212,7 @@ async fn random_data_and_idle_connections_do_not_disturb_the_cluster() {
         slow.push(stream);
     }
     // Idle clients occupy all connections until those time out.
-    let answered = async {
+    let received = async {
         loop {
             let report = second.gossip.join(&[addresses[0].to_string()]).await;
             if report.joined == 1 {
@@ -220,11 +220,11 @@ async fn random_data_and_idle_connections_do_not_disturb_the_cluster() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, answered).await.expect("connections are served again");
+    tokio::time::timeout(TIMEOUT, received).await.expect("connections are served again");
     let mut buffer = Vec::new();
     let mut oversized = slow.swap_remove(0);
     // Closed without a response, or reset because of unread data.
-    let closed = tokio::time::timeout(PATIENCE, oversized.read_to_end(&mut buffer)).await;
+    let closed = tokio::time::timeout(TIMEOUT, oversized.read_to_end(&mut buffer)).await;
     assert!(closed.is_ok() && buffer.is_empty());
     let alive = |members: &MemberList| members.iter().map(|m| (m.name.clone(), m.status)).collect::<Vec<_>>();
     assert_eq!(alive(&first.gossip.members()), alive(&before));
@@ -232,9 +232,9 @@ async fn random_data_and_idle_connections_do_not_disturb_the_cluster() {
 }
 
 /// Opens `count` connections to an agent, and only then sends a request on each.
-async fn ask_together(agent: SocketAddr, count: usize) -> std::io::Result<()> {
-    let question = who_are_you("n2");
-    let length = u32::try_from(question.len()).unwrap();
+async fn request_concurrently(agent: SocketAddr, count: usize) -> std::io::Result<()> {
+    let request = who_are_you("n2");
+    let length = u32::try_from(request.len()).unwrap();
     let mut streams = Vec::new();
     for _ in 0..count {
         streams.push(TcpStream::connect(agent).await?);
@@ -242,7 +242,7 @@ async fn ask_together(agent: SocketAddr, count: usize) -> std::io::Result<()> {
     // Start with the last one: once it gets a response, the agent has accepted them all.
     for stream in streams.iter_mut().rev() {
         stream.write_u32(length).await?;
-        stream.write_all(&question).await?;
+        stream.write_all(&request).await?;
         stream.read_u32().await?;
     }
     Ok(())
@@ -253,8 +253,8 @@ async fn serves_a_hundred_concurrent_connections_from_one_address() {
     let here = address();
     let _agent = Agent::start("n1", here, &[]).await;
     // On a busy machine, a connection can time out first.
-    let answered = async { while ask_together(here, 100).await.is_err() {} };
-    tokio::time::timeout(PATIENCE, answered).await.expect("no connection is evicted");
+    let received = async { while request_concurrently(here, 100).await.is_err() {} };
+    tokio::time::timeout(TIMEOUT, received).await.expect("no connection is evicted");
 }
 
 #[tokio::test]

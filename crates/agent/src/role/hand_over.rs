@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus as _, Order, OrderError, OrderReply};
 use corediscover_model::sync::servers::{CANCELLED, MembershipStatus};
 use tokio::time::Instant;
 
 use super::Roles;
 use super::standing::StandingClient;
-use crate::handle::{Consensus as _, Order, OrderError, OrderReply};
 
 /// Interval between requests to the leader.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
@@ -115,7 +115,7 @@ impl Roles {
         let client = StandingClient::new(identity, self.machine.spawner.clone());
         loop {
             tokio::time::sleep(REQUEST_INTERVAL).await;
-            let status = client.ask(&self.other_servers(), part.raft_id, part.nomination).await;
+            let status = client.fetch(&self.other_servers(), part.raft_id, part.nomination).await;
             if status.is_some_and(|status| status != MembershipStatus::Configured) {
                 return;
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{LeaveMode, LeaveResult};
 use corediscover_model::catalog::SERF_HEALTH;
 use corediscover_model::count::counted;
 use corediscover_model::membership::{Member, MemberStatus};
@@ -13,7 +14,6 @@ use tokio::time::timeout;
 
 use super::hand_over::HandOver;
 use super::{PROMOTION_INTERVAL, Roles};
-use crate::handle::{LeaveMode, LeaveResult};
 
 /// How long a server waits for a replacement if it will leave in any case.
 const FORCED_TIMEOUT: Duration = Duration::from_secs(15);

@@ -10,6 +10,7 @@ mod leaving;
 mod parts;
 mod recovery_checks;
 mod recovery_promise;
+mod relay;
 mod standing;
 mod succession;
 mod switch;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus, Replica, Topic};
+use corediscover_config::Settings;
 use corediscover_host::disk::may_fit;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Spawner;
@@ -26,6 +29,8 @@ use corediscover_model::catalog::Nomination;
 use corediscover_model::election::Incarnation;
 use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::MembershipStatus;
+use corediscover_raft::consensus::Server;
+use corediscover_raft::rpc::{Identity, Link, Listener, Router};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
@@ -33,15 +38,12 @@ use tokio::time::MissedTickBehavior;
 use self::parts::RunningClient;
 pub(super) use self::parts::{RunningServer, rpc_address};
 pub(super) use self::recovery_promise::Promises;
+pub(crate) use self::relay::Relay;
 use self::standing::StandingClient;
 #[cfg(test)]
 pub(super) use self::switch::BROKE_OFF;
 use self::switch::{Recovery, Switch};
-use super::config::Settings;
-use super::consensus::Server;
-use super::handle::{Consensus, Replica, Topic};
-use super::membership::Gossip;
-use super::rpc::{Identity, Link, Listener, Router};
+use crate::membership::Gossip;
 
 /// How often a server that has no contact with a leader checks whether the cluster still lists it as a server.
 const STANDING_INTERVAL: Duration = Duration::from_millis(1024);
@@ -69,9 +71,9 @@ pub(super) struct Machine {
     pub(super) replica: Arc<Replica>,
     pub(super) spawner: Spawner,
     /// The cluster that the machine was assigned to when the agent started.
-    pub(super) told: Option<ClusterId>,
+    pub(super) known_cluster: Option<ClusterId>,
     pub(super) promises: Arc<Promises>,
-    pub(super) relay: crate::federation::Relay,
+    pub(super) relay: Relay,
 }
 
 impl Machine {
@@ -255,24 +257,24 @@ impl Roles {
 
     /// Waits until a leader with a quorum reports that this machine is not a server.
     async fn until_dismissed(&self, running: &RunningServer) -> MembershipStatus {
-        let asker = StandingClient::new(running.identity.clone(), running.group.clone());
+        let requester = StandingClient::new(running.identity.clone(), running.group.clone());
         let part = self.part();
-        let mut has_told = false;
-        let mut look = timers::ticks(STANDING_INTERVAL);
+        let mut has_logged = false;
+        let mut ticker = timers::ticks(STANDING_INTERVAL);
         loop {
-            look.tick().await;
+            ticker.tick().await;
             let settled = running.server.is_in_touch() && running.server.votes();
             // A new machine sends the query too, because it would wait forever if it was never added as a
             // server. Before the cluster has formed, there is no leader to respond.
             if settled || self.leaving.load(Ordering::Relaxed) {
                 continue;
             }
-            let standing = asker.ask(&self.other_servers(), part.raft_id, part.nomination).await;
+            let standing = requester.fetch(&self.other_servers(), part.raft_id, part.nomination).await;
             if let Some(standing @ (MembershipStatus::Retired | MembershipStatus::Unknown)) = standing {
                 if self.has_room() {
                     return standing;
                 }
-                if !std::mem::replace(&mut has_told, true) {
+                if !std::mem::replace(&mut has_logged, true) {
                     tracing::warn!(
                         "this machine is no longer a server; it will become a client once its disk has free space"
                     );
@@ -289,7 +291,7 @@ impl Roles {
     }
 
     fn other_servers(&self) -> Vec<std::net::SocketAddr> {
-        crate::formation::members::server_addresses(&self.gossip.members(), &self.machine.settings.node_name)
+        crate::membership::server_addresses(&self.gossip.members(), &self.machine.settings.node_name)
     }
 
     /// Turns a server into a client: stops Raft and archives its directory. The replica keeps its content.
@@ -427,11 +429,11 @@ impl Roles {
     /// Waits until the new server is a voter and has caught up with the client's replica. Returns false if
     /// the nomination ended.
     async fn until_it_votes(&self, running: &RunningServer, staging: &Replica, serial: u64) -> bool {
-        let asker = StandingClient::new(running.identity.clone(), running.group.clone());
-        let mut look = tokio::time::interval(PROMOTION_INTERVAL);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let requester = StandingClient::new(running.identity.clone(), running.group.clone());
+        let mut ticker = tokio::time::interval(PROMOTION_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            look.tick().await;
+            ticker.tick().await;
             let shared = self.machine.replica.load().index();
             if running.server.votes() && staging.load().index() >= shared {
                 return true;
@@ -439,7 +441,7 @@ impl Roles {
             if self.own_nomination().is_some_and(|nomination| nomination.serial == serial) {
                 continue;
             }
-            let standing = asker.ask(&self.other_servers(), self.raft_id(), Some(serial)).await;
+            let standing = requester.fetch(&self.other_servers(), self.raft_id(), Some(serial)).await;
             if matches!(standing, Some(MembershipStatus::Retired | MembershipStatus::Unknown)) {
                 return false;
             }

@@ -3,25 +3,25 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::Replica;
+use corediscover_config::Settings;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::sync::servers::Policy;
+use corediscover_raft::consensus::{self, Peer, Server};
+use corediscover_raft::replica::{self, Client};
+use corediscover_raft::rpc::{Identity, Listener, Router};
 use tokio::sync::watch;
 
 use super::Machine;
 use super::recovery_promise::PromiseHandler;
-use crate::config::Settings;
-use crate::consensus::{self, Peer, Server};
-use crate::formation::members;
-use crate::handle::Replica;
-use crate::leader;
-use crate::management::scheduler::{self, Scheduler};
-use crate::management::servers::{self, AutopilotTask};
-use crate::management::sessions::SessionClock;
-use crate::management::storage_check;
-use crate::membership::Gossip;
-use crate::replica::{self, Client};
-use crate::rpc::{Identity, Listener, Router};
-use crate::startup::assembly;
+use crate::data_dir;
+use crate::membership::{Gossip, follow_servers};
+use crate::tasks::autopilot::{self, AutopilotTask};
+use crate::tasks::leadership::server_leads;
+use crate::tasks::orders::OrderHandler;
+use crate::tasks::scheduler::{self, Scheduler};
+use crate::tasks::sessions::SessionClock;
+use crate::tasks::{leader, storage_check};
 
 /// A running server.
 pub(crate) struct RunningServer {
@@ -91,29 +91,30 @@ impl RunningServer {
         group.start("rpc", listener.run(group.clone()));
         let (name, full) = (settings.node_name.clone(), server.storage_changes());
         let consensus = Arc::new(server.clone());
-        let told = storage_check::run(name, full, replica.clone(), consensus.clone(), group.stop_token());
-        group.start("storage check", told);
+        let monitor = storage_check::run(name, full, replica.clone(), consensus.clone(), group.stop_token());
+        group.start("storage check", monitor);
         let sessions = SessionClock::new(server.clone(), replica.clone(), platform.clone());
         let scheduler = Scheduler::new(server.clone(), replica.clone());
         let policy = Policy { mode: settings.replace, replace_after: settings.replace_after };
-        let stewardship = AutopilotTask::new(servers::Context {
+        let autopilot = AutopilotTask::new(autopilot::Context {
             server: server.clone(),
             replica: replica.clone(),
             members: gossip.changes(),
             policy,
-            begun: settings.data_dir.as_deref().and_then(assembly::begun),
+            begun: settings.data_dir.as_deref().and_then(data_dir::created_at),
             platform: platform.clone(),
             sessions: sessions.clone(),
             scheduler: scheduler.clone(),
         });
-        server.set_steward(&stewardship);
-        group.start("servers", stewardship.run(group.stop_token()));
+        let orders = OrderHandler::new(autopilot, replica.clone());
+        server.set_steward(&orders);
+        group.start("servers", orders.run(group.stop_token()));
         let leader_settings = leader::Settings {
             node_name: settings.node_name.clone(),
             datacenter: settings.datacenter.to_string(),
             autopilot: settings.autopilot.clone(),
         };
-        let leading = assembly::leading(&server, group);
+        let leading = server_leads(&server, group);
         group.start("sessions", sessions.run(leading.clone(), group.stop_token()));
         let context = scheduler::Context {
             members: gossip.changes(),
@@ -143,10 +144,7 @@ impl RunningClient {
         let settings = &machine.settings;
         let (sender, servers) = watch::channel(Vec::new());
         let name = settings.node_name.clone();
-        group.start(
-            "known servers",
-            members::follow_servers(gossip.changes(), name, sender, group.stop_token()),
-        );
+        group.start("known servers", follow_servers(gossip.changes(), name, sender, group.stop_token()));
         let replica_settings = replica::Settings {
             disk: machine.site.disk.clone(),
             platform: machine.site.platform.clone(),

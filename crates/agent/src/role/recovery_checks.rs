@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use corediscover_agent_core::handle::{Consensus as _, ConsensusStatus};
 use corediscover_model::catalog::CONSUL_SERVICE;
 use corediscover_model::membership::MemberStatus;
 use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::{ServerMember, TAG_CLUSTER, TAG_EPOCH};
+use corediscover_raft::consensus::LogEnd;
+use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
+use corediscover_raft::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, encode};
 
 use super::Roles;
 use super::parts::{RunningClient, RunningServer};
 use super::recovery_promise::OwnAttempt;
 use super::succession::Lineage;
 use super::switch::Recovery;
-use crate::consensus::LogEnd;
-use crate::handle::{Consensus as _, ConsensusStatus};
-use crate::management::cluster_report::ANSWER_WAIT;
-use crate::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use crate::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, encode};
+use crate::tasks::cluster_report::RESPONSE_TIMEOUT;
 
 /// Hint for a server that does not respond.
 const ADVICE_SILENT: &str =
@@ -116,7 +116,7 @@ impl Roles {
         }
         let alive = self.other_servers();
         for address in self.known_servers() {
-            match self.ask_status(address, &client.identity).await {
+            match self.fetch_status(address, &client.identity).await {
                 // This machine was about to become a server when the last one was lost.
                 Ok((connection, _)) if connection.peer().node == self.raft_id() => connection.close(),
                 Ok((connection, status)) => {
@@ -129,7 +129,7 @@ impl Roles {
                         ));
                     }
                 }
-                Err(RpcError::Refused(_)) => self.look_at_stranger(address, &own, true).await?,
+                Err(RpcError::Refused(_)) => self.check_stranger(address, &own, true).await?,
                 // That server may have a leader and the KV entries, and would abandon them for a successor
                 // without KV entries.
                 Err(error)
@@ -184,11 +184,11 @@ impl Roles {
         }
         let mut survivors = Vec::new();
         for address in others {
-            match self.ask_status(address, &server.identity).await {
+            match self.fetch_status(address, &server.identity).await {
                 // This machine may now have the address of a lost server.
                 Ok((connection, _)) if connection.peer().node == server.identity.node() => connection.close(),
                 Ok((connection, status)) => survivors.push(Survivor { address, connection, status }),
-                Err(RpcError::Refused(_)) => self.look_at_stranger(address, own, force).await?,
+                Err(RpcError::Refused(_)) => self.check_stranger(address, own, force).await?,
                 // A server that has just formed a successor reopens its port, so one that is alive but does
                 // not respond is suspicious.
                 Err(error) if (alive.contains(&address) || error.is_about_trust()) && !force => {
@@ -217,26 +217,21 @@ impl Roles {
         clients.next().map(|member| member.name.clone())
     }
 
-    async fn ask_status(
+    async fn fetch_status(
         &self,
         address: SocketAddr,
-        asker: &Identity,
+        requester: &Identity,
     ) -> Result<(Connection, ConsensusStatus), RpcError> {
-        let connection = Connection::open(address, asker, &self.machine.spawner).await?;
-        let answer = connection.call(Method::Status, bytes::Bytes::new(), ANSWER_WAIT).await?;
-        let status = decode(&answer)?;
+        let connection = Connection::open(address, requester, &self.machine.spawner).await?;
+        let response = connection.call(Method::Status, bytes::Bytes::new(), RESPONSE_TIMEOUT).await?;
+        let status = decode(&response)?;
         Ok((connection, status))
     }
 
     /// Checks whether a server of another cluster may belong to a successor of ours.
-    async fn look_at_stranger(
-        &self,
-        address: SocketAddr,
-        own: &ClusterId,
-        force: bool,
-    ) -> Result<(), String> {
-        let asker = self.machine.identity(0, None);
-        if let Ok(connection) = Connection::open(address, &asker, &self.machine.spawner).await {
+    async fn check_stranger(&self, address: SocketAddr, own: &ClusterId, force: bool) -> Result<(), String> {
+        let requester = self.machine.identity(0, None);
+        if let Ok(connection) = Connection::open(address, &requester, &self.machine.spawner).await {
             connection.close();
             let catalog = self.machine.replica.load();
             let before = &catalog.servers().predecessors;
@@ -245,7 +240,7 @@ impl Roles {
                 return Ok(());
             }
         }
-        let silent = match self.ask_lineage(address).await {
+        let silent = match self.fetch_lineage(address).await {
             Ok(Lineage { cluster, predecessors, .. }) if predecessors.contains(own) => {
                 return Err(format!(
                     "the cluster was already recovered as {cluster}, to which the server at {address} belongs: this server \
@@ -277,7 +272,7 @@ impl Roles {
         let mut granted = BTreeSet::new();
         let mut taken = Vec::new();
         for survivor in survivors {
-            match self.ask_promise(survivor, recovery, false).await? {
+            match self.request_promise(survivor, recovery, false).await? {
                 None => {
                     granted.insert(survivor.name());
                 }
@@ -299,7 +294,7 @@ impl Roles {
         }
         // The servers that hold older promises must have yielded to this one.
         for (survivor, founder) in &taken {
-            if self.ask_promise(survivor, recovery, true).await?.is_some() {
+            if self.request_promise(survivor, recovery, true).await?.is_some() {
                 return Err(format!(
                     "{} is still bound by its promise to let {founder} recover the cluster: try again",
                     survivor.name()
@@ -310,21 +305,21 @@ impl Roles {
     }
 
     /// Returns `None` if the server grants the promise, or else the name of the server that already holds it.
-    async fn ask_promise(
+    async fn request_promise(
         &self,
         survivor: &Survivor,
         recovery: &Recovery,
         released: bool,
     ) -> Result<Option<String>, String> {
         let released = released || recovery.force;
-        let question = PromiseQuestion { cluster: recovery.cluster.clone(), released };
-        let asked = async {
-            let body = encode(&question)?;
-            let answer = survivor.connection.call(Method::Promise, body, ANSWER_WAIT).await?;
-            Ok::<_, RpcError>(decode::<PromiseAnswer>(&answer)?)
+        let request = PromiseQuestion { cluster: recovery.cluster.clone(), released };
+        let result = async {
+            let body = encode(&request)?;
+            let response = survivor.connection.call(Method::Promise, body, RESPONSE_TIMEOUT).await?;
+            Ok::<_, RpcError>(decode::<PromiseAnswer>(&response)?)
         };
         let (name, address) = (survivor.name(), survivor.address);
-        match asked.await {
+        match result.await {
             Ok(PromiseAnswer::Promised) => Ok(None),
             Ok(PromiseAnswer::Taken { founder }) => Ok(Some(founder)),
             Ok(PromiseAnswer::Recovering) => Err(format!(
@@ -372,8 +367,9 @@ fn last_entry(status: &ConsensusStatus) -> String {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_agent_core::handle::{ConsensusState, ConsensusStatus};
+
     use super::{is_ahead, last_entry};
-    use crate::handle::{ConsensusState, ConsensusStatus};
 
     fn log(term: Option<u64>, index: u64) -> ConsensusStatus {
         ConsensusStatus {

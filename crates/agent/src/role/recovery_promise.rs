@@ -14,12 +14,11 @@ use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::Format;
 use corediscover_model::names::ClusterId;
+use corediscover_raft::consensus::{LogEnd, LogState, Server};
+use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
+use corediscover_raft::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::consensus::{LogEnd, LogState, Server};
-use crate::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use crate::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
 
 /// File with the last promise.
 const FILE: &str = "succession.json";
@@ -99,44 +98,44 @@ impl Promises {
     }
 
     /// Handles another server's request. Blocks while the disk writes.
-    fn answer(
+    fn respond(
         &self,
-        asker: &str,
-        question: &PromiseQuestion,
+        requester: &str,
+        query: &PromiseQuestion,
         log: LogState,
     ) -> anyhow::Result<PromiseAnswer> {
         let _one_at_a_time = self.answering.lock();
-        if self.goes_before(asker) {
+        if self.goes_before(requester) {
             return Ok(PromiseAnswer::Recovering);
         }
-        let made = self.made(&question.cluster, log.committed)?;
-        if let Some(founder) = made.filter(|founder| founder != asker && !question.released) {
+        let made = self.made(&query.cluster, log.committed)?;
+        if let Some(founder) = made.filter(|founder| founder != requester && !query.released) {
             return Ok(PromiseAnswer::Taken { founder });
         }
         // Yield before saving the promise, so that our own attempt cannot become final in the meantime.
-        if !self.give_way(asker) {
+        if !self.give_way(requester) {
             return Ok(PromiseAnswer::Recovering);
         }
         let (term, index) = log.end;
-        self.save(&Record { cluster: question.cluster.clone(), founder: asker.to_owned(), term, index })?;
+        self.save(&Record { cluster: query.cluster.clone(), founder: requester.to_owned(), term, index })?;
         Ok(PromiseAnswer::Promised)
     }
 
     /// Whether this machine's attempt takes precedence. Of two simultaneous attempts, the one with the
     /// alphabetically first node name continues; otherwise both could keep yielding to each other.
-    fn goes_before(&self, asker: &str) -> bool {
-        self.attempt.lock().as_ref().is_some_and(|own| own.settled || self.name.as_str() <= asker)
+    fn goes_before(&self, requester: &str) -> bool {
+        self.attempt.lock().as_ref().is_some_and(|own| own.settled || self.name.as_str() <= requester)
     }
 
-    /// Yields this machine's attempt, if any, to `asker`. Returns `false` if the attempt is final or takes
+    /// Yields this machine's attempt, if any, to `requester`. Returns `false` if the attempt is final or takes
     /// precedence.
-    fn give_way(&self, asker: &str) -> bool {
+    fn give_way(&self, requester: &str) -> bool {
         let mut attempt = self.attempt.lock();
         let Some(own) = &mut *attempt else { return true };
-        if own.settled || self.name.as_str() <= asker {
+        if own.settled || self.name.as_str() <= requester {
             return false;
         }
-        own.yielded = Some(asker.to_owned());
+        own.yielded = Some(requester.to_owned());
         true
     }
 
@@ -167,18 +166,18 @@ pub(super) struct PromiseHandler {
 }
 
 impl PromiseHandler {
-    async fn answer(&self, peer: &Hello, request: &Request) -> Result<bytes::Bytes, RemoteError> {
-        let question: PromiseQuestion = decode(&request.body)?;
+    async fn respond(&self, peer: &Hello, request: &Request) -> Result<bytes::Bytes, RemoteError> {
+        let query: PromiseQuestion = decode(&request.body)?;
         let leader = self.server.leader_changes().borrow().as_ref().map(|leader| leader.id);
         // A leader that has lost its quorum still sends heartbeats, and it may be the requester.
         if self.server.is_in_touch() && leader != Some(peer.node) {
             return encode(&PromiseAnswer::InTouch);
         }
         let log = self.server.log_state();
-        let (promises, asker) = (self.promises.clone(), peer.name.clone());
-        let answer = self.platform.blocking(move || promises.answer(&asker, &question, log)).await;
+        let (promises, requester) = (self.promises.clone(), peer.name.clone());
+        let response = self.platform.blocking(move || promises.respond(&requester, &query, log)).await;
         encode(
-            &answer
+            &response
                 .flatten()
                 .map_err(|error| RemoteError::Failed(corediscover_host::hint::causes(&error)))?,
         )
@@ -188,7 +187,7 @@ impl PromiseHandler {
 #[async_trait]
 impl Handler for PromiseHandler {
     async fn call(&self, peer: &Hello, request: Request) -> Answer {
-        Answer::One(self.answer(peer, &request).await)
+        Answer::One(self.respond(peer, &request).await)
     }
 }
 
@@ -200,10 +199,10 @@ mod tests {
     use corediscover_host::disk::Disk as _;
     use corediscover_host::disk::simulated::SimulatedDisk;
     use corediscover_model::names::ClusterId;
+    use corediscover_raft::consensus::{LogEnd, LogState};
+    use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
 
     use super::Promises;
-    use crate::consensus::{LogEnd, LogState};
-    use crate::rpc::messages::{PromiseAnswer, PromiseQuestion};
 
     const END: LogEnd = (Some(3), 40);
     const LOG: LogState = LogState { end: END, committed: END };
@@ -224,18 +223,23 @@ mod tests {
     #[test]
     fn promise_survives_a_crash_until_it_is_released_or_a_majority_commits() {
         let disk = SimulatedDisk::new(1);
-        let ask =
-            |asker: &str, released, log| machine("m", &disk).answer(asker, &question(released), log).unwrap();
-        assert_eq!(ask("b", false, LOG), PromiseAnswer::Promised);
+        let request_promise = |requester: &str, released, log| {
+            machine("m", &disk).respond(requester, &question(released), log).unwrap()
+        };
+        assert_eq!(request_promise("b", false, LOG), PromiseAnswer::Promised);
         disk.lose_power(|_| false);
-        assert_eq!(ask("a", false, LOG), taken("b"));
-        assert_eq!(ask("b", false, LOG), PromiseAnswer::Promised, "a repeated request");
-        assert_eq!(ask("a", true, LOG), PromiseAnswer::Promised);
-        assert_eq!(ask("b", false, LOG), taken("a"));
+        assert_eq!(request_promise("a", false, LOG), taken("b"));
+        assert_eq!(request_promise("b", false, LOG), PromiseAnswer::Promised, "a repeated request");
+        assert_eq!(request_promise("a", true, LOG), PromiseAnswer::Promised);
+        assert_eq!(request_promise("b", false, LOG), taken("a"));
         let longer = |committed| LogState { end: (Some(4), 41), committed };
-        assert_eq!(ask("b", false, longer(END)), taken("a"), "a leader without a majority may still write");
         assert_eq!(
-            ask("b", false, longer((Some(4), 41))),
+            request_promise("b", false, longer(END)),
+            taken("a"),
+            "a leader without a majority may still write"
+        );
+        assert_eq!(
+            request_promise("b", false, longer((Some(4), 41))),
             PromiseAnswer::Promised,
             "a majority has committed an entry"
         );
@@ -253,8 +257,8 @@ mod tests {
         let (first, second) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
         let (first, second) = (machine("a", &first), machine("b", &second));
         let (one, other) = (first.begin(), second.begin());
-        assert_eq!(first.answer("b", &question(false), LOG).unwrap(), PromiseAnswer::Recovering);
-        assert_eq!(second.answer("a", &question(false), LOG).unwrap(), PromiseAnswer::Promised);
+        assert_eq!(first.respond("b", &question(false), LOG).unwrap(), PromiseAnswer::Recovering);
+        assert_eq!(second.respond("a", &question(false), LOG).unwrap(), PromiseAnswer::Promised);
         assert_eq!(other.settle(), Err("a".to_owned()));
         assert_eq!(one.settle(), Ok(()));
     }
@@ -265,9 +269,9 @@ mod tests {
         let machine = machine("b", &disk);
         let own = machine.begin();
         own.settle().unwrap();
-        assert_eq!(machine.answer("a", &question(true), LOG).unwrap(), PromiseAnswer::Recovering);
+        assert_eq!(machine.respond("a", &question(true), LOG).unwrap(), PromiseAnswer::Recovering);
         drop(own);
-        assert_eq!(machine.answer("a", &question(false), LOG).unwrap(), PromiseAnswer::Promised);
+        assert_eq!(machine.respond("a", &question(false), LOG).unwrap(), PromiseAnswer::Promised);
     }
 
     #[test]
@@ -275,7 +279,7 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         disk.set(|faults| faults.capacity = Some(0));
         let machine = machine("b", &disk);
-        machine.answer("a", &question(false), LOG).unwrap_err();
+        machine.respond("a", &question(false), LOG).unwrap_err();
         assert_eq!(machine.made(&ClusterId::from_random(1), END).unwrap(), None);
     }
 }

@@ -5,16 +5,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Order, OrderReply};
 use corediscover_host::tasks::Spawner;
 use corediscover_model::sync::servers::MembershipStatus;
+use corediscover_raft::rpc::messages::OrderAnswer;
+use corediscover_raft::rpc::{Channel, Identity, Method, decode, encode};
 use parking_lot::Mutex;
 
-use crate::handle::{Order, OrderReply};
-use crate::rpc::messages::OrderAnswer;
-use crate::rpc::{Channel, Identity, Method, decode, encode};
-
 /// Timeout per server. The leader contacts a majority before it responds.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queries servers and keeps the connections to them open.
 pub(super) struct StandingClient {
@@ -30,17 +29,17 @@ impl StandingClient {
 
     /// Returns the response of whichever of `servers` is the leader, or `None` if none of them leads with a
     /// majority.
-    pub(super) async fn ask(
+    pub(super) async fn fetch(
         &self,
         servers: &[SocketAddr],
         id: u64,
         nomination: Option<u64>,
     ) -> Option<MembershipStatus> {
         self.channels.lock().retain(|address, _| servers.contains(address));
-        let question = encode(&Order::Standing { id, nomination }).ok()?;
+        let request = encode(&Order::Standing { id, nomination }).ok()?;
         for address in servers {
             let channel = self.channel(*address);
-            match channel.call(Method::OrderHere, question.clone(), ANSWER_WAIT).await {
+            match channel.call(Method::OrderHere, request.clone(), RESPONSE_TIMEOUT).await {
                 Ok(body) => match decode::<OrderAnswer>(&body) {
                     Ok(Ok(OrderReply::Standing(standing))) => return Some(standing),
                     Ok(Ok(_)) => {

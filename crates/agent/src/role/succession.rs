@@ -6,24 +6,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::OrderError;
 use corediscover_host::hint::causes;
 use corediscover_host::timers::next_tick;
 use corediscover_model::catalog::Catalog;
 use corediscover_model::membership::MemberStatus;
 use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::{ServerMember, TAG_EPOCH};
+use corediscover_raft::consensus::{self, Peer};
+use corediscover_raft::rpc::{Identity, Listener, Router};
 
 use super::parts::{self, RunningClient, RunningServer};
 use super::switch::{BROKE_OFF, Recovery};
 use super::{Part, Roles, Running};
-use crate::consensus::{self, Peer};
-use crate::handle::OrderError;
-use crate::management::cluster_report;
-use crate::rpc::{Identity, Listener, Router};
+use crate::tasks::cluster_report;
 
 /// Polling interval for servers that may belong to a successor. They are also queried whenever the members
 /// change.
-const LOOK_INTERVAL: Duration = Duration::from_millis(1024);
+const POLL_INTERVAL: Duration = Duration::from_millis(1024);
 /// The polling interval while there are no such servers.
 const CALM_INTERVAL: Duration = Duration::from_millis(4096);
 
@@ -64,7 +64,7 @@ impl Roles {
     /// majority.
     pub(super) async fn until_succeeded(&self, identity: &Identity) -> ClusterId {
         let mut members = self.gossip.changes();
-        let mut pause = LOOK_INTERVAL;
+        let mut pause = POLL_INTERVAL;
         loop {
             // Check at once when gossip shows a new member: a lost majority that comes back would otherwise
             // continue as the old cluster for a while.
@@ -74,11 +74,12 @@ impl Roles {
                 }
             };
             let _timed_out = tokio::time::timeout_at(next_tick(pause), somebody_new).await.is_err();
-            pause = LOOK_INTERVAL;
+            pause = POLL_INTERVAL;
             // An agent that has just joined a successor still has the old cluster's catalog. An agent that
             // lost contact right after bootstrap has no cluster in its catalog, only in its bootstrap
             // certificate.
-            let bound = identity.cluster().or_else(|| self.cluster()).or_else(|| self.machine.told.clone());
+            let bound =
+                identity.cluster().or_else(|| self.cluster()).or_else(|| self.machine.known_cluster.clone());
             let Some(own) = bound else { continue };
             let catalog = self.machine.replica.load();
             let (epoch, predecessors) = match catalog.cluster() {
@@ -94,7 +95,7 @@ impl Roles {
                 pause = CALM_INTERVAL;
             }
             for address in strangers {
-                match self.ask_lineage(address).await {
+                match self.fetch_lineage(address).await {
                     Ok(theirs) if theirs.succeeds(&ours) => return theirs.cluster,
                     Ok(theirs) => {
                         let cluster = theirs.cluster;
@@ -122,9 +123,9 @@ impl Roles {
     }
 
     /// Fetches the ancestry of the cluster that the server at `address` belongs to, as reported by its leader.
-    pub(super) async fn ask_lineage(&self, address: SocketAddr) -> anyhow::Result<Lineage> {
-        let asker = self.machine.identity(0, None);
-        let (cluster, report) = cluster_report::ask(address, &asker, &self.machine.spawner).await?;
+    pub(super) async fn fetch_lineage(&self, address: SocketAddr) -> anyhow::Result<Lineage> {
+        let requester = self.machine.identity(0, None);
+        let (cluster, report) = cluster_report::fetch(address, &requester, &self.machine.spawner).await?;
         Ok(Lineage { cluster, epoch: report.epoch, predecessors: report.predecessors })
     }
 
@@ -170,7 +171,7 @@ impl Roles {
                 Err(refusal) => Err(OrderError::Refused(refusal)),
             },
         };
-        recovery.tell(outcome);
+        recovery.respond(outcome);
         None
     }
 
@@ -178,7 +179,7 @@ impl Roles {
     /// approved it.
     pub(super) async fn recover(&self, running: Running, recovery: Recovery) -> anyhow::Result<Running> {
         if let Some(successor) = self.successor_of(&recovery.cluster) {
-            recovery.tell(Ok(successor));
+            recovery.respond(Ok(successor));
             return Ok(running);
         }
         let attempt = self.machine.promises.begin();
@@ -187,7 +188,7 @@ impl Roles {
             let stop = self.machine.spawner.stop_token();
             let checked = stop.run_until_cancelled(self.may_recover(server, &recovery, &attempt)).await;
             if let Err(refusal) = checked.unwrap_or_else(|| Err("the agent is stopping".to_owned())) {
-                recovery.tell(Err(OrderError::Refused(refusal)));
+                recovery.respond(Err(OrderError::Refused(refusal)));
                 return Ok(running);
             }
         }
@@ -211,7 +212,7 @@ impl Roles {
                     "{BROKE_OFF}: {}; run the command here again when the agent has restarted",
                     causes(&error)
                 );
-                recovery.tell(Err(OrderError::Refused(text)));
+                recovery.respond(Err(OrderError::Refused(text)));
                 return Err(error);
             }
         };
@@ -222,7 +223,7 @@ impl Roles {
         });
         self.switch.set(Arc::new(opened.server.clone()));
         drop(attempt);
-        recovery.tell(Ok(successor));
+        recovery.respond(Ok(successor));
         Ok(Running::Server(opened))
     }
 

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
+    ReadMode, ServerRead,
+};
 use corediscover_model::catalog::{Command, Reply, ServerAnswer};
 use corediscover_model::names::ClusterId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
-
-use crate::handle::{
-    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
-    ReadMode, ServerRead,
-};
 
 /// How long a role change waits for requests in progress. A write takes only milliseconds.
 const DRAIN_WAIT: Duration = Duration::from_secs(1);
@@ -38,7 +37,7 @@ pub(super) struct Recovery {
 
 impl Recovery {
     /// Sends the result. The requester may have disconnected.
-    pub(super) fn tell(self, outcome: Result<ClusterId, OrderError>) {
+    pub(super) fn respond(self, outcome: Result<ClusterId, OrderError>) {
         drop(self.outcome.send(outcome));
     }
 }

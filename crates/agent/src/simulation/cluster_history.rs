@@ -9,8 +9,7 @@ use corediscover_model::catalog::{
     Catalog, Command, Departure, KvQuery, KvRows, Purpose, ServersCommand, Settlement,
 };
 use corediscover_model::names::ClusterId;
-
-use crate::rpc::decode;
+use corediscover_raft::rpc::decode;
 
 /// All committed entries of one cluster, in order.
 #[derive(Default)]
@@ -109,10 +108,10 @@ impl ClusterHistory {
             )
         });
         for half in &voters {
-            let told =
+            let message =
                 before.difference(half).filter(|id| table.retired.contains(id) || leavers.contains(id));
             assert!(
-                half.len() + told.count() >= count.min(wanted),
+                half.len() + message.count() >= count.min(wanted),
                 "at {index} a server is removed without a replacement: {half:x?} vote"
             );
             let limit = count.max(wanted) + usize::from(for_one_that_lives);

@@ -48,9 +48,9 @@ impl World {
     }
 
     async fn refused(&mut self, number: usize) {
-        let told = self.start(number).await.unwrap_or_default();
+        let message = self.start(number).await.unwrap_or_default();
         let name = &self.machines[number].name;
-        assert!(told.contains("is a copy of "), "{name} was started with a copy: {told:?}");
-        assert!(told.contains("empty data directory"), "{name} got no hint: {told}");
+        assert!(message.contains("is a copy of "), "{name} was started with a copy: {message:?}");
+        assert!(message.contains("empty data directory"), "{name} got no hint: {message}");
     }
 }

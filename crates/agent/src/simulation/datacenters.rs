@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{ApiRequest, Call, Outcome, Reply};
+use corediscover_agent_core::handle::Consensus;
 use corediscover_host::simulation::network::{Net, NetworkConditions};
 use corediscover_model::catalog::{Command, Condition, KvWrite};
 use corediscover_model::cluster_key::ClusterKey;
@@ -11,9 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::machine::{End, Machine, Process};
 use super::on_simulated_clock;
-use crate::federation::messages::{ApiRequest, Call, Outcome, Reply};
-use crate::federation::{Backend, Failure};
-use crate::handle::Consensus;
+use crate::federation::Backend;
 
 /// Each datacenter has three servers and one client.
 const MACHINES: usize = 4;
@@ -73,7 +74,7 @@ impl Pair {
             let first = pair.machines.get(number - number % MACHINES).unwrap_or(&machine).gossip_address();
             machine.start(number as u64 + 1, &pair.net, &[first]).await.unwrap();
             let process = machine.process.as_ref().unwrap();
-            process.federation.set_backend(Arc::new(Keys(process.consensus.clone())));
+            process.federation.as_ref().unwrap().set_backend(Arc::new(Keys(process.consensus.clone())));
             pair.machines.push(machine);
         }
         pair.await_remote_writes().await;
@@ -87,7 +88,12 @@ impl Pair {
     async fn call_other(&self, from: usize, call: Call) -> (Outcome, Duration) {
         let begin = Instant::now();
         (
-            self.process(from).federation.call(if from < MACHINES { "dc2" } else { "dc1" }, call).await,
+            self.process(from)
+                .federation
+                .as_ref()
+                .unwrap()
+                .call(if from < MACHINES { "dc2" } else { "dc1" }, call)
+                .await,
             begin.elapsed(),
         )
     }
@@ -169,7 +175,11 @@ fn servers_that_are_replaced_during_a_partition_are_found_without_a_join_address
         pair.cut(0..3, true);
         pair.await_remote_writes().await;
         let servers = |from, name: &str| {
-            pair.process(from).federation.table().others[name].servers.keys().cloned().collect::<Vec<_>>()
+            pair.process(from).federation.as_ref().unwrap().table().others[name]
+                .servers
+                .keys()
+                .cloned()
+                .collect::<Vec<_>>()
         };
         assert_eq!([servers(7, "dc1"), servers(3, "dc2")], [["m1", "m2", "m3"], ["m5", "m6", "m7"]]);
         assert_eq!(pair.call_other(1, request("PUT", Duration::ZERO)).await.0, Ok(Reply::Bool(true)));

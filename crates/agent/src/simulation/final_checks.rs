@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
+use corediscover_agent_core::testing::poll;
 use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
@@ -11,7 +12,6 @@ use corediscover_model::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
 use tokio::time::Instant;
 
 use super::World;
-use crate::testing::poll;
 
 /// Timeout for the cluster to recover after all faults are removed.
 const QUIET_MAX: Duration = Duration::from_secs(90);
@@ -44,7 +44,7 @@ impl World {
                 }
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
-            self.look().await;
+            self.check_invariants().await;
             let wrong = self.what_is_wrong();
             if wrong.is_some() && self.ruin.is_some() && begin.elapsed() >= recovering + RECOVERY_INTERVAL {
                 recovering = begin.elapsed();
@@ -64,9 +64,9 @@ impl World {
         let served = || self.users.acknowledged() != before;
         poll(SERVED_MAX, self.but_pending("no request succeeds"), served).await;
         self.users.stop();
-        let answered = || !self.users.are_at_work();
-        poll(SERVED_MAX, self.but_pending("a request gets no response"), answered).await;
-        self.look().await;
+        let received = || !self.users.are_at_work();
+        poll(SERVED_MAX, self.but_pending("a request gets no response"), received).await;
+        self.check_invariants().await;
         self.users.check(&self.oracle);
     }
 

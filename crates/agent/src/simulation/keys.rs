@@ -60,9 +60,9 @@ impl World {
             }
             Some(_) => return "not all machines have the new key".to_owned(),
         };
-        let told = format!("{changed:?}: {} keys, plain text: {:?}", ring.keys().count(), ring.plain());
+        let message = format!("{changed:?}: {} keys, plain text: {:?}", ring.keys().count(), ring.plain());
         keys.offer(ring);
-        told
+        message
     }
 
     fn next_key(&mut self) -> u8 {

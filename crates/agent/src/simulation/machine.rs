@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{ClusterKeys, Consensus, Replica};
+use corediscover_config::{EncryptFragment, Fragment, GivenKey, Settings};
 use corediscover_host::disk::Disk as _;
 use corediscover_host::disk::simulated::{Faults, SimulatedDisk};
 use corediscover_host::net::Network;
@@ -17,17 +19,15 @@ use corediscover_host::tasks::{Spawner, Tasks};
 use corediscover_model::cluster_key::ClusterKey;
 use corediscover_model::key_ring::RingState;
 use corediscover_model::membership::MemberStatus;
+use corediscover_raft::consensus::Server;
+use corediscover_raft::rpc::{Encryption, ServerTls};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{EncryptFragment, Fragment, GivenKey, Settings};
-use crate::consensus::Server;
-use crate::federation::Federation;
+use crate::federation::WanFederation;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
-use crate::handle::{ClusterKeys, Consensus, Replica};
 use crate::role::{Part, Roles};
-use crate::rpc::{Encryption, ServerTls};
 use crate::{Birth, GOSSIP_BIRTH_FILE};
 
 const PORT_GOSSIP: u16 = 8301;
@@ -87,7 +87,7 @@ pub(super) struct Process {
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) replica: Arc<Replica>,
     pub(super) keys: ClusterKeys,
-    pub(super) federation: Federation,
+    pub(super) federation: Option<WanFederation>,
 }
 
 impl Process {
@@ -180,7 +180,7 @@ impl Machine {
     }
 
     /// Reconfigures the machine to join a cluster as a client.
-    pub(super) fn tell_to_join(&mut self) {
+    pub(super) fn request_join(&mut self) {
         (self.server, self.expect) = (false, None);
     }
 
@@ -260,16 +260,16 @@ impl Machine {
             network: Network::Simulated(net.start(self.ip)),
             platform: Arc::new(SimulatedPlatform { process: number }),
         };
-        let node = ClusterNode::look(self.settings(join)?, Birth::ByGossip, site, spawner.clone())?;
+        let node = ClusterNode::load(self.settings(join)?, Birth::ByGossip, site, spawner.clone())?;
         node.encryption().set_server_tls(self.server_tls());
         let bound = node.bind().await?;
         let running = Box::pin(node.start(bound)).await?;
         let (sender, ended) = watch::channel(None);
         let leave = CancellationToken::new();
-        let (told, roles) = (leave.clone(), running.roles.clone());
+        let (leave_requested, roles) = (leave.clone(), running.roles.clone());
         let supervisor = running::spawn(running::within(number, async move {
             let leaving = async {
-                told.cancelled().await;
+                leave_requested.cancelled().await;
                 roles.hand_over_leadership().await;
                 roles.leave(|| ()).await;
             };
@@ -283,7 +283,7 @@ impl Machine {
             gone: CancellationToken::new(),
             leave,
             ended,
-            federation: self.wan.as_ref().map(|_| Federation::start(&node, &running)).unwrap_or_default(),
+            federation: self.wan.as_ref().map(|_| WanFederation::start(&node, &running)),
             consensus: running.roles.consensus(),
             running,
             encryption: node.encryption(),

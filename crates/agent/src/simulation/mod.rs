@@ -28,6 +28,7 @@ use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::{Net, NetworkConditions};
 use corediscover_host::simulation::running;
 use corediscover_model::cluster_key::ClusterKey;
+use corediscover_raft::consensus::RaftView;
 use histories::explore::Histories;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -37,7 +38,6 @@ use self::oracle::Oracle;
 use self::plan::{Setup, Step};
 use self::ruin::QuorumLoss;
 use self::workload::{Access, Users};
-use crate::consensus::RaftView;
 
 /// The unit of [`Step::SkewClock`], 15 minutes.
 const CLOCK_SECONDS: i64 = 900;
@@ -181,7 +181,7 @@ impl World {
         let is_new = self.oracle.is_born() && self.machines[number].would_begin_alone();
         if is_new && !self.can_reach_a_server(number) {
             // The new disk has no record of the cluster, so the operator configures the machine to join.
-            self.machines[number].tell_to_join();
+            self.machines[number].request_join();
         }
         self.processes += 1;
         let others = self.machines.iter().enumerate().filter(|(other, _)| *other != number);
@@ -200,11 +200,11 @@ impl World {
         let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != number);
         others.any(|(_, other)| {
             let Some(process) = &other.process else { return false };
-            let answers = !self.net.is_cut(here, other.ip)
+            let responses = !self.net.is_cut(here, other.ip)
                 && !self.net.is_cut(other.ip, here)
                 && !running::is_paused(process.number)
                 && !process.leave.is_cancelled();
-            answers
+            responses
                 && process
                     .server()
                     .is_some_and(|server| server.view().cluster.as_ref() == self.oracle.cluster())
@@ -251,7 +251,7 @@ impl World {
             if let (Some(story), Some(happened)) = (&mut story, happened) {
                 story.push(format!("           {happened}"));
             }
-            self.look().await;
+            self.check_invariants().await;
         }
         if let Some(story) = &mut story {
             story.push("all faults are removed".to_owned());
@@ -319,13 +319,13 @@ impl World {
                 return self.move_to(machine.into(), Some(other.into())).await;
             }
             Step::ReplaceMachine { machine } => {
-                let told = self.lose(machine.into());
-                if told.is_none() {
+                let message = self.lose(machine.into());
+                if message.is_none() {
                     // A single-server cluster may grow by this machine. Any other cluster has enough servers.
                     let server = self.servers > 1;
                     self.machines[usize::from(machine)].rename(server);
                 }
-                return told;
+                return message;
             }
             Step::LoseQuorum { first, wipe_mask } => return self.lose_quorum(first.into(), wipe_mask),
             Step::CloneDisk { machine, same_name } => {
@@ -432,7 +432,7 @@ impl World {
     }
 
     /// Whether erasing this disk would leave enough blank servers to bootstrap a new cluster. If they reach
-    /// no machine of the old cluster, they cannot tell that it exists.
+    /// no machine of the old cluster, they cannot detect that it exists.
     fn would_bootstrap_again_without(&self, number: usize) -> bool {
         if histories::mutants::is(histories::mutants::Mutant::TooManyDisksErased) {
             return false;
@@ -458,8 +458,8 @@ impl World {
 
     /// The wanted number of servers: the last value set by an operator, or else the number at bootstrap.
     fn wanted(&self) -> usize {
-        let said = self.oracle.catalog().and_then(|catalog| catalog.servers().wanted);
-        said.map_or(self.servers, |servers| servers as usize)
+        let recorded = self.oracle.catalog().and_then(|catalog| catalog.servers().wanted);
+        recorded.map_or(self.servers, |servers| servers as usize)
     }
 
     /// The leader with the highest term in the latest cluster.
@@ -470,7 +470,7 @@ impl World {
     }
 
     /// Checks all invariants.
-    async fn look(&mut self) {
+    async fn check_invariants(&mut self) {
         tokio::time::sleep(Duration::from_millis(1)).await;
         for number in 0..self.machines.len() {
             let ended =

@@ -6,13 +6,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus, Order, ServerSelector};
 use corediscover_host::simulation::running;
+use corediscover_raft::consensus::RaftView;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::World;
-use crate::consensus::RaftView;
-use crate::handle::{Consensus, Order, ServerSelector};
 
 /// How long an operator waits for the result of a command before the next step. The command continues anyway.
 const RESPONSE_WAIT: Duration = Duration::from_millis(200);
@@ -41,23 +41,23 @@ impl World {
 
     pub(super) async fn order_transfer(&mut self, at: usize, to: usize) -> Option<String> {
         let order = Order::Transfer(Some(ServerSelector::Id(self.machines[to].name.clone())));
-        self.tell(at, |consensus| async move { consensus.order(order).await }).await
+        self.send_order(at, |consensus| async move { consensus.order(order).await }).await
     }
 
     pub(super) async fn order_servers(&mut self, at: usize, servers: u8) -> Option<String> {
         let order = Order::Want(servers.into());
-        self.tell(at, |consensus| async move { consensus.order(order).await }).await
+        self.send_order(at, |consensus| async move { consensus.order(order).await }).await
     }
 
     pub(super) async fn order_retirement(&mut self, at: usize, server: usize) -> Option<String> {
         let order = Order::Retire(ServerSelector::Id(self.machines[server].name.clone()));
-        self.tell(at, |consensus| async move { consensus.order(order).await }).await
+        self.send_order(at, |consensus| async move { consensus.order(order).await }).await
     }
 
     pub(super) async fn order_exchange(&mut self, at: usize, old: usize, new: usize) -> Option<String> {
         let [old, new] = [old, new].map(|number| Some(self.machines[number].name.clone()));
         let order = Order::Replace { old, new };
-        self.tell(at, |consensus| async move { consensus.order(order).await }).await
+        self.send_order(at, |consensus| async move { consensus.order(order).await }).await
     }
 
     /// Whether all machines have noticed the last lost disk. If so, records that a command is being issued.
@@ -81,7 +81,11 @@ impl World {
     }
 
     /// Sends a command to a machine's agent, and describes the response if it arrives promptly.
-    async fn tell<T, F>(&mut self, at: usize, order: impl FnOnce(Arc<dyn Consensus>) -> F) -> Option<String>
+    async fn send_order<T, F>(
+        &mut self,
+        at: usize,
+        order: impl FnOnce(Arc<dyn Consensus>) -> F,
+    ) -> Option<String>
     where
         T: Debug + Send + 'static,
         F: Future<Output = T> + Send + 'static,
@@ -92,17 +96,17 @@ impl World {
         let Some(process) = &self.machines[at].process else { return Some("the machine is down".to_owned()) };
         let gone = process.gone.clone();
         let ordered = running::within(process.number, order(process.consensus.clone()));
-        let answer = running::spawn(async move {
+        let response = running::spawn(async move {
             tokio::select! {
                 biased;
                 () = gone.cancelled() => None,
-                answer = ordered => Some(answer),
+                response = ordered => Some(response),
             }
         });
-        self.under_way.push(answer.abort_handle());
-        Some(match tokio::time::timeout(RESPONSE_WAIT, answer).await {
+        self.under_way.push(response.abort_handle());
+        Some(match tokio::time::timeout(RESPONSE_WAIT, response).await {
             Err(_) => "still in progress".to_owned(),
-            Ok(Ok(Some(answer))) => format!("{answer:?}"),
+            Ok(Ok(Some(response))) => format!("{response:?}"),
             Ok(_) => "no response".to_owned(),
         })
     }

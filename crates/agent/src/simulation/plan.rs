@@ -87,63 +87,63 @@ pub(super) struct Setup {
 
 impl Setup {
     pub(super) fn of(seed: u64) -> Self {
-        let mut chance = Chance::new(!seed);
-        Self { servers: chance.pick(&[1, 3, 3, 3, 3, 5]), clients: chance.pick(&[1, 1, 2]) }
+        let mut rng = Chance::new(!seed);
+        Self { servers: rng.pick(&[1, 3, 3, 3, 3, 5]), clients: rng.pick(&[1, 1, 2]) }
     }
 }
 
 /// Selects the steps for a seed.
 pub(super) fn plan(seed: u64) -> Vec<Step> {
     let setup = Setup::of(seed);
-    let mut chance = Chance::new(seed);
+    let mut rng = Chance::new(seed);
     let count = u8::try_from(setup.servers + setup.clients).unwrap();
     let servers = u8::try_from(setup.servers).unwrap();
-    let length = chance.pick(&[12, 20, 30]);
-    let early = chance.one_in(3);
-    let (crashing, network, disks) = (chance.one_in(3), chance.one_in(3), chance.one_in(2));
+    let length = rng.pick(&[12, 20, 30]);
+    let early = rng.one_in(3);
+    let (crashing, network, disks) = (rng.one_in(3), rng.one_in(3), rng.one_in(2));
     // In most runs, the cluster forms before the first fault.
     let mut steps = if early { Vec::new() } else { vec![Step::Wait { ms: 2500 }] };
     let (mut frozen, mut ruined) = (Vec::new(), false);
     for _ in 0..length {
-        let machine = chance.byte() % count;
-        let step = match chance.below(20) {
+        let machine = rng.byte() % count;
+        let step = match rng.below(20) {
             0 => Step::Kill { machine },
-            1 => Step::PowerOff { machine: chance.byte() % servers },
+            1 => Step::PowerOff { machine: rng.byte() % servers },
             4 if !crashing => Step::PowerOff { machine },
-            5 if !early && chance.one_in(4) => Step::CorruptLog { machine },
+            5 if !early && rng.one_in(4) => Step::CorruptLog { machine },
             5 if !early => Step::WipeDisk { machine },
-            6 if !network => Step::DropPackets { from: machine, to: chance.byte() % count },
+            6 if !network => Step::DropPackets { from: machine, to: rng.byte() % count },
             7 if !network => Step::Isolate { machine },
             8 if !network => Step::HealNetwork,
             9 if !network => Step::SetNetwork {
-                max_delay_ms: chance.byte() % 80,
-                loss_percent: chance.byte() % 30,
-                duplicate_percent: chance.byte() % 20,
+                max_delay_ms: rng.byte() % 80,
+                loss_percent: rng.byte() % 30,
+                duplicate_percent: rng.byte() % 20,
             },
-            10 if !disks => match chance.below(4) {
-                0 => Step::SlowDisk { machine, max_delay_ms: chance.byte() },
+            10 if !disks => match rng.below(4) {
+                0 => Step::SlowDisk { machine, max_delay_ms: rng.byte() },
                 1 => Step::FillDisk { machine },
                 2 => Step::FailSync { machine },
                 _ => Step::RepairDisk { machine },
             },
-            11 if chance.one_in(4) => Step::SuspendAll { seconds: chance.byte() % 60 },
-            12 | 13 if !early => Step::LongWait { ms: 100 * u32::from(40 + chance.byte() % 80) },
+            11 if rng.one_in(4) => Step::SuspendAll { seconds: rng.byte() % 60 },
+            12 | 13 if !early => Step::LongWait { ms: 100 * u32::from(40 + rng.byte() % 80) },
             16 => Step::Pause { machine },
-            17 if !early => match chance.below(5) {
+            17 if !early => match rng.below(5) {
                 0 | 1 => Step::ChangeAddress { machine },
-                2 => Step::SwapAddresses { machine, other: chance.byte() % count },
+                2 => Step::SwapAddresses { machine, other: rng.byte() % count },
                 3 => Step::ReplaceMachine { machine },
-                _ => Step::SkewClock { machine, quarter_hours: chance.byte().cast_signed() },
+                _ => Step::SkewClock { machine, quarter_hours: rng.byte().cast_signed() },
             },
-            18 if !early && chance.one_in(4) => Step::LoseQuorum { first: machine, wipe_mask: chance.byte() },
-            19 if !early && chance.one_in(6) => Step::CloneDisk { machine, same_name: chance.one_in(2) },
+            18 if !early && rng.one_in(4) => Step::LoseQuorum { first: machine, wipe_mask: rng.byte() },
+            19 if !early && rng.one_in(6) => Step::CloneDisk { machine, same_name: rng.one_in(2) },
             _ => Step::Start { machine },
         };
         steps.push(step);
         ruined |= matches!(step, Step::LoseQuorum { .. });
-        if ruined && chance.one_in(3) {
+        if ruined && rng.one_in(3) {
             ruined = false;
-            let (how, machine) = (chance.byte(), chance.byte() % count);
+            let (how, machine) = (rng.byte(), rng.byte() % count);
             steps.push(if how & 0x80 == 0 {
                 Step::Recover { first: machine }
             } else {
@@ -153,11 +153,11 @@ pub(super) fn plan(seed: u64) -> Vec<Step> {
         if let Step::Pause { machine } = step {
             frozen.push(machine);
         }
-        if !frozen.is_empty() && chance.one_in(3) {
+        if !frozen.is_empty() && rng.one_in(3) {
             steps.push(Step::Resume { machine: frozen.remove(0) });
         }
         steps.push(Step::Wait {
-            ms: 10 * u32::from(if chance.one_in(3) { chance.byte() } else { chance.byte() % 50 }),
+            ms: 10 * u32::from(if rng.one_in(3) { rng.byte() } else { rng.byte() % 50 }),
         });
     }
     let mut operator = Chance::new(seed.rotate_left(31));
@@ -167,33 +167,33 @@ pub(super) fn plan(seed: u64) -> Vec<Step> {
 }
 
 /// Adds steps that give the cluster a key, at the start or mid-run, and that rotate it.
-fn with_keys(steps: Vec<Step>, count: u8, chance: &mut Chance) -> Vec<Step> {
-    let given_at = if chance.one_in(2) { 0 } else { 1 + chance.below(steps.len()) };
+fn with_keys(steps: Vec<Step>, count: u8, rng: &mut Chance) -> Vec<Step> {
+    let given_at = if rng.one_in(2) { 0 } else { 1 + rng.below(steps.len()) };
     let mut keyed = if given_at == 0 { vec![Step::StartEncrypted] } else { Vec::new() };
     for (number, step) in steps.into_iter().enumerate() {
         keyed.push(step);
         if number + 1 == given_at {
             keyed.push(Step::EnableEncryption);
-        } else if matches!(step, Step::Wait { .. }) && chance.one_in(4) {
-            keyed.push(Step::RotateKey { via: chance.byte() % count });
+        } else if matches!(step, Step::Wait { .. }) && rng.one_in(4) {
+            keyed.push(Step::RotateKey { via: rng.byte() % count });
         }
     }
     keyed
 }
 
 /// Inserts operator commands between the steps.
-fn with_orders(steps: &[Step], count: u8, chance: &mut Chance) -> Vec<Step> {
+fn with_orders(steps: &[Step], count: u8, rng: &mut Chance) -> Vec<Step> {
     let mut ordered = Vec::new();
     for step in steps {
         ordered.push(*step);
-        if !matches!(step, Step::Wait { .. }) || !chance.one_in(5) {
+        if !matches!(step, Step::Wait { .. }) || !rng.one_in(5) {
             continue;
         }
-        let [at, one, other] = [(); 3].map(|()| chance.byte() % count);
-        ordered.push(match chance.below(8) {
+        let [at, one, other] = [(); 3].map(|()| rng.byte() % count);
+        ordered.push(match rng.below(8) {
             0..3 => Step::Leave { machine: one },
             3 => Step::TransferLeader { via: at, to: one },
-            4 | 5 => Step::SetServerCount { via: at, servers: chance.pick(&[1, 2, 3, 3, 4, 5]).min(count) },
+            4 | 5 => Step::SetServerCount { via: at, servers: rng.pick(&[1, 2, 3, 3, 4, 5]).min(count) },
             6 => Step::RetireServer { via: at, server: one },
             _ => Step::ReplaceServer { via: at, old: one, new: other },
         });

@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{LeaveMode, LeaveResult, Order};
+use corediscover_agent_core::testing::poll;
 use corediscover_host::simulation::running;
 use futures_util::future::join_all;
 use histories::chance::Chance;
@@ -12,8 +14,6 @@ use histories::explore::{Histories, explore};
 use super::machine::{End, Machine};
 use super::plan::{Setup, Step};
 use super::{World, in_world};
-use crate::handle::{LeaveMode, LeaveResult, Order};
-use crate::testing::poll;
 
 /// Number of random runs in `make simulate`.
 const RUNS: u64 = 200;
@@ -100,7 +100,7 @@ impl World {
         let before = self.users.acknowledged();
         let is_served = || self.users.acknowledged() != before && !self.voting_machines().is_empty();
         poll(Duration::from_secs(20), "the cluster accepts no write", is_served).await;
-        self.look().await;
+        self.check_invariants().await;
         for machine in self.machines.iter().filter(|machine| machine.lacks_certificate) {
             assert!(!machine.was_nominated(), "{} has no certificate, but was nominated", machine.name);
         }
@@ -143,7 +143,7 @@ fn in_cluster(seed: u64, happens: impl AsyncFnOnce(&mut World)) -> u64 {
     in_world(seed, async |world| {
         world.set_kind(FIRST_CLIENT, Kind::WithoutCertificate);
         world.take(Step::Wait { ms: 4000 }).await;
-        world.look().await;
+        world.check_invariants().await;
         happens(world).await;
         for number in 0..world.machines.len() {
             world.set_kind(number, Kind::Ordinary);
@@ -161,12 +161,12 @@ impl Histories for Promotions {
     }
 
     fn plan(&self, seed: u64) -> Vec<Event> {
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let kinds = [Kind::Ordinary, Kind::Preferred, Kind::WithoutCertificate, Kind::Blocked];
-        let event = |_| match chance.below(6) {
-            0..3 => Event::Add(chance.pick(&kinds)),
-            3 => Event::Outage { cancels: chance.one_in(2) },
-            _ => Event::Leave { servers: 1 + chance.below(3) },
+        let event = |_| match rng.below(6) {
+            0..3 => Event::Add(rng.pick(&kinds)),
+            3 => Event::Outage { cancels: rng.one_in(2) },
+            _ => Event::Leave { servers: 1 + rng.below(3) },
         };
         (0..6).map(event).collect()
     }

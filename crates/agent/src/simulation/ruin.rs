@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus as _, OrderError};
 use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
@@ -11,11 +12,10 @@ use tokio::time::Instant;
 
 use super::World;
 use super::machine::{End, Machine, Process};
-use crate::handle::{Consensus as _, OrderError};
 use crate::role::BROKE_OFF;
 
 /// How long an operator waits for the response to a command.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long an operator waits for the surviving servers to see each other, and keeps retrying a command whose
 /// error says "try again".
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -32,7 +32,7 @@ pub(super) struct QuorumLoss {
     /// The machines that received the recovery command, if one of them did not respond. Until all of them
     /// have rejected it, only they may receive it again, because one may have created a successor that the
     /// others are unaware of.
-    told: Option<Vec<usize>>,
+    recovered_on: Option<Vec<usize>>,
 }
 
 /// Faults during the recovery, selected by bits.
@@ -89,30 +89,30 @@ impl World {
                 self.wipe(number);
             }
         }
-        self.ruin = Some(QuorumLoss { cluster, told: None });
+        self.ruin = Some(QuorumLoss { cluster, recovered_on: None });
         None
     }
 
     /// Heals the network and sends the recovery command to one surviving server after another until one
     /// succeeds. If `how` is given, sends it to all of them and injects the faults that `how` selects.
     pub(super) async fn recover(&mut self, first: usize, how: Option<u8>) -> Option<String> {
-        let (cluster, told) = match self.survivors(first).await {
+        let (cluster, recovered_on) = match self.survivors(first).await {
             Ok(survivors) => survivors,
             Err(why) => return Some(why),
         };
         let trouble = RecoveryFaults(how.unwrap_or_default());
         let groups: Vec<&[usize]> =
-            if trouble.together() { vec![&told[..]] } else { told.chunks(1).collect() };
+            if trouble.together() { vec![&recovered_on[..]] } else { recovered_on.chunks(1).collect() };
         let begin = Instant::now();
         loop {
-            let (mut answers, mut refused) = (Vec::new(), true);
+            let (mut responses, mut refused) = (Vec::new(), true);
             for group in &groups {
                 if how.is_some() || refused {
-                    answers.extend(self.order_recovery(&cluster, group, trouble).await);
+                    responses.extend(self.order_recovery(&cluster, group, trouble).await);
                 }
-                refused = answers.iter().all(|(_, answer)| matches!(answer, Some(Err(_))));
+                refused = responses.iter().all(|(_, response)| matches!(response, Some(Err(_))));
             }
-            let text = self.conclude(&cluster, &told, &answers);
+            let text = self.conclude(&cluster, &recovered_on, &responses);
             if !refused || !text.contains(AGAIN) || begin.elapsed() > RETRY_TIMEOUT {
                 return Some(text);
             }
@@ -123,12 +123,12 @@ impl World {
     /// Returns the cluster to recover and the machines that may receive the command: all surviving servers,
     /// once they see each other.
     async fn survivors(&mut self, first: usize) -> Result<(ClusterId, Vec<usize>), String> {
-        let Some(QuorumLoss { cluster, told }) = &self.ruin else { return Err("skipped".to_owned()) };
-        let (cluster, told) = (cluster.clone(), told.clone());
+        let Some(QuorumLoss { cluster, recovered_on }) = &self.ruin else { return Err("skipped".to_owned()) };
+        let (cluster, recovered_on) = (cluster.clone(), recovered_on.clone());
         self.net.heal();
         self.net.weather(NetworkConditions::default());
-        if let Some(told) = told {
-            return Ok((cluster, told));
+        if let Some(recovered_on) = recovered_on {
+            return Ok((cluster, recovered_on));
         }
         let count = self.machines.len();
         let begin = Instant::now();
@@ -177,10 +177,10 @@ impl World {
                 running::within(process.number, async move { consensus.recover(cluster, false).await });
             let number = *number;
             orders.push(async move {
-                let told = tokio::select! {
+                let recovered_on = tokio::select! {
                     biased;
                     () = gone.cancelled() => None,
-                    answer = tokio::time::timeout(ANSWER_MAX, ordered) => match answer {
+                    response = tokio::time::timeout(RESPONSE_TIME_MAX, ordered) => match response {
                         Ok(Ok(successor)) => Some(Ok(successor)),
                         Ok(Err(OrderError::Refused(why))) if why != STOPPING && !why.starts_with(BROKE_OFF) => {
                             Some(Err(why))
@@ -188,7 +188,7 @@ impl World {
                         _ => None,
                     },
                 };
-                (number, told)
+                (number, recovered_on)
             });
         }
         let first = numbers.first().filter(|number| self.machines[**number].process.is_some());
@@ -203,11 +203,11 @@ impl World {
         tokio::pin!(orders);
         let early = tokio::select! {
             biased;
-            told = &mut orders => Some(told),
+            recovered_on = &mut orders => Some(recovered_on),
             () = tokio::time::sleep(end) => None,
         };
-        if let Some(told) = early {
-            return told;
+        if let Some(recovered_on) = early {
+            return recovered_on;
         }
         self.end(*first, End::PowerLost);
         orders.await
@@ -219,15 +219,15 @@ impl World {
     fn conclude(
         &mut self,
         cluster: &ClusterId,
-        told: &[usize],
-        answers: &[(usize, RecoveryResponse)],
+        recovered_on: &[usize],
+        responses: &[(usize, RecoveryResponse)],
     ) -> String {
         let successors: BTreeSet<&ClusterId> =
-            answers.iter().filter_map(|(_, answer)| answer.as_ref()?.as_ref().ok()).collect();
+            responses.iter().filter_map(|(_, response)| response.as_ref()?.as_ref().ok()).collect();
         assert!(successors.len() <= 1, "the survivors created several successors: {successors:?}");
-        let texts = answers.iter().map(|(number, answer)| {
+        let texts = responses.iter().map(|(number, response)| {
             let name = &self.machines[*number].name;
-            match answer {
+            match response {
                 None => format!("{name} did not respond"),
                 Some(Ok(successor)) => format!("{name} created the successor {successor}"),
                 Some(Err(why)) => format!("{name}: {why}"),
@@ -236,10 +236,11 @@ impl World {
         let text = texts.collect::<Vec<_>>().join("; ");
         if !successors.is_empty() {
             self.ruin = None;
-        } else if answers.iter().any(|(_, answer)| answer.is_none()) {
-            self.ruin = Some(QuorumLoss { cluster: cluster.clone(), told: Some(told.to_vec()) });
-        } else if told.iter().all(|number| answers.iter().any(|(answered, _)| answered == number)) {
-            self.ruin = Some(QuorumLoss { cluster: cluster.clone(), told: None });
+        } else if responses.iter().any(|(_, response)| response.is_none()) {
+            self.ruin =
+                Some(QuorumLoss { cluster: cluster.clone(), recovered_on: Some(recovered_on.to_vec()) });
+        } else if recovered_on.iter().all(|number| responses.iter().any(|(received, _)| received == number)) {
+            self.ruin = Some(QuorumLoss { cluster: cluster.clone(), recovered_on: None });
         }
         text
     }

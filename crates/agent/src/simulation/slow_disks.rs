@@ -37,7 +37,7 @@ fn replaced_server_keeps_running_while_its_disk_is_full() {
         world.take(Step::ReplaceServer { via: number, old: number, new: 3 }).await;
         for _ in 0..REPLACED_WITHIN {
             world.take(Step::Wait { ms: 1000 }).await;
-            world.look().await;
+            world.check_invariants().await;
         }
         assert!(!world.leader().expect("a leader").voters.contains(&id), "the server was not replaced");
         assert!(world.machines[follower].process.is_some(), "the replaced server's agent has exited");
@@ -58,7 +58,7 @@ fn dead_server_is_replaced_on_slow_disks() {
         let lost = world.machines[follower].raft_id.expect("the raft id of a server");
         for _ in 0..REPLACED_WITHIN {
             world.take(Step::Wait { ms: 1000 }).await;
-            world.look().await;
+            world.check_invariants().await;
         }
         let voters = world.leader().expect("a leader").voters;
         assert!(voters.len() == 3 && !voters.contains(&lost), "{lost:x} is dead, and {voters:x?} vote");

@@ -189,7 +189,7 @@ fn seed_with(servers: usize) -> u64 {
 
 /// Loses three of five servers and sends the recovery command to all survivors, either one by one regardless
 /// of the responses or all at once. `trouble` may add a full disk or a power failure.
-fn tell_all_survivors(first: u8, trouble: u8) -> Vec<String> {
+fn recover_on_all_survivors(first: u8, trouble: u8) -> Vec<String> {
     let steps = [
         Step::Wait { ms: 2500 },
         Step::LoseQuorum { first, wipe_mask: 0b101 },
@@ -205,7 +205,7 @@ fn tell_all_survivors(first: u8, trouble: u8) -> Vec<String> {
 #[test]
 fn recovering_on_all_survivors_yields_one_successor() {
     for (first, trouble) in [(0, 0), (1, 0), (2, 1), (3, 1)] {
-        let story = tell_all_survivors(first, trouble);
+        let story = recover_on_all_survivors(first, trouble);
         assert!(story.iter().any(|line| line.contains("created the successor")), "{story:?}");
     }
 }
@@ -213,7 +213,7 @@ fn recovering_on_all_survivors_yields_one_successor() {
 #[test]
 fn recovery_yields_one_successor_despite_full_disk_or_power_failure() {
     for trouble in [0b0000_0010, 0b0010_1010, 0b1111_1011, 0b0000_1100, 0b0001_0101, 0b0010_0100] {
-        tell_all_survivors(0, trouble);
+        recover_on_all_survivors(0, trouble);
     }
 }
 
@@ -244,7 +244,7 @@ fn detects_injected_double_recovery() {
     let signs = ["several successors", "two successors"];
     let found = finds_among(Mutant::RecoveredTwice, recorded, &signs, 0..128, |seed| {
         let case = u8::try_from(seed).unwrap();
-        tell_all_survivors(case % 4, case / 4);
+        recover_on_all_survivors(case % 4, case / 4);
     });
     assert!(found.is_some(), "the injected fault was not detected");
 }
@@ -302,25 +302,25 @@ fn change_the_key(before: &[Step], after: &[Step]) -> String {
     let changes = [0, 1, 3].map(|at| [Step::RotateKey { via: at }, pause]);
     let mut story = Vec::new();
     Clusters.play(seed_with(3), &[before, &changes.concat(), after].concat(), Some(&mut story));
-    let told = story.iter().rfind(|line| line.contains(" keys, plain text: "));
-    told.unwrap_or_else(|| panic!("{story:#?}")).trim().to_owned()
+    let message = story.iter().rfind(|line| line.contains(" keys, plain text: "));
+    message.unwrap_or_else(|| panic!("{story:#?}")).trim().to_owned()
 }
 
 #[test]
 fn machine_with_the_new_key_joins_after_key_rotation() {
-    let told = change_the_key(
+    let message = change_the_key(
         &[Step::StartEncrypted, Step::Wait { ms: 2500 }],
         &[Step::WipeDisk { machine: 3 }, Step::Start { machine: 3 }],
     );
-    assert!(told.starts_with("Ok(()): 1 keys, "), "{told}");
+    assert!(message.starts_with("Ok(()): 1 keys, "), "{message}");
 }
 
 #[test]
 fn cluster_rejects_plaintext_after_encryption_is_enabled() {
     let settled = [Step::LongWait { ms: 25_000 }; 3];
-    let told =
+    let message =
         change_the_key(&[&[Step::Wait { ms: 2500 }, Step::EnableEncryption][..], &settled].concat(), &[]);
-    assert_eq!(told, "Ok(()): 1 keys, plain text: Refused");
+    assert_eq!(message, "Ok(()): 1 keys, plain text: Refused");
 }
 
 /// Two of three servers lose their disks, a new machine starts as a server, and the remaining server is

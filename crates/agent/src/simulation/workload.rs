@@ -6,12 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::{
+    Consensus, NoLeader, ProposeError, ReadMode, Replica, ServerRead, Topic, blocking,
+};
 use corediscover_host::simulation::running;
 use corediscover_model::catalog::{
     Catalog, Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply,
     ServerQuery, Service,
 };
 use corediscover_model::names::ClusterId;
+use corediscover_raft::rpc::encode;
 use histories::chance::Chance;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
@@ -20,9 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cluster_history::ClusterHistory;
 use super::oracle::Oracle;
-use crate::handle::{Consensus, NoLeader, ProposeError, ReadMode, Replica, ServerRead, Topic, blocking};
 use crate::role::Roles;
-use crate::rpc::encode;
 
 /// The KV keys in use. There are few, so that writers conflict.
 const KEYS: [&str; 3] = ["a", "a/b", "c"];
@@ -46,12 +48,12 @@ enum Outcome {
 
 #[derive(Debug, Clone)]
 struct Operation {
-    asked: Instant,
+    started_at: Instant,
     /// The cluster of the agent that received the request.
     cluster: Option<ClusterId>,
-    answered: Instant,
+    received: Instant,
     what: Request,
-    told: Outcome,
+    reported: Outcome,
 }
 
 #[derive(Debug, Clone)]
@@ -156,7 +158,7 @@ impl Users {
         inner
             .done
             .iter()
-            .filter(|done| matches!(done.told, Outcome::Written(true) | Outcome::Value(_)))
+            .filter(|done| matches!(done.reported, Outcome::Written(true) | Outcome::Value(_)))
             .count()
     }
 
@@ -174,39 +176,39 @@ impl Users {
 
     pub(super) fn start(&self, users: u64, watchers: u64, seed: u64) {
         for user in 0..users {
-            let (this, chance) = (self.clone(), Chance::new(seed ^ (user << 32)));
-            let user = running::spawn(this.use_it(user, chance));
+            let (this, rng) = (self.clone(), Chance::new(seed ^ (user << 32)));
+            let user = running::spawn(this.use_it(user, rng));
             self.inner.lock().at_work.push(user.abort_handle());
         }
         for watcher in 0..watchers {
-            let (this, chance) = (self.clone(), Chance::new(!seed ^ (watcher << 32)));
-            running::spawn(this.watch(watcher, chance));
+            let (this, rng) = (self.clone(), Chance::new(!seed ^ (watcher << 32)));
+            running::spawn(this.watch(watcher, rng));
         }
     }
 
     /// Picks a random running agent.
-    pub(super) fn pick(&self, chance: &mut Chance) -> Option<Access> {
+    pub(super) fn pick(&self, rng: &mut Chance) -> Option<Access> {
         let inner = self.inner.lock();
         let running: Vec<&Access> = inner.access.iter().flatten().collect();
-        if running.is_empty() { None } else { Some(running[chance.below(running.len())].clone()) }
+        if running.is_empty() { None } else { Some(running[rng.below(running.len())].clone()) }
     }
 
-    async fn use_it(self, user: u64, mut chance: Chance) {
+    async fn use_it(self, user: u64, mut rng: Chance) {
         let mut number = 0_u64;
         while !self.inner.lock().stop {
-            tokio::time::sleep(Duration::from_millis(1 + chance.below(PAUSE_MAX) as u64)).await;
-            let Some(access) = self.pick(&mut chance) else { continue };
+            tokio::time::sleep(Duration::from_millis(1 + rng.below(PAUSE_MAX) as u64)).await;
+            let Some(access) = self.pick(&mut rng) else { continue };
             number += 1;
-            let key = chance.pick(&KEYS);
-            let asked = Instant::now();
+            let key = rng.pick(&KEYS);
+            let started_at = Instant::now();
             let cluster = access.replica.load().cluster().cloned();
-            let kind = chance.below(10);
+            let kind = rng.below(10);
             let what = ["write", "delete", "registration", "read"][kind.clamp(4, 7) - 4];
-            self.inner.lock().asking.insert(user, (asked, access.process, what));
-            let (what, told) = match kind {
+            self.inner.lock().asking.insert(user, (started_at, access.process, what));
+            let (what, reported) = match kind {
                 0..=4 => {
                     let value = Bytes::from(format!("{user}-{number}"));
-                    let condition = match chance.below(4) {
+                    let condition = match rng.below(4) {
                         0 => {
                             let rows =
                                 access.replica.load().kv_query(&KvQuery::Get { key: key.to_owned() }).rows;
@@ -220,13 +222,13 @@ impl Users {
                 }
                 5 => {
                     // A unique number makes each command unique; no key has such a high index.
-                    let modify_index = chance.one_in(3).then_some((1 << 40) + (user << 32) + number);
+                    let modify_index = rng.one_in(3).then_some((1 << 40) + (user << 32) + number);
                     let delete = KvDelete { key: key.to_owned(), recurse: false, modify_index };
                     write_it(&access, Some(key), Command::KvDelete(delete)).await
                 }
                 6 => {
                     let service = Service {
-                        id: format!("web-{}", chance.below(3)),
+                        id: format!("web-{}", rng.below(3)),
                         name: "web".to_owned(),
                         port: u16::try_from(number % 60_000).unwrap(),
                         meta: BTreeMap::from([("by".to_owned(), format!("{user}-{number}"))]),
@@ -242,39 +244,39 @@ impl Users {
                     write_it(&access, None, Command::Register(Box::new(registration))).await
                 }
                 _ => {
-                    let mode = chance.pick(&[ReadMode::Default, ReadMode::Consistent, ReadMode::Stale]);
+                    let mode = rng.pick(&[ReadMode::Default, ReadMode::Consistent, ReadMode::Stale]);
                     let query = ServerQuery::Keys(KvQuery::Get { key: key.to_owned() });
                     let read = access.consensus.read(ServerRead::new(query, mode));
                     let read = access.within(read).await.unwrap_or(Err(NoLeader.into()));
-                    let told = match read {
-                        Ok((answer, _)) => {
-                            let KvRows::Entries(entries) = answer.rows.into_keys() else { continue };
+                    let reported = match read {
+                        Ok((response, _)) => {
+                            let KvRows::Entries(entries) = response.rows.into_keys() else { continue };
                             Outcome::Value(entries.first().map(|entry| entry.value.clone()))
                         }
                         Err(_) => Outcome::Nothing,
                     };
-                    (Request::Read { key, mode }, told)
+                    (Request::Read { key, mode }, reported)
                 }
             };
             self.inner.lock().asking.remove(&user);
-            running::note((20, user, number, told.to_hash()));
-            let done = Operation { asked, cluster, answered: Instant::now(), what, told };
+            running::note((20, user, number, reported.to_hash()));
+            let done = Operation { started_at, cluster, received: Instant::now(), what, reported };
             self.inner.lock().done.push(done);
         }
     }
 
-    async fn watch(self, watcher: u64, mut chance: Chance) {
+    async fn watch(self, watcher: u64, mut rng: Chance) {
         while !self.inner.lock().stop {
-            tokio::time::sleep(Duration::from_millis(1 + chance.below(20) as u64)).await;
-            let Some(access) = self.pick(&mut chance) else { continue };
-            let topic = match chance.below(if access.roles.is_whole_server() { 4 } else { 2 }) {
+            tokio::time::sleep(Duration::from_millis(1 + rng.below(20) as u64)).await;
+            let Some(access) = self.pick(&mut rng) else { continue };
+            let topic = match rng.below(if access.roles.is_whole_server() { 4 } else { 2 }) {
                 0 => Topic::Service("web".into()),
                 1 => Topic::Nodes,
                 2 => Topic::KeyPrefix("a".into()),
-                _ => Topic::Key(chance.pick(&KEYS).into()),
+                _ => Topic::Key(rng.pick(&KEYS).into()),
             };
             for _ in 0..4 {
-                let (index, shown) = look(&access.replica.load(), &topic);
+                let (index, shown) = observe(&access.replica.load(), &topic);
                 let waiting = BlockingQuery {
                     process: access.process,
                     replica: access.replica.clone(),
@@ -285,8 +287,8 @@ impl Users {
                     since: Instant::now(),
                 };
                 self.inner.lock().waiting.insert(watcher, waiting);
-                let wait = Duration::from_millis(200 + chance.below(3000) as u64);
-                let read = |catalog: &Catalog| (look(catalog, &topic).0, ());
+                let wait = Duration::from_millis(200 + rng.below(3000) as u64);
+                let read = |catalog: &Catalog| (observe(catalog, &topic).0, ());
                 let waited = blocking(&access.replica, topic.clone(), index, wait, read);
                 let now = access.within(waited).await.map(|(now, ())| now);
                 self.inner.lock().waiting.remove(&watcher);
@@ -305,7 +307,7 @@ impl Users {
                 .waiting
                 .iter()
                 .filter(|(_, waiting)| !running::is_paused(waiting.process) && !waiting.is_over())
-                .filter(|(_, waiting)| look(&waiting.replica.load(), &waiting.topic).1 != waiting.shown);
+                .filter(|(_, waiting)| observe(&waiting.replica.load(), &waiting.topic).1 != waiting.shown);
             waiting.map(|(watcher, waiting)| (*watcher, waiting.since)).collect()
         };
         let suspected = late(&self.inner.lock());
@@ -331,7 +333,7 @@ impl Users {
         let mut inner = self.inner.lock();
         let all = inner.done.len();
         let since = std::mem::replace(&mut inner.checked, all);
-        let mut new = inner.done[since..].iter().filter_map(|done| match (&done.what, &done.told) {
+        let mut new = inner.done[since..].iter().filter_map(|done| match (&done.what, &done.reported) {
             (Request::Write { command, .. }, Outcome::Written(_)) => Some((command, done)),
             _ => None,
         });
@@ -357,13 +359,13 @@ impl Users {
         for done in &inner.done {
             if let Request::Write { command, .. } = &done.what {
                 let times = repeated.entry(command).or_default();
-                *times += usize::from(!matches!(done.told, Outcome::Refused));
+                *times += usize::from(!matches!(done.reported, Outcome::Refused));
             }
         }
         for done in &inner.done {
             let Request::Write { command, .. } = &done.what else { continue };
             let found = places.get(command).map_or(0, BTreeSet::len);
-            match done.told {
+            match done.reported {
                 Outcome::Written(_) => assert!(found >= 1, "an acknowledged write is lost: {done:?}"),
                 Outcome::Refused if repeated[command] == 0 => {
                     assert_eq!(found, 0, "a write that was reported as failed was committed: {done:?}");
@@ -383,7 +385,7 @@ impl Users {
 fn check_key(done: &[Operation], key: &str, oracle: &Oracle) {
     let mut histories: BTreeMap<Option<&ClusterId>, Vec<KeyHistory>> = BTreeMap::new();
     for one in done {
-        let (Request::Read { key: of, mode }, Outcome::Value(value)) = (&one.what, &one.told) else {
+        let (Request::Read { key: of, mode }, Outcome::Value(value)) = (&one.what, &one.reported) else {
             continue;
         };
         if *of != key {
@@ -392,8 +394,8 @@ fn check_key(done: &[Operation], key: &str, oracle: &Oracle) {
         let histories = histories.entry(one.cluster.as_ref()).or_insert_with(|| {
             oracle.histories_since(one.cluster.as_ref()).map(|line| KeyHistory::of(key, line, done)).collect()
         });
-        let mut floors = histories.iter().map(|history| history.floor(one.asked));
-        let fresh = histories.iter().any(|history| history.shows(value.as_ref(), *mode, one.asked));
+        let mut floors = histories.iter().map(|history| history.floor(one.started_at));
+        let fresh = histories.iter().any(|history| history.shows(value.as_ref(), *mode, one.started_at));
         assert!(
             fresh,
             "a read returned a stale or unknown value (index {:?} was already observed): {one:?}",
@@ -419,7 +421,7 @@ impl KeyHistory {
                 came.entry(value).and_modify(|place| *place = None).or_insert(Some(*index));
             }
         }
-        let told = |one: &Operation| match (&one.what, &one.told) {
+        let reported = |one: &Operation| match (&one.what, &one.reported) {
             (Request::Write { key: Some(of), command }, Outcome::Written(_)) if *of == key => {
                 let places = places.get(command).filter(|places| places.len() == 1)?;
                 places.first().map(|(index, _)| *index)
@@ -432,7 +434,7 @@ impl KeyHistory {
             ) if *of == key => came.get(value).copied().flatten(),
             _ => None,
         };
-        let known = done.iter().filter_map(|one| Some((one.answered, told(one)?))).collect();
+        let known = done.iter().filter_map(|one| Some((one.received, reported(one)?))).collect();
         Self { values, known }
     }
 
@@ -442,8 +444,8 @@ impl KeyHistory {
     }
 
     /// Whether a read that began at this time may return this value.
-    fn shows(&self, value: Option<&Bytes>, mode: ReadMode, asked: Instant) -> bool {
-        let floor = self.floor(asked);
+    fn shows(&self, value: Option<&Bytes>, mode: ReadMode, started_at: Instant) -> bool {
+        let floor = self.floor(started_at);
         let mut ends = self.values.iter().skip(1).map(|(since, _)| *since).chain([u64::MAX]);
         self.values.iter().any(|(_, was)| {
             let end = ends.next().unwrap_or(u64::MAX);
@@ -468,22 +470,22 @@ async fn write_it(access: &Access, key: Option<&'static str>, command: Command) 
     let bytes = encode(&command).expect("a command");
     let proposed = access.within(access.consensus.propose(command)).await;
     let proposed = proposed.unwrap_or_else(|| Err(ProposeError::Uncertain("the agent is gone".to_owned())));
-    let told = match proposed {
+    let reported = match proposed {
         Ok(Reply::Done | Reply::Acl(_)) => Outcome::Written(true),
         Ok(Reply::Bool(done)) => Outcome::Written(done),
-        Ok(Reply::Txn(answer)) => Outcome::Written(answer.errors.is_empty()),
+        Ok(Reply::Txn(response)) => Outcome::Written(response.errors.is_empty()),
         Err(ProposeError::Rejected(_)) => Outcome::Written(false),
         Err(ProposeError::NoLeader(_) | ProposeError::Unavailable(_)) => Outcome::Refused,
         Err(ProposeError::Uncertain(_)) => Outcome::Uncertain,
     };
-    (Request::Write { key, command: bytes }, told)
+    (Request::Write { key, command: bytes }, reported)
 }
 
 /// The index and content of a topic, as a blocking query sees them.
-fn look(catalog: &Catalog, topic: &Topic) -> (u64, String) {
+fn observe(catalog: &Catalog, topic: &Topic) -> (u64, String) {
     let of = |query: KvQuery| {
-        let answer = catalog.kv_query(&query);
-        (answer.index, format!("{:?}", answer.rows))
+        let response = catalog.kv_query(&query);
+        (response.index, format!("{:?}", response.rows))
     };
     match topic {
         Topic::Service(name) => (

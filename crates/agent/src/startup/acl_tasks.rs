@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::acl::{Acl, MachineTokenTask, PolicyFile, Setup};
+use corediscover_config::{Settings, remember_acls};
 use corediscover_host::platform::HostPlatform;
 use corediscover_host::tasks::Spawner;
-use tokio::sync::watch;
 
-use crate::AgentState;
-use crate::acl::{Acl, MachineTokenTask, PolicyFile, Setup};
-use crate::config::{Settings, remember_acls};
 use crate::formation::cluster_node::RunningNode;
-use crate::leader::{AclDuty, AclPolicyTask, SecurityTask};
+use crate::tasks::leader::{AclDuty, AclPolicyTask, SecurityTask};
+use crate::tasks::leadership::agent_leads;
 
 /// Creates the agent's ACLs and starts their tasks.
 pub(crate) fn start(
@@ -33,7 +32,7 @@ pub(crate) fn start(
     spawner
         .start("acl policy", acl.clone().follow_cluster_policy(policy_file, node.gossip.changes(), stop()));
 
-    let leading = leading(node.state.clone(), spawner);
+    let leading = agent_leads(node.state.clone(), spawner);
     let duty = AclPolicyTask {
         replica: replica.clone(),
         consensus: consensus.clone(),
@@ -57,21 +56,4 @@ pub(crate) fn start(
         }
     });
     Ok(acl)
-}
-
-/// Whether this agent is the leader, across changes of its role.
-pub(crate) fn leading(mut states: watch::Receiver<AgentState>, spawner: &Spawner) -> watch::Receiver<bool> {
-    let (sender, receiver) = watch::channel(false);
-    let stop = spawner.stop_token();
-    spawner.start("leadership watch", async move {
-        loop {
-            let leads = states.borrow_and_update().leader;
-            sender.send_if_modified(|before| std::mem::replace(before, leads) != leads);
-            tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                Ok(()) = states.changed() => {}
-            }
-        }
-    });
-    receiver
 }

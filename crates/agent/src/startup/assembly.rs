@@ -1,93 +1,29 @@
 //! Derives each component's settings from the agent's configuration.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use anyhow::Context as _;
-use corediscover_host::data_dir::refuse_consul_server;
-use corediscover_host::disk::{Disk, FileLock, HostDisk};
-use corediscover_host::files::{
-    MODE_PRIVATE, create_private_folder, create_private_folder_on, lock as lock_folder, read_if_there_on,
-    write_atomic_on,
-};
-use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_host::site::Site;
-use corediscover_host::tasks::Spawner;
+use corediscover_agent_core::acl;
+use corediscover_agent_core::handle::{Consensus, Identity, ReloadRequest, Replica};
+use corediscover_agent_core::join_address::{rpc_address, without_credentials};
+use corediscover_agent_core::protection::Inspector;
+use corediscover_config::{Definition, HttpAddress, Settings};
+use corediscover_dns::{DnsSettings, Strategy};
+use corediscover_host::hint::fault;
+use corediscover_local::local;
 use corediscover_model::api::debug_config::IGNORED_PROTECTION;
 use corediscover_model::dns::{Name, Policy, SoaPolicy};
-use corediscover_model::election::{INCARNATION_FILE, Incarnation};
 use corediscover_model::sync::{ServiceRegistration, agent_node};
 use serde_json::{Value, json};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
-use crate::config::{Definition, HttpAddress, Settings};
-use crate::consensus::Server;
-use crate::dns::{DnsSettings, Strategy};
-use crate::handle::{Consensus, Identity, ReloadRequest, Replica};
-use crate::join_address::without_credentials;
-use crate::protection::Inspector;
-use crate::{acl, http, local};
+use crate::http;
+use crate::sockets::Sockets;
 
-/// File that is locked while an agent uses the data directory.
-pub(crate) const LOCK_FILE: &str = "agent.lock";
 /// Port of recursors that are configured without one.
 const RECURSOR_PORT: u16 = 53;
-
-/// Where the agent listens.
-#[derive(Debug, Clone)]
-pub(crate) struct Sockets {
-    pub(crate) gossip: SocketAddr,
-    pub(crate) rpc: Option<SocketAddr>,
-    pub(crate) dns: Vec<SocketAddr>,
-    pub(crate) http: Vec<SocketAddr>,
-    pub(crate) https: Vec<SocketAddr>,
-}
-
-/// Locks the data directory until the returned file is dropped: two agents would overwrite each other's state.
-pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn FileLock>>> {
-    let Some(dir) = &settings.data_dir else { return Ok(None) };
-    let advice = "set -data-dir to a directory that this user can write to";
-    refuse_consul_server(dir)?;
-    create_private_folder(dir).hint(advice)?;
-    lock_folder(&HostDisk, dir, &dir.join(LOCK_FILE)).map(Some)
-}
-
-/// Reads the incarnation of the data directory, or creates one. Without a data directory (`-dev`), every
-/// start gets a new one.
-pub(crate) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<Incarnation> {
-    let fresh = || Incarnation::from_random(site.platform.random_bits());
-    let Some(dir) = &settings.data_dir else { return Ok(fresh()) };
-    create_private_folder_on(&*site.disk, dir)
-        .hint("set -data-dir to a directory that this user can write to")?;
-    read_or_make(&*site.disk, &dir.join(INCARNATION_FILE), fresh)
-}
-
-/// When the data directory was created.
-pub(crate) fn begun(data: &Path) -> Option<SystemTime> {
-    std::fs::metadata(data.join(INCARNATION_FILE)).and_then(|file| file.modified()).ok()
-}
-
-fn read_or_make(
-    disk: &dyn Disk,
-    path: &Path,
-    fresh: impl Fn() -> Incarnation,
-) -> anyhow::Result<Incarnation> {
-    if let Some(bytes) = read_if_there_on(disk, path)? {
-        let text = String::from_utf8_lossy(&bytes);
-        return text
-            .trim()
-            .parse()
-            .with_context(|| format!("{} is damaged", path.display()))
-            .hint("the file identifies this machine's disk and cannot be restored: start with an empty data directory");
-    }
-    let incarnation = fresh();
-    write_atomic_on(disk, path, format!("{incarnation}\n").as_bytes(), MODE_PRIVATE)
-        .hint("set -data-dir to a directory that this user can write to")?;
-    Ok(incarnation)
-}
 
 /// The settings of the HTTP API. Its connection limit is lowered if the file descriptor limit is too low.
 pub(crate) fn http_settings(
@@ -147,18 +83,6 @@ pub(crate) fn http_addresses(settings: &Settings) -> Vec<http::Address> {
         }
     }
     addresses
-}
-
-/// Parses an address from a bootstrap certificate, with or without a port.
-pub(crate) fn rpc_address(text: &str, port: u16) -> anyhow::Result<SocketAddr> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        return Ok(address);
-    }
-    let ip: IpAddr = text
-        .trim_matches(['[', ']'])
-        .parse()
-        .with_context(|| format!("the bootstrap certificate contains `{text}`, which is not an address"))?;
-    Ok(SocketAddr::new(ip, port))
 }
 
 /// Settings of the local state, including the services and checks from configuration files.
@@ -344,25 +268,6 @@ fn dns_policy(settings: &Settings) -> Policy {
     }
 }
 
-/// Whether this server is the leader, updated when that changes.
-pub(crate) fn leading(server: &Server, spawner: &Spawner) -> watch::Receiver<bool> {
-    let mut leaders = server.leader_changes();
-    let (sender, receiver) = watch::channel(false);
-    let stop = spawner.stop_token();
-    spawner.start("leading", async move {
-        loop {
-            let leads = leaders.borrow_and_update().as_ref().is_some_and(|leader| leader.here);
-            sender.send_if_modified(|before| std::mem::replace(before, leads) != leads);
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return Ok(()),
-                changed = leaders.changed() => if changed.is_err() { return Ok(()) },
-            }
-        }
-    });
-    receiver
-}
-
 /// Reports the service state to systemd. Does nothing without systemd.
 pub(crate) fn notify(state: sd_notify::NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
@@ -372,8 +277,9 @@ pub(crate) fn notify(state: sd_notify::NotifyState<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_config::{Dialect, Fragment, Settings, parse_file};
+
     use super::{Sockets, debug_config, local_settings};
-    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn settings(text: &str) -> Settings {
         let fragment = parse_file("a.json", Dialect::Json, text).unwrap();

@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use corediscover_config::{PEERS_FILE, PROTECTION_FILE};
 use corediscover_host::disk::HostDisk;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, lock, sync_folder, write_atomic};
 use corediscover_host::hint::fault;
+use corediscover_local::local::{CHECKS_DIR, SERVICES_DIR};
 use corediscover_model::election::INCARNATION_FILE;
 
-use super::members::{PEERS_FILE, PEERS_FORMAT};
-use crate::config::PROTECTION_FILE;
+use crate::data_dir::LOCK_FILE;
+use crate::formation::members::PEERS_FORMAT;
 use crate::keys::key_store::{KEY_RING_FILE, NextKey};
-use crate::local::{CHECKS_FOLDER, SERVICES_FOLDER};
-use crate::startup::assembly::LOCK_FILE;
 use crate::startup::consul_data::{KEPT_BY_RESET, registrations_dir};
 
 /// Name prefix of the subdirectory with the old data. A timestamp follows it.
@@ -68,14 +68,13 @@ pub fn reset(
         sync(&data)?;
     }
     let registrations = registrations_dir(&data);
-    for name in [SERVICES_FOLDER, CHECKS_FOLDER] {
+    for name in [SERVICES_DIR, CHECKS_DIR] {
         if !keep_services && registrations.join(name).exists() {
             put_aside(&registrations, name.as_ref())?;
         }
     }
     sync(&registrations)?;
-    let kept: &[&str] =
-        if registrations == data { &[SERVICES_FOLDER, CHECKS_FOLDER] } else { &KEPT_BY_RESET };
+    let kept: &[&str] = if registrations == data { &[SERVICES_DIR, CHECKS_DIR] } else { &KEPT_BY_RESET };
     let entries = std::fs::read_dir(&data).with_context(|| format!("cannot list {}", data.display()))?;
     for entry in entries {
         let name = entry.with_context(|| format!("cannot list {}", data.display()))?.file_name();

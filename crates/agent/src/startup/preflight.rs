@@ -6,39 +6,36 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::ClusterKeys;
+use corediscover_config::{HttpAddress, Settings};
 use corediscover_host::data_dir::refuse_consul_server;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::hint::{self, fault};
 use corediscover_host::tls::{Authorities, Identity};
+use corediscover_local::local::{ConfiguredCheck, SERVICES_DIR};
+use corediscover_raft::rpc::Encryption;
 use rustls::pki_types::ServerName;
 
 use super::{assembly, consul_data};
-use crate::config::{HttpAddress, Settings};
-use crate::federation::Federation;
-use crate::handle::ClusterKeys;
+use crate::federation::WanFederation;
 use crate::keys::https::Https;
 use crate::keys::key_store::{KEY_RING_FILE, KeyStore};
 use crate::keys::{auto_encrypt, check_certificates, rpc_certificates};
-use crate::local::{ConfiguredCheck, SERVICES_FOLDER};
-use crate::rpc::Encryption;
 use crate::{http, watches};
 
-impl Settings {
-    /// Checks whether an agent would start with these settings and the files that they name. Returns warnings.
-    ///
-    /// # Errors
-    /// If the agent would not start.
-    pub fn preflight(&self) -> anyhow::Result<Vec<String>> {
-        let mut warnings = Vec::new();
-        // This is only a warning, because operators validate Consul's own files before a migration.
-        if let Some(Err(error)) = self.data_dir.as_deref().map(refuse_consul_server) {
-            warnings.push(format!(
-                "data_dir: an agent would not start on this machine: {}",
-                hint::answer(&error)
-            ));
-        }
-        check_ports(self)?;
-        match check_credentials(self, &mut warnings) {
+/// Checks whether an agent would start with these settings and the files that they name. Returns warnings.
+///
+/// # Errors
+/// If the agent would not start.
+pub fn preflight(settings: &Settings) -> anyhow::Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    // This is only a warning, because operators validate Consul's own files before a migration.
+    if let Some(Err(error)) = settings.data_dir.as_deref().map(refuse_consul_server) {
+        warnings
+            .push(format!("data_dir: an agent would not start on this machine: {}", hint::answer(&error)));
+    }
+    check_ports(settings)?;
+    match check_credentials(settings, &mut warnings) {
             // The agent may run as another user.
             Err(error) if is_permission_denied(&error) => warnings.push(format!(
                 "the certificates were not checked: {}; run the command as the agent's user, who must be able to read them",
@@ -46,14 +43,13 @@ impl Settings {
             )),
             result => result?,
         }
-        check_definitions(self, &mut warnings)?;
-        if self.ports.dns.is_some() {
-            assembly::dns_settings(self)?;
-        }
-        http::ResponseHeaders::new(&self.http_rules.response_headers)?;
-        watches::prepare(&self.watches)?;
-        Ok(warnings)
+    check_definitions(settings, &mut warnings)?;
+    if settings.ports.dns.is_some() {
+        assembly::dns_settings(settings)?;
     }
+    http::ResponseHeaders::new(&settings.http_rules.response_headers)?;
+    watches::prepare(&settings.watches)?;
+    Ok(warnings)
 }
 
 fn is_permission_denied(error: &anyhow::Error) -> bool {
@@ -115,7 +111,7 @@ fn check_credentials(settings: &Settings, warnings: &mut Vec<String>) -> anyhow:
     }
     let Some(keys) = keys else { return Ok(()) };
     if joins_wan(settings) {
-        Federation::check_credentials(&encryption)?;
+        WanFederation::check_credentials(&encryption)?;
     }
     if settings.connect.requests_certificate {
         auto_encrypt::check_client(settings, &keys)?;
@@ -178,7 +174,7 @@ fn check_definitions(settings: &Settings, warnings: &mut Vec<String>) -> anyhow:
 }
 
 fn may_have_services(data_dir: &Path) -> bool {
-    let has_entries = |dir: &Path| match read_dir(dir.join(SERVICES_FOLDER)) {
+    let has_entries = |dir: &Path| match read_dir(dir.join(SERVICES_DIR)) {
         Ok(mut entries) => entries.next().is_some(),
         Err(error) => error.kind() != ErrorKind::NotFound,
     };

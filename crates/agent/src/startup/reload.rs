@@ -6,27 +6,27 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
-use corediscover_host::hint;
-use corediscover_host::runtime;
+use corediscover_agent_core::handle::ReloadRequest;
+use corediscover_agent_core::protection::{Inspector, LoadedFiles};
+use corediscover_config::Source;
+use corediscover_host::{hint, runtime};
+use corediscover_local::checks::Connectors;
+use corediscover_local::local::LocalState;
+use corediscover_raft::rpc::Encryption;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::assembly;
-use crate::checks::Connectors;
-use crate::config::Source;
-use crate::handle::ReloadRequest;
 use crate::keys::https::Https;
 use crate::keys::{check_certificates, rpc_certificates};
-use crate::local::LocalState;
-use crate::protection::{Inspector, LoadedFiles};
-use crate::rpc::Encryption;
+use crate::protection::tls_files;
 use crate::watches::{self, Watches};
 
 /// Capacity of the reload queue. Further requests are rejected at once.
 const REQUESTS_WAITING_MAX: usize = 16;
 
 /// A channel for reload requests.
-pub(crate) fn desk() -> (mpsc::Sender<ReloadRequest>, mpsc::Receiver<ReloadRequest>) {
+pub(crate) fn channel() -> (mpsc::Sender<ReloadRequest>, mpsc::Receiver<ReloadRequest>) {
     mpsc::channel(REQUESTS_WAITING_MAX)
 }
 
@@ -87,7 +87,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
         let certificates = rpc_certificates::read(&settings, &automatic)?;
         let of_checks = check_certificates::read(&settings)?;
         let watches = watches::prepare(&settings.watches)?;
-        let loaded = LoadedFiles::read(&settings);
+        let loaded = LoadedFiles::read(&tls_files(&settings));
         anyhow::Ok((settings, definitions, (tls, certificates, of_checks, loaded), watches))
     });
     let (settings, (services, checks), (tls, certificates, of_checks, loaded), prepared) =
@@ -121,17 +121,17 @@ mod tests {
     use std::sync::Arc;
 
     use arc_swap::ArcSwap;
+    use corediscover_agent_core::handle::{Local as _, ReloadRequest};
+    use corediscover_config::{Fragment, Settings, Source, read_paths};
     use corediscover_host::files::{MODE_PRIVATE, write_atomic};
     use corediscover_host::hint::advise_if_none;
+    use corediscover_local::local::LocalState;
+    use corediscover_raft::rpc::Encryption;
     use tokio::sync::{oneshot, watch};
     use tokio_util::sync::CancellationToken;
 
-    use super::{Inspector, Parts, desk, run};
-    use crate::config::{Fragment, Settings, Source, read_paths};
-    use crate::handle::{Local as _, ReloadRequest};
+    use super::{Inspector, Parts, channel, run};
     use crate::keys::check_certificates;
-    use crate::local::LocalState;
-    use crate::rpc::Encryption;
     use crate::startup::assembly::local_settings;
 
     fn read(file: &Path) -> anyhow::Result<Settings> {
@@ -150,7 +150,7 @@ mod tests {
         requests: tokio::sync::mpsc::Sender<ReloadRequest>,
         stop: CancellationToken,
         running: tokio::task::JoinHandle<anyhow::Result<()>>,
-        _folder: tempfile::TempDir,
+        _dir: tempfile::TempDir,
     }
 
     impl Subject {
@@ -169,7 +169,7 @@ mod tests {
                 move || read(&path),
                 move |settings| _ = heard.send_replace(Some(settings.log_level.clone())),
             ));
-            let (requests, receiver) = desk();
+            let (requests, receiver) = channel();
             let stop = CancellationToken::new();
             let encryption = Encryption::default();
             let parts = Parts {
@@ -181,7 +181,7 @@ mod tests {
                 watches: None,
             };
             let running = tokio::spawn(run(source.clone(), parts, receiver, stop.clone()));
-            Self { file, source, local, level, requests, stop, running, _folder: dir }
+            Self { file, source, local, level, requests, stop, running, _dir: dir }
         }
 
         fn write(&self, text: &str) {
@@ -219,8 +219,11 @@ mod tests {
     async fn reload_reads_the_check_certificates_again() {
         let subject = Subject::start("{}");
         subject.write(r#"{"enable_agent_tls_for_checks": true, "ca_file": "/none/ca.pem"}"#);
-        let told = subject.reload().await.unwrap_err();
-        assert!(told.contains("enable_agent_tls_for_checks") && told.contains("/none/ca.pem"), "{told}");
+        let message = subject.reload().await.unwrap_err();
+        assert!(
+            message.contains("enable_agent_tls_for_checks") && message.contains("/none/ca.pem"),
+            "{message}"
+        );
     }
 
     #[tokio::test]
@@ -236,9 +239,12 @@ mod tests {
             ),
         ] {
             subject.write(text);
-            let told = subject.reload().await.unwrap_err();
+            let message = subject.reload().await.unwrap_err();
             let file = subject.file.display().to_string();
-            assert!(told.contains(&file) && told.contains(reason) && told.contains("\nhint: "), "{told}");
+            assert!(
+                message.contains(&file) && message.contains(reason) && message.contains("\nhint: "),
+                "{message}"
+            );
             assert_eq!(subject.services(), ["a"], "{text}");
         }
         assert!(!subject.level.has_changed().unwrap());

@@ -3,33 +3,37 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use corediscover_agent_core::acl::PolicyFile;
+use corediscover_agent_core::federation::Federation;
+use corediscover_agent_core::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
+use corediscover_agent_core::join_address::rpc_address;
+use corediscover_agent_core::telemetry;
+use corediscover_config::{Connect, Settings, Source, remember_protection};
 use corediscover_host::descriptors;
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Tasks;
+use corediscover_local::checks;
+use corediscover_local::local::LocalState;
+use corediscover_raft::rpc;
 use futures_util::future::BoxFuture;
 
-use super::assembly::{self, Sockets};
-use super::{consul_data, reload};
-use crate::acl::PolicyFile;
-use crate::config::{Connect, Settings, Source, remember_protection};
-use crate::federation::{self, Federation};
+use super::{acl_tasks, assembly, consul_data, reload};
+use crate::federation::{self, WanFederation};
 use crate::formation::cluster_node::{self, ClusterNode};
 use crate::formation::gossip_members::GossipMembers;
-use crate::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
 use crate::keys::https::Https;
 use crate::keys::{auto_encrypt, check_certificates};
-use crate::leader::{CaSettings, CaTask};
-use crate::local::LocalState;
-use crate::management::acl_tasks;
-use crate::protection::Inspector;
+use crate::sockets::Sockets;
+use crate::tasks::leader::{CaSettings, CaTask};
+use crate::tasks::leadership::agent_leads;
 use crate::watches::{self, Watches};
-use crate::{Agent, Birth, checks, dns, features, http, rpc, telemetry};
+use crate::{Agent, Birth, data_dir, http, protection, tasks};
 
 /// All sockets, bound but not served yet.
 struct Bound {
     cluster: cluster_node::Bound,
-    dns: Option<dns::Bound>,
+    dns: Option<corediscover_dns::Bound>,
     http: http::Listeners,
     https: Option<Https>,
     sockets: Sockets,
@@ -55,16 +59,16 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     let tasks = Tasks::default();
     let spawner = tasks.spawner();
     let waits_for_acls = settings.waits_for_acls();
-    let lock = assembly::lock(&settings)?;
+    let lock = data_dir::lock(&settings)?;
     remember_protection(&settings, waits_for_acls);
     let consul_id = consul_data::take_over(&settings)?;
     settings.node_id = settings.node_id.or(consul_id);
     let policy_file = PolicyFile::open(settings.data_dir.as_deref())?;
-    let node = ClusterNode::look(settings, how, Site::default(), spawner.clone())?;
+    let node = ClusterNode::load(settings, how, Site::default(), spawner.clone())?;
     let Bound { cluster, dns, http, https, sockets } = bind(&node).await?;
     let running = Box::pin(node.start(cluster)).await?;
-    let federation = Federation::start(&node, &running);
-    let asker = node.stranger();
+    let federation = WanFederation::start(&node, &running);
+    let requester = node.stranger();
     let (meets_in_etcd, keys) = (node.meets_in_etcd(), node.keys().clone());
     let encryption = node.encryption();
     let ClusterNode { settings, node_id, replica, has_formed_cluster, .. } = node;
@@ -83,7 +87,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
             gossip: running.gossip.clone(),
             consensus: consensus.clone(),
             replica: replica.clone(),
-            asker: asker.clone(),
+            requester: requester.clone(),
             spawner: spawner.clone(),
         }),
         local: local.clone(),
@@ -92,9 +96,9 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
         history: History::default(),
         keys: keys.clone(),
         acl: acl.clone(),
-        federation,
+        federation: Federation::new(Arc::new(federation.clone())),
     };
-    auto_encrypt::start(&settings, &agent, asker, &encryption, &spawner)?;
+    auto_encrypt::start(&settings, &agent, requester, &encryption, &spawner)?;
     let Connect { enabled, is_default, leaf_ttl, cluster_id, .. } = settings.connect.clone();
     let ca = CaTask {
         settings: CaSettings { enabled, is_default, leaf_ttl, cluster_id },
@@ -102,20 +106,20 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
         replica: replica.clone(),
         consensus: consensus.clone(),
     };
-    spawner.start_cancellable("cluster CA", ca.run(acl_tasks::leading(running.state.clone(), &spawner)));
+    spawner.start_cancellable("cluster CA", ca.run(agent_leads(running.state.clone(), &spawner)));
     let open_files_max = descriptors::raise_limit();
     local.start(replica.clone(), consensus, agent.acl.clone(), &spawner);
     let connectors = Arc::new(ArcSwap::from_pointee(check_certificates::read(&settings)?));
     checks::start(local.clone(), replica, open_files_max, connectors.clone(), &spawner);
     if let Some(bound) = dns {
-        dns::start(bound, &agent, assembly::dns_settings(&settings)?, &spawner)?;
+        corediscover_dns::start(bound, &agent, assembly::dns_settings(&settings)?, &spawner)?;
     }
-    features::start(&agent, settings.remote_exec, &spawner);
+    tasks::start(&agent, settings.remote_exec, &spawner);
     telemetry::start(agent.clone(), settings.telemetry.clone(), &spawner);
     let watches = Watches::new(http::InProcessApi::new(agent.clone(), spawner.stop_token()), spawner.clone());
     watches.set(watches::prepare(&settings.watches)?);
-    let (asks, requests) = reload::desk();
-    let inspector = Inspector::new(&settings, &sockets, encryption.clone());
+    let (reload_sender, requests) = reload::channel();
+    let inspector = protection::inspector(&settings, &sockets, &encryption);
     let parts = reload::Parts {
         local: local.clone(),
         https,
@@ -125,9 +129,9 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
         watches: Some(watches),
     };
     tasks.start("reload", reload::run(source, parts, requests, spawner.stop_token()));
-    let http_settings = assembly::http_settings(&settings, open_files_max, asks, inspector)?;
+    let http_settings = assembly::http_settings(&settings, open_files_max, reload_sender, inspector)?;
     let api = http::InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
-    federation::serve_agent(&agent, api, &spawner);
+    federation::serve_agent(&federation, &agent, api, &spawner);
     tasks.start("http", http::run(http, agent, http_settings, spawner.stop_token()));
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let agent = Agent {
@@ -151,7 +155,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
 async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
     let settings = &node.settings;
     let cluster = node.bind().await?;
-    Federation::check(node).await?;
+    WanFederation::check(node).await?;
     let dns = settings.ports.dns.map(|port| bind_dns(settings, port)).transpose()?;
     let mut http = http::bind(&assembly::http_addresses(settings)).await?;
     http.give(&settings.http_rules.sockets)?;
@@ -162,7 +166,7 @@ async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
     let sockets = Sockets {
         gossip: cluster.gossip.address(),
         rpc: cluster.rpc.as_ref().map(rpc::Listener::address).transpose()?,
-        dns: dns.as_ref().map(dns::Bound::addresses).unwrap_or_default(),
+        dns: dns.as_ref().map(corediscover_dns::Bound::addresses).unwrap_or_default(),
         http: http.addresses(),
         https: http.https_addresses(),
     };
@@ -170,17 +174,18 @@ async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
 }
 
 /// With both of the image's ports, one is enough: on the host's network, a resolver often holds port 53.
-fn bind_dns(settings: &Settings, port: u16) -> anyhow::Result<dns::Bound> {
-    let bound = dns::bind(&settings.dns, port);
+fn bind_dns(settings: &Settings, port: u16) -> anyhow::Result<corediscover_dns::Bound> {
+    let bound = corediscover_dns::bind(&settings.dns, port);
     let is_recursor = |address: &std::net::IpAddr| {
-        settings.recursors.iter().any(|text| {
-            assembly::rpc_address(text, 53).is_ok_and(|recursor| recursor == (*address, 53).into())
-        })
+        settings
+            .recursors
+            .iter()
+            .any(|text| rpc_address(text, 53).is_ok_and(|recursor| recursor == (*address, 53).into()))
     };
     if !settings.dns_on_port_53 || settings.dns.iter().any(is_recursor) {
         return bound;
     }
-    match (dns::bind(&settings.dns, 53), bound) {
+    match (corediscover_dns::bind(&settings.dns, 53), bound) {
         (Ok(first), Ok(second)) => Ok(first.and(second)),
         (Ok(bound), Err(error)) | (Err(error), Ok(bound)) => {
             tracing::warn!(

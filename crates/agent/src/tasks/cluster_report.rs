@@ -4,29 +4,28 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::handle::{Order, OrderReply};
 use corediscover_host::tasks::Spawner;
 use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::Report;
-
-use crate::handle::{Order, OrderReply};
-use crate::rpc::messages::OrderAnswer;
-use crate::rpc::{Connection, Identity, Method, decode, encode};
+use corediscover_raft::rpc::messages::OrderAnswer;
+use corediscover_raft::rpc::{Connection, Identity, Method, decode, encode};
 
 /// Timeout of the request.
-pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(2);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the id of the cluster that the server at `address` belongs to, and its leader's report. `asker` is
+/// Returns the id of the cluster that the server at `address` belongs to, and its leader's report. `requester` is
 /// an identity that belongs to no cluster.
-pub(crate) async fn ask(
+pub(crate) async fn fetch(
     address: SocketAddr,
-    asker: &Identity,
+    requester: &Identity,
     spawner: &Spawner,
 ) -> anyhow::Result<(ClusterId, Report)> {
-    let connection = Connection::open(address, asker, spawner).await?;
+    let connection = Connection::open(address, requester, spawner).await?;
     let cluster = connection.peer().cluster.clone();
-    let answer = connection.call(Method::Order, encode(&Order::Report)?, ANSWER_WAIT).await;
+    let response = connection.call(Method::Order, encode(&Order::Report)?, RESPONSE_TIMEOUT).await;
     connection.close();
-    match decode::<OrderAnswer>(&answer?)? {
+    match decode::<OrderAnswer>(&response?)? {
         Ok(OrderReply::Report(report)) => {
             Ok((cluster.context("the server has not joined a cluster yet")?, *report))
         }

@@ -8,14 +8,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{AgentHandle, Order, ReadMode};
 use corediscover_host::timers;
 use corediscover_model::membership::{Member, MemberStatus};
 use corediscover_model::sync::{Blocked, GossipPort, plan_gossip_port};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::handle::{AgentHandle, Order, ReadMode};
-use crate::leader::{Connectivity, UNANSWERED_MAX};
+use crate::tasks::leader::{Connectivity, UNANSWERED_MAX};
 
 /// Interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1024);
@@ -30,20 +30,20 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The leader is considered alive if the last RPC contact is more recent than this.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of agents to probe.
-const ASKED_MAX: usize = 8;
+const PROBED_MAX: usize = 8;
 
 /// Runs until the agent stops.
 pub(super) async fn run(agent: AgentHandle) -> anyhow::Result<()> {
-    let mut look = timers::ticks(CHECK_INTERVAL);
-    let (mut last, mut looks) = (None, 0);
+    let mut ticker = timers::ticks(CHECK_INTERVAL);
+    let (mut last, mut rounds) = (None, 0);
     loop {
-        look.tick().await;
+        ticker.tick().await;
         let unanswered = has_only_rpc(&agent);
         let found = examine(&agent, last.is_some(), unanswered).await;
-        looks = if found == last { looks + 1 } else { 1 };
+        rounds = if found == last { rounds + 1 } else { 1 };
         last = found;
         let is_urgent = unanswered && last.as_ref().is_some_and(|found| found.blocked.outgoing());
-        if last.is_none() || looks >= CONFIRMATIONS_MIN || is_urgent && is_confirmed_by_rpc(&agent).await {
+        if last.is_none() || rounds >= CONFIRMATIONS_MIN || is_urgent && is_confirmed_by_rpc(&agent).await {
             report(&agent, last.as_ref()).await;
         }
     }
@@ -68,14 +68,14 @@ struct Observations {
     /// Nothing arrives at the port.
     silent: bool,
     /// Another agent responds on its own gossip port.
-    answered: bool,
+    received: bool,
     /// RPC shows that one of the probed agents is alive.
     alive: bool,
 }
 
 fn judge(facts: Observations) -> Option<Blocked> {
     // If no other agent is known to be alive, they may all be switched off.
-    (facts.answered || facts.alive).then(|| Blocked::of(facts.silent, !facts.answered)).flatten()
+    (facts.received || facts.alive).then(|| Blocked::of(facts.silent, !facts.received)).flatten()
 }
 
 async fn examine(agent: &AgentHandle, suspected: bool, unanswered: bool) -> Option<GossipPort> {
@@ -105,7 +105,7 @@ async fn examine(agent: &AgentHandle, suspected: bool, unanswered: bool) -> Opti
     let alive = !leads || raft.peers.iter().any(|peer| peer.voter && peer.name != *own);
     // Probe the agents that RPC shows to be alive first: the leader, then the other servers.
     others.sort_by_key(|member| (raft.leader_name.as_ref() != Some(&member.name), !member.is_server()));
-    let asked = others.iter().take(ASKED_MAX).map(|member| SocketAddr::new(member.address, member.port));
+    let targets = others.iter().take(PROBED_MAX).map(|member| SocketAddr::new(member.address, member.port));
     let responds = |address| async move {
         let response = agent.members.answers(address);
         if unanswered {
@@ -114,8 +114,8 @@ async fn examine(agent: &AgentHandle, suspected: bool, unanswered: bool) -> Opti
             response.await
         }
     };
-    let answers = join_all(asked.map(responds)).await;
-    let blocked = judge(Observations { silent, answered: answers.contains(&true), alive })?;
+    let responses = join_all(targets.map(responds)).await;
+    let blocked = judge(Observations { silent, received: responses.contains(&true), alive })?;
     let port = members.get(own).map_or(0, |member| member.port);
     let only_other = if let [other] = &others[..] { Some(other.name.clone()) } else { None };
     Some(GossipPort { blocked, port, only_other })
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn derives_the_blocked_direction_from_traffic_and_probe_responses() {
-        for (silent, answered, alive, want) in [
+        for (silent, received, alive, want) in [
             (false, true, true, None),
             (true, true, true, Some(Blocked::Incoming)),
             (false, false, true, Some(Blocked::Outgoing)),
@@ -171,7 +171,7 @@ mod tests {
             (true, false, false, None),
             (true, true, false, Some(Blocked::Incoming)),
         ] {
-            assert_eq!(judge(Observations { silent, answered, alive }), want, "{silent} {answered} {alive}");
+            assert_eq!(judge(Observations { silent, received, alive }), want, "{silent} {received} {alive}");
         }
     }
 }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{AgentHandle, ReadMode, Topic};
 use corediscover_model::history::compare;
-
-use crate::handle::{AgentHandle, ReadMode, Topic};
 
 /// Changes within this interval are processed together, which bounds the cost in a busy cluster.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use corediscover_agent_core::acl::{Denied, TokenKind};
+use corediscover_agent_core::handle::{AgentHandle, ProposeError, ReadMode, ServerRead};
 use corediscover_host::files::{remove_if_there, write_atomic};
 use corediscover_host::handler::{self, Handler, Line};
 use corediscover_host::tasks::Spawner;
@@ -19,9 +21,6 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-
-use crate::acl::{Denied, TokenKind};
-use crate::handle::{AgentHandle, ProposeError, ReadMode, ServerRead};
 
 /// Capacity of the queue of jobs to start. Operators normally submit one at a time.
 const WAITING_MAX: usize = 64;
@@ -112,8 +111,8 @@ impl LocalJob<'_> {
     async fn job(&self) -> anyhow::Result<Job> {
         let query = ServerQuery::Keys(KvQuery::Get { key: self.announced.job() });
         let read = ServerRead::new(query, ReadMode::Default);
-        let (answer, _) = self.agent.consensus.read(read).await?;
-        let KvRows::Entries(found) = answer.rows.into_keys() else { bail!("cannot read the job") };
+        let (response, _) = self.agent.consensus.read(read).await?;
+        let KvRows::Entries(found) = response.rows.into_keys() else { bail!("cannot read the job") };
         let job = found.first().context("the job was withdrawn")?;
         serde_json::from_slice(&job.value).context("cannot parse the job")
     }

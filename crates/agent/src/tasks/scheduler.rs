@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus as _, NoLeader, OrderError, ProposeError, Replica, Topic};
+use corediscover_agent_core::telemetry::SCHEDULER_MOVES;
 use corediscover_host::platform::Platform;
 use corediscover_model::catalog::tables::reboot_lock::RebootLock;
 use corediscover_model::catalog::{Catalog, Command, Listed as _, TableCommand};
@@ -17,17 +19,15 @@ use corediscover_model::scheduler::messages::{Heartbeat, Plan};
 use corediscover_model::scheduler::planner::{Decision, decide};
 use corediscover_model::scheduler::rows::Presence;
 use corediscover_model::scheduler::{FENCE, HEARTBEAT_TIMEOUT, SILENCE_MAX, Schedule, ScheduleCommand};
+use corediscover_raft::consensus::Server;
+use corediscover_raft::rpc::Link;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::consensus::Server;
-use crate::handle::{Consensus as _, NoLeader, OrderError, ProposeError, Replica, Topic};
-use crate::leader::while_leading;
-use crate::rpc::Link;
-use crate::telemetry::SCHEDULER_MOVES;
+use crate::tasks::leader::while_leading;
 
 /// The interval between assessments, and between probes. It is also the timeout of a probe.
 const TICK: Duration = Duration::from_millis(1024);

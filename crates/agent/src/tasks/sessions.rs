@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{NoLeader, ProposeError, Replica, Topic};
 use corediscover_host::platform::Platform;
 use corediscover_model::catalog::tables::sessions::{Session, SessionCommand, Sessions};
 use corediscover_model::catalog::{Command, Listed as _, TableCommand};
 use corediscover_model::sync::Timekeeper;
+use corediscover_raft::consensus::Server;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::consensus::Server;
-use crate::handle::{NoLeader, ProposeError, Replica, Topic};
 
 /// Debounce delay after a change to the session table.
 const SETTLE: Duration = Duration::from_millis(50);
@@ -49,7 +48,7 @@ impl SessionClock {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return Ok(()),
-                    wait = self.look() => wait,
+                    wait = self.check() => wait,
                 }
             } else {
                 None
@@ -76,7 +75,7 @@ impl SessionClock {
 
     /// Expires sessions and lock delays that are due. Returns the delay until the next check, or `None` if
     /// nothing can expire.
-    async fn look(&self) -> Option<Duration> {
+    async fn check(&self) -> Option<Duration> {
         if !Timekeeper::is_needed(self.replica.snapshot().table::<Sessions>()) {
             return None;
         }

@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::handle::{Consensus, Replica};
 use corediscover_model::sync::plan_storage;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::handle::{Consensus, Replica};
-
 /// Retry delay after a failed write to the catalog.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Interval between checks while the catalog is up to date.
-const LOOK_PAUSE: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Keeps the catalog in sync with `full`, which holds a message while the disk is full. Runs until `stop` is
 /// cancelled.
@@ -37,7 +36,7 @@ pub(crate) async fn run(
             {
                 tracing::debug!(%error, "cannot record the state of the disk in the catalog");
             }
-            let pause = if settled { LOOK_PAUSE } else { RETRY_PAUSE };
+            let pause = if settled { POLL_INTERVAL } else { RETRY_PAUSE };
             tokio::select! {
                 biased;
                 changed = full.changed() => changed.context("the server has stopped")?,

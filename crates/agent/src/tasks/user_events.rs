@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::AgentHandle;
 use corediscover_model::catalog::Service;
 use corediscover_model::membership::UserEvent;
 use corediscover_model::{regexp, remote_exec};
 
 use super::remote_exec::Jobs;
-use crate::handle::AgentHandle;
 
 /// Installs the filter that selects the events for this agent. `exec` announcements go to `jobs`; if that is
 /// `None`, they are ignored.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_config::{WatchDefinition, WatchHandler};
 use corediscover_host::handler;
 use corediscover_host::hint::causes;
 use corediscover_host::tasks::Spawner;
@@ -17,8 +18,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 pub use self::post::Post;
-use super::config::{WatchDefinition, WatchHandler};
-use super::http::InProcessApi;
+use crate::http::InProcessApi;
 
 /// The environment variable that passes the index of a change to a handler.
 pub const INDEX_VARIABLE: &str = "CONSUL_INDEX";
@@ -103,14 +103,14 @@ async fn run(
     let mut follower = Follower::new(definition.watch);
     let token = api.watch_token(definition.token);
     loop {
-        let question = follower.question();
+        let request = follower.question();
         let reply = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            reply = api.get(&question, definition.datacenter.as_deref(), &token) => reply,
+            reply = api.get(&request, definition.datacenter.as_deref(), &token) => reply,
         };
-        let answer = Answer { status: reply.status, index: reply.index, body: &reply.body };
-        match follower.answered(answer) {
+        let response = Answer { status: reply.status, index: reply.index, body: &reply.body };
+        match follower.answered(response) {
             Ok(None) => {}
             Ok(Some(change)) => {
                 if let Err(error) = invoke_handler(&handler, &change).await {

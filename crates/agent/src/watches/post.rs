@@ -1,6 +1,7 @@
 //! The HTTP handler for watches, which sends each change to a URL.
 
 use anyhow::{Context as _, bail};
+use corediscover_config::PostSettings;
 use corediscover_host::names;
 use corediscover_host::tls::{self, Trust};
 use corediscover_model::watch::Change;
@@ -8,7 +9,6 @@ use reqwest::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Method, Response, Url};
 
 use super::input;
-use crate::config::PostSettings;
 
 /// The header with the index of a change.
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
@@ -88,9 +88,9 @@ impl Post {
         if status.is_success() {
             return Ok(());
         }
-        let said = beginning(response).await;
-        let said: String = String::from_utf8_lossy(&said).chars().take(SHOWN_MAX).collect();
-        bail!("{server} responded with {status}: {}", said.trim())
+        let excerpt = beginning(response).await;
+        let excerpt: String = String::from_utf8_lossy(&excerpt).chars().take(SHOWN_MAX).collect();
+        bail!("{server} responded with {status}: {}", excerpt.trim())
     }
 }
 

@@ -1,28 +1,33 @@
 //! The validated configuration of an agent.
 
+mod protection;
+mod reloadable;
+mod servers;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_agent_core::telemetry;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::log::Outputs;
 use corediscover_model::catalog::Autopilot;
-use corediscover_model::names::DOMAIN_BYTES_MAX;
-use corediscover_model::names::{Datacenter, hidden_from_dns};
+use corediscover_model::names::{DOMAIN_BYTES_MAX, Datacenter, hidden_from_dns};
 use corediscover_model::sync::servers::Mode;
 
-use super::addresses::{Addresses, ip};
-use super::fragment::Fragment;
-use super::protection;
-use super::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
-use super::tls::{Tls, TlsContext};
-use super::wan::Wan;
-use super::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
-use crate::formation::members;
-use crate::telemetry;
+pub use self::protection::{PROTECTION_FILE, remember_acls, remember_protection};
+use self::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
+use crate::addresses::Addresses;
+use crate::fragment::Fragment;
+use crate::machine::{HttpAddress, ip};
+use crate::tls::{Tls, TlsContext};
+use crate::wan::Wan;
+use crate::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
 
+/// File with the addresses of members, so that an agent can rejoin its cluster after a restart.
+pub const PEERS_FILE: &str = "peers.json";
 /// Consul's default ports.
 const PORT_DNS: u16 = 8600;
 const PORT_HTTP: u16 = 8500;
@@ -88,15 +93,6 @@ impl Ports {
                 .context("ports.serf_lan cannot be -1")?,
         })
     }
-}
-
-/// Where the HTTP API listens.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HttpAddress {
-    /// An IP address, with the HTTP port.
-    Ip(IpAddr),
-    /// A unix socket.
-    Unix(PathBuf),
 }
 
 /// TTLs of DNS answers.
@@ -244,7 +240,7 @@ impl Settings {
     /// # Errors
     /// Fails if a setting is invalid. Errors use Consul's wording and add a hint.
     pub fn check(mut fragment: Fragment, hostname: &str) -> anyhow::Result<Self> {
-        super::secure::check(&fragment)?;
+        crate::secure::check(&fragment)?;
         let dev = fragment.dev.unwrap_or(false);
         let mut warnings = std::mem::take(&mut fragment.warnings);
         let data_dir = resolve_data_dir(fragment.data_dir.take(), dev)?;
@@ -252,7 +248,7 @@ impl Settings {
             Addresses::of(&fragment, dev, &mut warnings)?;
         let (ports, soa, check_policy) =
             (Ports::of(&fragment)?, Soa::of(&fragment)?, CheckPolicy::of(&fragment)?);
-        let is_new = data_dir.as_ref().is_none_or(|data_dir| !data_dir.join(members::PEERS_FILE).exists());
+        let is_new = data_dir.as_ref().is_none_or(|data_dir| !data_dir.join(PEERS_FILE).exists());
         let named = (!fragment.server_at.is_empty())
             .then(|| {
                 is_named(&fragment.server_at, fragment.server, advertise, hostname, is_new, &mut warnings)
@@ -273,7 +269,7 @@ impl Settings {
         let alt_domain =
             fragment.alt_domain.as_deref().filter(|text| !text.is_empty()).map(zone).transpose()?;
         let datacenter = datacenter_of(fragment.datacenter)?;
-        let context = TlsContext::of(&ports, server, &connect, &datacenter, &domain);
+        let context = TlsContext::of(ports.https.is_some(), server, &connect, &datacenter, &domain);
         let tls = fragment.tls.check(context, &mut warnings)?;
         Ok(Self {
             node_name,

@@ -14,7 +14,7 @@ use corediscover_model::acl::{Announcement, Enforcement};
 use corediscover_model::election::INCARNATION_FILE;
 
 use super::Settings;
-use super::fragment::Protection;
+use crate::fragment::Protection;
 
 /// File in the data directory that contains `REQUIRED` or `IGNORED`.
 pub const PROTECTION_FILE: &str = "protection";
@@ -23,12 +23,12 @@ const REQUIRED: &str = "required\n";
 /// Security keys are ignored, because the agent has run with them since release 0.1.
 const IGNORED: &str = "ignored\n";
 
-/// Returns the keys in `asked` that are ignored because the data directory is from release 0.1.
+/// Returns the keys in `requested` that are ignored because the data directory is from release 0.1.
 pub(super) fn ignored(
-    asked: &BTreeMap<&'static str, Protection>,
+    requested: &BTreeMap<&'static str, Protection>,
     data_dir: Option<&Path>,
 ) -> Vec<&'static str> {
-    let keys = asked.iter().filter(|(_, found)| found.asks && data_dir.is_some_and(ran_without));
+    let keys = requested.iter().filter(|(_, found)| found.asks && data_dir.is_some_and(ran_without));
     keys.map(|(key, _)| *key).collect()
 }
 

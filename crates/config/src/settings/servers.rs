@@ -19,11 +19,11 @@ const REPLACE_AFTER_MIN: Duration = Duration::from_secs(1);
 impl Settings {
     /// Whether the agent leaves the cluster when it is asked to stop, given its current role.
     pub fn leaves_on(&self, request: StopRequest, server: bool) -> bool {
-        let said = match request {
+        let configured = match request {
             StopRequest::Interrupt => self.leave_on_interrupt,
             StopRequest::Terminate => self.leave_on_terminate,
         };
-        said.unwrap_or(!server)
+        configured.unwrap_or(!server)
     }
 }
 

@@ -4,14 +4,14 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use corediscover_agent_core::acl::{Caller, Denied};
+use corediscover_agent_core::handle::Topic;
 use corediscover_host::timers::ticks;
 use corediscover_model::acl::{Access, Resource};
 use corediscover_model::catalog::{Catalog, NodeRow, Status, key_of};
 use corediscover_model::health::alias_result;
 
 use super::{CheckResult, Probe};
-use crate::acl::{Caller, Denied};
-use crate::handle::Topic;
 
 /// Interval at which the check's token is resolved again while the catalog does not change.
 const TOKEN_INTERVAL: Duration = Duration::from_millis(1024);

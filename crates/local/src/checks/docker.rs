@@ -27,7 +27,7 @@ pub(super) struct Engine {
 impl Engine {
     /// Runs a command in a container. `left` holds the exec ID of the previous run if that run has not exited
     /// yet. Docker cannot kill an exec, so the next run starts only after the previous one exits.
-    pub(super) async fn ask(
+    pub(super) async fn probe(
         &self,
         container: &str,
         args: &[String],

@@ -34,7 +34,7 @@ struct HealthCheckResponse {
 }
 
 /// Checks `host:port` or `host:port/service`.
-pub(super) async fn ask(
+pub(super) async fn probe(
     dialer: &Dialer,
     target: &str,
     tls: Option<&ProbeTls>,
@@ -46,8 +46,8 @@ pub(super) async fn ask(
         Err(text) => return (Status::Critical, unavailable(&format!("Error while dialing {text}"))),
     };
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let answered = tokio::time::timeout(timeout, check(connection, scheme, address, service)).await;
-    match answered {
+    let received = tokio::time::timeout(timeout, check(connection, scheme, address, service)).await;
+    match received {
         Ok(Ok(SERVING)) => (Status::Passing, format!("gRPC check {target}: success")),
         Ok(Ok(status)) => (Status::Critical, format!("gRPC {target} serving status: {}", name_of(status))),
         Ok(Err(text)) => (Status::Critical, text),

@@ -11,7 +11,7 @@ use super::CheckResult;
 use super::dial::{Dialer, Protocol, Stream};
 
 /// Pings `host:port`.
-pub(super) async fn ask(
+pub(super) async fn probe(
     dialer: &Dialer,
     address: &str,
     tls: Option<&ProbeTls>,
@@ -21,8 +21,8 @@ pub(super) async fn ask(
         Ok(connection) => connection,
         Err(text) => return (Status::Critical, format!("Failed to dial to {address}: {text}")),
     };
-    let answered = tokio::time::timeout(timeout, ping(connection)).await;
-    match answered.unwrap_or_else(|_| Err("context deadline exceeded".to_owned())) {
+    let received = tokio::time::timeout(timeout, ping(connection)).await;
+    match received.unwrap_or_else(|_| Err("context deadline exceeded".to_owned())) {
         Ok(()) => (Status::Passing, "HTTP2 ping was successful".to_owned()),
         Err(text) => (Status::Critical, format!("HTTP2 ping failed: {text}")),
     }

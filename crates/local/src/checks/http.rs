@@ -64,7 +64,7 @@ impl HttpProbes {
     }
 
     /// Runs the check once. Returns critical if `kind` is not an HTTP check.
-    pub(super) async fn ask(&self, kind: &CheckKind, timeout: Duration, output_max: usize) -> CheckResult {
+    pub(super) async fn probe(&self, kind: &CheckKind, timeout: Duration, output_max: usize) -> CheckResult {
         let CheckKind::Http {
             url,
             method,

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use corediscover_agent_core::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
 use corediscover_host::tasks::Spawner;
 use corediscover_host::tls::{Authorities, Identity};
 use corediscover_model::catalog::Status;
@@ -34,7 +35,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::dial::Dialer;
 use self::http::HttpProbes;
-use crate::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
 
 /// Checks may use at most `1 / OPEN_FILES_DIVISOR` of the open file limit. Each running check holds one socket, for
 /// the full timeout if its target is down.
@@ -249,16 +249,16 @@ impl Probe {
         let dialer = &connectors.dialer;
         let output_max = definition.output_max(self.board.output_max());
         match &definition.kind {
-            CheckKind::Http { .. } => connectors.http.ask(&definition.kind, timeout, output_max).await,
-            CheckKind::Tcp { address, tls } => tcp::ask(dialer, address, tls.as_ref(), timeout).await,
-            CheckKind::Udp { address } => udp::ask(address, timeout).await,
-            CheckKind::Grpc { target, tls } => grpc::ask(dialer, target, tls.as_ref(), timeout).await,
-            CheckKind::H2Ping { address, tls } => h2ping::ask(dialer, address, tls.as_ref(), timeout).await,
-            CheckKind::Script { args } => script::ask(args, timeout, output_max).await,
+            CheckKind::Http { .. } => connectors.http.probe(&definition.kind, timeout, output_max).await,
+            CheckKind::Tcp { address, tls } => tcp::probe(dialer, address, tls.as_ref(), timeout).await,
+            CheckKind::Udp { address } => udp::probe(address, timeout).await,
+            CheckKind::Grpc { target, tls } => grpc::probe(dialer, target, tls.as_ref(), timeout).await,
+            CheckKind::H2Ping { address, tls } => h2ping::probe(dialer, address, tls.as_ref(), timeout).await,
+            CheckKind::Script { args } => script::probe(args, timeout, output_max).await,
             CheckKind::Docker { container, args } => {
-                tools.docker.ask(container, args, timeout, output_max, left).await
+                tools.docker.probe(container, args, timeout, output_max, left).await
             }
-            CheckKind::OsService { name } => os_service::ask(name, timeout).await,
+            CheckKind::OsService { name } => os_service::probe(name, timeout).await,
             kind @ (CheckKind::Ttl { .. } | CheckKind::Alias { .. }) => {
                 (Status::Critical, format!("{} checks are not run", kind.name()))
             }

@@ -16,7 +16,7 @@ const UNKNOWN_USER: &str = "D-Bus rejects the agent's dynamic user if it cannot 
     libnss-systemd and reboot, or run `useradd -r corediscover-agent` and restart the agent";
 
 /// Queries systemd for the state of a unit.
-pub(super) async fn ask(name: &str, timeout: Duration) -> CheckResult {
+pub(super) async fn probe(name: &str, timeout: Duration) -> CheckResult {
     let args = ["systemctl", "is-active", "--", name].map(str::to_owned);
     match script::run(&args, timeout, OUTPUT_MAX).await {
         Ok((Some(_), state)) => judge(name, state.into_text().trim()),

@@ -21,7 +21,7 @@ const PART_BYTES: usize = 4096;
 const PARTS_MAX: usize = 16;
 
 /// Runs a script check. `args` includes the program.
-pub(super) async fn ask(args: &[String], timeout: Duration, output_max: usize) -> CheckResult {
+pub(super) async fn probe(args: &[String], timeout: Duration, output_max: usize) -> CheckResult {
     match run(args, timeout, output_max).await {
         Ok((Some(status), output)) => (exit_status(status.code().map(i64::from)), output.into_captured()),
         Ok((None, output)) => (Status::Critical, timed_out(timeout, &output.into_captured())),

@@ -9,7 +9,7 @@ use super::CheckResult;
 use super::dial::{Dialer, Protocol};
 
 /// Connects to `host:port`.
-pub(super) async fn ask(
+pub(super) async fn probe(
     dialer: &Dialer,
     address: &str,
     tls: Option<&ProbeTls>,

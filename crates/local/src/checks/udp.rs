@@ -13,12 +13,12 @@ use super::CheckResult;
 use super::dial::{failure, resolve};
 
 /// Sends a datagram to `host:port` and waits for a reply.
-pub(super) async fn ask(address: &str, timeout: Duration) -> CheckResult {
-    ask_found(address, resolve("udp", address), timeout).await
+pub(super) async fn probe(address: &str, timeout: Duration) -> CheckResult {
+    probe_resolved(address, resolve("udp", address), timeout).await
 }
 
-/// Like `ask`, but resolves the address with `lookup`. The timeout includes the lookup.
-async fn ask_found(
+/// Like `probe`, but resolves the address with `lookup`. The timeout includes the lookup.
+async fn probe_resolved(
     address: &str,
     lookup: impl Future<Output = Result<Vec<SocketAddr>, String>>,
     timeout: Duration,
@@ -60,11 +60,11 @@ mod tests {
 
     use corediscover_model::catalog::Status;
 
-    use super::ask_found;
+    use super::probe_resolved;
 
     #[tokio::test(start_paused = true)]
     async fn name_lookup_timeout_is_critical() {
-        let found = ask_found("db:53", std::future::pending(), Duration::from_secs(3)).await;
+        let found = probe_resolved("db:53", std::future::pending(), Duration::from_secs(3)).await;
         assert_eq!(found, (Status::Critical, "dial udp db:53: i/o timeout".to_owned()));
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::acl::{Acl, Caller, Denied};
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers::ticks;
 use corediscover_model::acl::{Access, Permissions, Resource, Secret};
@@ -13,7 +14,6 @@ use corediscover_model::catalog::Check;
 use super::Shared;
 use super::permitted::caller_of;
 use super::state::{Source, State};
-use crate::acl::{Acl, Caller, Denied};
 
 /// Interval at which the tokens are resolved again.
 const INTERVAL: Duration = Duration::from_millis(1024);

@@ -1,12 +1,12 @@
 //! Authorizes and applies the changes of API clients atomically.
 
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::handle::{LocalChange, LocalChangeError, LocalError};
 use corediscover_model::catalog::Status;
 use parking_lot::MutexGuard;
 
 use super::Shared;
 use super::state::State;
-use crate::acl::Caller;
-use crate::handle::{LocalChange, LocalChangeError, LocalError};
 
 impl Shared {
     /// Applies a change if `caller` may make it. The owner of a service or check changes only while both
@@ -66,13 +66,13 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_agent_core::acl::Caller;
+    use corediscover_agent_core::handle::{Local as _, LocalChange, LocalChangeError};
     use corediscover_model::api::decode_service;
     use corediscover_model::catalog::NodeRegistration;
     use futures_util::FutureExt as _;
     use serde_json::json;
 
-    use crate::acl::Caller;
-    use crate::handle::{Local as _, LocalChange, LocalChangeError};
     use crate::local::{LocalState, Settings};
 
     #[tokio::test]

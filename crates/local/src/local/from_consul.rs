@@ -12,12 +12,12 @@ use corediscover_model::import::agent_files::{self, StoredCheck};
 use serde_json::Value;
 
 use super::store::{CheckOrigin, CheckRecord, ServiceRecord, StateRecord, Store};
-use super::{CHECKS_FOLDER, SERVICES_FOLDER, check_id_of};
+use super::{CHECKS_DIR, SERVICES_DIR, check_id_of};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Reads Consul's files in `consul`, and writes ours to the directory `own`.
-pub(crate) fn import_from_consul(consul: &Path, own: &Path) -> anyhow::Result<()> {
+pub fn import_from_consul(consul: &Path, own: &Path) -> anyhow::Result<()> {
     let services = read_all(&consul.join("services"), agent_files::service)?;
     let checks = read_all(&consul.join("checks"), agent_files::check)?;
     let states = read_all(&consul.join("checks/state"), state)?;
@@ -49,9 +49,7 @@ pub(crate) fn import_from_consul(consul: &Path, own: &Path) -> anyhow::Result<()
 /// After a machine has gone back to Consul, our records may describe services or a maintenance that have ended.
 fn set_aside_earlier(own: &Path) -> anyhow::Result<()> {
     let suffix = format!("before-{}", jiff::Timestamp::now().as_nanosecond());
-    for path in
-        [SERVICES_FOLDER, CHECKS_FOLDER].map(|name| own.join(name)).iter().filter(|path| path.exists())
-    {
+    for path in [SERVICES_DIR, CHECKS_DIR].map(|name| own.join(name)).iter().filter(|path| path.exists()) {
         let aside = path.with_extension(&suffix);
         std::fs::rename(path, &aside).with_context(|| format!("cannot move {}", path.display()))?;
         tracing::warn!(

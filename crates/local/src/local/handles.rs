@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_agent_core::acl::{Caller, Denied};
+use corediscover_agent_core::handle::{
+    Local, LocalChange, LocalChangeError, LocalError, Maintenance, ProbeBoard, ProbeOrders,
+};
 use corediscover_model::catalog::{Check, Service, Status};
 use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::LocalState;
-use crate::acl::{Caller, Denied};
-use crate::handle::{Local, LocalChange, LocalChangeError, LocalError, Maintenance, ProbeBoard, ProbeOrders};
 
 #[async_trait]
 impl Local for LocalState {

@@ -1,6 +1,6 @@
 //! Services and checks that are registered at this agent: kept on disk and synchronised to the catalog.
 //!
-//! [`LocalState`] owns them. `agent::checks` runs the checks through `ProbeBoard`, and `model::sync` decides what
+//! [`LocalState`] owns them. [`crate::checks`] runs the checks through `ProbeBoard`, and `model::sync` decides what
 //! to write to the catalog.
 
 mod alias_tokens;
@@ -28,6 +28,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
+use corediscover_agent_core::acl::Acl;
+use corediscover_agent_core::handle::{Consensus, LocalError, ProbeOrders, Replica};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::runtime;
 use corediscover_host::tasks::Spawner;
@@ -39,13 +41,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::from_consul::import_from_consul;
+pub use self::from_consul::import_from_consul;
 use self::registrations::{Replaced, warn_of_shared_id};
 use self::state::{Source, State};
-pub(super) use self::store::{CHECKS_FOLDER, SERVICES_FOLDER};
+pub use self::store::{CHECKS_DIR, SERVICES_DIR};
 use self::store::{CheckOrigin, Loaded, Store};
-use super::acl::Acl;
-use super::handle::{Consensus, LocalError, ProbeOrders, Replica};
 
 /// How long an output-only change of a check may be deferred (Consul's `check_update_interval`).
 pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);

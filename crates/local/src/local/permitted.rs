@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use corediscover_agent_core::acl::{Acl, Caller, Denied, TokenKind};
 use corediscover_model::acl::{Access, Resource, Secret, SecurityMode};
 use corediscover_model::catalog::{Check, Command};
 use parking_lot::Mutex;
 
 use super::Shared;
 use super::state::Source;
-use crate::acl::{Acl, Caller, Denied, TokenKind};
 
 /// Filters the sync's commands by ACLs.
 pub(super) struct SyncAuthorizer {

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::{LocalError, Maintenance};
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::{Check, Service};
 use corediscover_model::health::maintenance_id;
@@ -16,7 +17,6 @@ use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
 use super::state::{Source, State};
 use super::store::{CheckOrigin, CheckRecord, Loaded, ServiceRecord};
 use super::{Shared, check_id_of};
-use crate::handle::{LocalError, Maintenance};
 
 /// API registrations that the configuration has replaced. They must be removed from disk, or they would
 /// reappear when the configuration drops them.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{ProbeOrder, ProbeOrders};
 use corediscover_model::acl::Secret;
 use corediscover_model::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
 use corediscover_model::catalog::{Check, Service, SharedTags, Status};
@@ -16,7 +17,6 @@ use corediscover_model::sync::{CheckRegistration, Owned, check_row};
 use super::alias_tokens::AliasTokens;
 use super::groups::Groups;
 use super::store::{CheckOrigin, CheckRecord, ServiceRecord};
-use crate::handle::{ProbeOrder, ProbeOrders};
 
 /// The number of times that a new output of a failing check is synchronised at once after the check was registered or
 /// changed its status. The cause often changes while a service starts, from a refused connection to an HTTP error.

@@ -21,9 +21,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The directory for the services registered with this agent.
-pub(crate) const SERVICES_FOLDER: &str = "services";
+pub const SERVICES_DIR: &str = "services";
 /// The directory for node checks and for the file with the status of all checks.
-pub(crate) const CHECKS_FOLDER: &str = "checks";
+pub const CHECKS_DIR: &str = "checks";
 /// The format of [`ServiceRecord`]s.
 const SERVICE_FORMAT: Format = Format::new(1);
 /// The format of [`CheckRecord`]s.
@@ -106,8 +106,8 @@ pub(super) struct Store {
 impl Store {
     /// Creates the directories if necessary, and reads the records.
     pub(super) fn open(data_dir: &Path) -> anyhow::Result<(Self, Loaded)> {
-        let checks = data_dir.join(CHECKS_FOLDER);
-        let store = Self { services: data_dir.join(SERVICES_FOLDER), states: checks.join("state"), checks };
+        let checks = data_dir.join(CHECKS_DIR);
+        let store = Self { services: data_dir.join(SERVICES_DIR), states: checks.join("state"), checks };
         for dir in [&store.services, &store.checks, &store.states] {
             create_private_folder(dir)?;
         }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::acl::Acl;
+use corediscover_agent_core::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 use corediscover_model::catalog::{Command, NodeRow, key_of};
 use corediscover_model::sync::{Owned, Scope, full_sync_interval, overridden_tags, plan};
 use parking_lot::Mutex;
@@ -15,8 +17,6 @@ use tokio_util::sync::CancellationToken;
 use super::Shared;
 use super::permitted::SyncAuthorizer;
 use super::state::{Dirty, State};
-use crate::acl::Acl;
-use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
 /// Initial backoff after a failure. Doubles up to [`RETRY_MAX`].
 const RETRY_FIRST: Duration = Duration::from_millis(100);

@@ -7,6 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_agent_core::acl::{Acl, Setup, TokenKind};
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusStatus, Freshness, Local, LocalError, Maintenance, NoLeader, ProbeBoard,
+    ProposeError, ReadError, ReadMode, Replica, ServerRead,
+};
+use corediscover_agent_core::testing::poll;
 use corediscover_host::tasks::Tasks;
 use corediscover_model::acl::{self, DefaultPolicy, Secret};
 use corediscover_model::catalog::{
@@ -17,12 +23,6 @@ use corediscover_model::sync::{CheckRegistration, ServiceRegistration, agent_nod
 use parking_lot::Mutex;
 
 use super::{ConfiguredCheck, LocalState, Settings};
-use crate::acl::{Acl, Setup, TokenKind};
-use crate::handle::{
-    Consensus, ConsensusStatus, Freshness, Local, LocalError, Maintenance, NoLeader, ProbeBoard,
-    ProposeError, ReadError, ReadMode, Replica, ServerRead,
-};
-use crate::testing::poll;
 
 /// A mock Raft log that applies each command immediately, unless it has no leader.
 struct MockLog {

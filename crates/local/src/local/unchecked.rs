@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::acl::{Acl, Denied};
+use corediscover_agent_core::handle::{Local as _, LocalError, Replica};
 use corediscover_model::acl::{Access, Resource, Secret, SecurityMode};
 
 use super::state::Source;
 use super::{LocalState, Shared};
-use crate::acl::{Acl, Denied};
-use crate::handle::{Local as _, LocalError, Replica};
 
 /// Removes the services and checks that are not in the catalog and that their tokens do not allow.
 pub(super) async fn remove_denied(shared: &Arc<Shared>, acl: &Acl, replica: &Replica) -> anyhow::Result<()> {

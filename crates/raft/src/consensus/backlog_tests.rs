@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::Replica;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::platform::HostPlatform;
 use corediscover_host::tasks::Tasks;
@@ -16,7 +17,6 @@ use openraft::raft::AppendEntriesRequest;
 use super::service::install_snapshot;
 use super::types::{Entry, LogId, Raft, SnapshotMeta, Vote};
 use super::{Peer, Server, Settings};
-use crate::handle::Replica;
 use crate::rpc::{Identity, Router};
 
 const LEADER: u64 = 7;

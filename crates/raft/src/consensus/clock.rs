@@ -57,7 +57,7 @@ impl ServerState {
             let entry = self.raft.data_metrics().borrow_watched().last_log;
             let writes = std::mem::replace(&mut last_entry, entry) != entry;
             let since = heard.borrow_and_update().filter(|_| knows_leader);
-            let (on, look_at) = if leads && is_alone {
+            let (on, check_at) = if leads && is_alone {
                 (false, end_about(IDLE))
             } else if leads {
                 let is_quiet = !writes && !self.lease.was_used_within(HEARTBEAT_QUIET);
@@ -79,7 +79,7 @@ impl ServerState {
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
                 changed = heard.changed() => if changed.is_err() { return },
-                () = sleep_until(look_at) => {}
+                () = sleep_until(check_at) => {}
             }
         }
     }

@@ -71,8 +71,8 @@ pub(super) fn open_data(settings: &Settings, identity: &Identity) -> anyhow::Res
 /// # Errors
 /// See [`Log::open`].
 pub(super) fn open_log(disk: &Arc<dyn Disk>, dir: &Path) -> anyhow::Result<Log> {
-    let settings = LogSettings::in_folder(Arc::clone(disk), dir);
-    #[cfg(test)]
+    let settings = LogSettings::in_dir(Arc::clone(disk), dir);
+    #[cfg(any(test, feature = "testing"))]
     if !disk.threads() {
         return super::simulated::open_log(settings);
     }

@@ -57,14 +57,14 @@ impl Directory {
     /// # Errors
     /// When another process holds it.
     pub(super) fn open(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<Self> {
-        Self::open_folder(disk, &data.join(FOLDER))
+        Self::open_dir(disk, &data.join(FOLDER))
     }
 
     /// Like [`Directory::open`], but takes the path of the `raft` directory itself.
     ///
     /// # Errors
     /// When another process holds it.
-    pub(super) fn open_folder(disk: &Arc<dyn Disk>, dir: &Path) -> anyhow::Result<Self> {
+    pub(super) fn open_dir(disk: &Arc<dyn Disk>, dir: &Path) -> anyhow::Result<Self> {
         create_private_folder_on(&**disk, dir)?;
         let data = dir.parent().unwrap_or(dir);
         disk.sync_folder(data).with_context(|| format!("cannot sync {}", data.display()))?;
@@ -140,7 +140,7 @@ pub async fn refuse_copy(
         (Some(original), _) => original,
         (None, None) => return Ok(()),
         (None, Some(before)) => {
-            if !answers_as(before, owner.node, &identity.stranger(), spawner).await {
+            if !responds_as(before, owner.node, &identity.stranger(), spawner).await {
                 return Ok(());
             }
             write(disk, &dir, &Owner { copy_of: Some(before), ..owner })?;
@@ -153,9 +153,9 @@ pub async fn refuse_copy(
 }
 
 /// Whether the server with this Raft id responds at `address`.
-async fn answers_as(address: SocketAddr, node: NodeId, asker: &Identity, spawner: &Spawner) -> bool {
+async fn responds_as(address: SocketAddr, node: NodeId, requester: &Identity, spawner: &Spawner) -> bool {
     for _ in 0..PROBE_ATTEMPTS {
-        match Connection::open(address, asker, spawner).await {
+        match Connection::open(address, requester, spawner).await {
             Ok(connection) => {
                 connection.close();
                 return connection.peer().node == node;
@@ -202,12 +202,12 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_agent_core::handle::{ClusterKeys, Keys};
     use corediscover_host::disk::{Disk, HostDisk};
     use corediscover_host::tasks::Tasks;
     use corediscover_model::key_ring::{ClusterKey, KeyRing};
 
     use super::{Directory, refuse_copy};
-    use crate::handle::{ClusterKeys, Keys};
     use crate::rpc::{Encryption, Identity, Link, Listener};
 
     fn disk() -> Arc<dyn Disk> {

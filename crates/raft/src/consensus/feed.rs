@@ -154,19 +154,19 @@ mod tests {
 
     use super::{AppliedCommand, COMMANDS_MAX, CatchUp, Feed};
 
-    fn told(index: u64, text: &'static str) -> AppliedCommand {
+    fn applied(index: u64, text: &'static str) -> AppliedCommand {
         AppliedCommand { index, protocol: 1, bytes: Bytes::from(text) }
     }
 
     #[test]
     fn follower_gets_the_missing_commands_unless_it_lags_too_far() {
         let feed = Feed::default();
-        feed.push([told(3, "a"), told(7, "b")], 9);
-        assert_eq!(feed.since(0), CatchUp::Commands(vec![told(3, "a"), told(7, "b")], 9));
-        assert_eq!(feed.since(3), CatchUp::Commands(vec![told(7, "b")], 9));
+        feed.push([applied(3, "a"), applied(7, "b")], 9);
+        assert_eq!(feed.since(0), CatchUp::Commands(vec![applied(3, "a"), applied(7, "b")], 9));
+        assert_eq!(feed.since(3), CatchUp::Commands(vec![applied(7, "b")], 9));
         assert_eq!(feed.since(9), CatchUp::Commands(vec![], 9));
         assert_eq!(*feed.discovery().borrow(), 7, "only discovery commands notify followers");
-        let many = (10..).take(COMMANDS_MAX).map(|at| told(at, "c"));
+        let many = (10..).take(COMMANDS_MAX).map(|at| applied(at, "c"));
         feed.push(many, 10 + COMMANDS_MAX as u64);
         assert_eq!(feed.since(3), CatchUp::TooMuch);
         assert!(matches!(feed.since(7), CatchUp::Commands(commands, 521) if commands.len() == 512));
@@ -179,11 +179,11 @@ mod tests {
     fn snapshot_is_reused_until_later_commands_outgrow_it() {
         let feed = Feed::default();
         let snapshot = Bytes::from(vec![0; 80]);
-        feed.push([told(1, "what the snapshot has")], 1);
+        feed.push([applied(1, "what the snapshot has")], 1);
         feed.keep_snapshot(1, snapshot.clone());
-        feed.push([told(2, "ten bytes.")], 2);
+        feed.push([applied(2, "ten bytes.")], 2);
         assert_eq!(feed.snapshot(), Some((1, snapshot)));
-        feed.push([told(3, "a")], 3);
+        feed.push([applied(3, "a")], 3);
         assert_eq!(feed.snapshot(), None);
     }
 }

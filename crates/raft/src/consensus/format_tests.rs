@@ -37,7 +37,7 @@ fn settings(dir: &Path) -> LogSettings {
     LogSettings {
         first_bytes: SEGMENT_BYTES,
         max_bytes: 2 * SEGMENT_BYTES,
-        ..LogSettings::in_folder(disk(), dir)
+        ..LogSettings::in_dir(disk(), dir)
     }
 }
 
@@ -136,9 +136,9 @@ fn meta() -> SnapshotMeta {
 }
 
 async fn write(dir: &Path) {
-    let directory = Directory::open_folder(&disk(), dir).unwrap();
+    let directory = Directory::open_dir(&disk(), dir).unwrap();
     directory.set_owner(u64::MAX, Some(cluster())).unwrap();
-    let store = SnapshotStore::in_folder(&directory.snapshots()).unwrap();
+    let store = SnapshotStore::in_dir(&directory.snapshots()).unwrap();
     let snapshot = Bytes::from(catalog().to_bytes(Depth::Full).unwrap());
     store.save(&meta(), &snapshot).unwrap();
     let mut log = Log::open(settings(&directory.log())).unwrap();
@@ -158,10 +158,10 @@ async fn write(dir: &Path) {
 }
 
 async fn check(dir: &Path) {
-    let directory = Directory::open_folder(&disk(), dir).unwrap();
+    let directory = Directory::open_dir(&disk(), dir).unwrap();
     let owner = directory.owner().unwrap().unwrap();
     assert_eq!((owner.node, owner.cluster), (u64::MAX, Some(cluster())));
-    let store = SnapshotStore::in_folder(&directory.snapshots()).unwrap();
+    let store = SnapshotStore::in_dir(&directory.snapshots()).unwrap();
     let (found, snapshot) = store.load().unwrap().unwrap();
     assert_eq!(found, meta());
     let found = Catalog::from_bytes(&snapshot).unwrap();
@@ -204,7 +204,7 @@ fn fixture() -> (tempfile::TempDir, PathBuf) {
 
 #[tokio::test]
 async fn reads_the_log_and_snapshot_of_the_first_release() {
-    let (_folder, raft) = fixture();
+    let (_dir, raft) = fixture();
     check(&raft).await;
 }
 
@@ -230,8 +230,8 @@ fn refused<T>(opened: anyhow::Result<T>, path: &Path) {
 
 #[test]
 fn newer_log_snapshot_and_owner_formats_are_rejected_with_path_and_hint() {
-    let (_folder, raft) = fixture();
-    let directory = Directory::open_folder(&disk(), &raft).unwrap();
+    let (_dir, raft) = fixture();
+    let directory = Directory::open_dir(&disk(), &raft).unwrap();
     let patch = |path: &Path, change: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = std::fs::read(path).unwrap();
         change(&mut bytes);
@@ -246,7 +246,7 @@ fn newer_log_snapshot_and_owner_formats_are_rejected_with_path_and_hint() {
     refused(Log::open(settings(&directory.log())), &segment);
     let snapshot = directory.snapshots().join("catalog.snapshot");
     patch(&snapshot, &|bytes| bytes[8] = 2);
-    refused(SnapshotStore::in_folder(&directory.snapshots()).unwrap().load(), &snapshot);
+    refused(SnapshotStore::in_dir(&directory.snapshots()).unwrap().load(), &snapshot);
     let owner = raft.join("owner.json");
     let newer = br#"{"format": 2, "nodes": []}"#;
     patch(&owner, &|bytes| *bytes = newer.to_vec());

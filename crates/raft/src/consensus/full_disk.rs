@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{ConsensusStatus, NoLeader, ProposeError, ReadMode};
 use corediscover_model::catalog::Holder;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
@@ -21,7 +22,6 @@ use super::log::{Room, Space, weight};
 use super::state::{Leader, Server, ServerState};
 use super::types::{NodeId, TypeConfig};
 use super::write::Write;
-use crate::handle::{ConsensusStatus, NoLeader, ProposeError, ReadMode};
 use crate::rpc::{Method, RemoteError, decode};
 
 /// Maximum size in bytes of a small command, such as a registration with its checks. Small writes are
@@ -176,12 +176,12 @@ impl ServerState {
     /// Waits for Raft's response to the leader, with a short timeout while a record waits for space.
     pub(super) async fn timeout_if_stuck<T>(
         &self,
-        answer: impl Future<Output = T>,
+        response: impl Future<Output = T>,
     ) -> Result<T, RemoteError> {
         if self.room() != Room::Stuck {
-            return Ok(answer.await);
+            return Ok(response.await);
         }
-        tokio::time::timeout(STUCK_WAIT, answer).await.map_err(|_| RemoteError::Unavailable(self.refusal()))
+        tokio::time::timeout(STUCK_WAIT, response).await.map_err(|_| RemoteError::Unavailable(self.refusal()))
     }
 
     /// Reacts to the free disk space: updates the message for operators, and gives up leadership if needed.
@@ -246,13 +246,13 @@ impl ServerState {
                 .collect();
             (peers, metrics.last_log_index.unwrap_or(0))
         };
-        let ask = peers.into_iter().map(|(id, peer, matched)| async move {
+        let requests = peers.into_iter().map(|(id, peer, matched)| async move {
             let channel = self.channels.to(id, &peer);
-            let answer = channel.call(Method::Status, bytes::Bytes::new(), STATUS_WAIT).await;
-            let status = answer.ok().and_then(|answer| decode::<ConsensusStatus>(&answer).ok());
+            let response = channel.call(Method::Status, bytes::Bytes::new(), STATUS_WAIT).await;
+            let status = response.ok().and_then(|response| decode::<ConsensusStatus>(&response).ok());
             OtherVoter { id, matched, has_room: status.map(|status| status.storage.is_none()) }
         });
-        (futures_util::future::join_all(ask).await, last)
+        (futures_util::future::join_all(requests).await, last)
     }
 }
 

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::{ConsensusStatus, Order, ServerRead};
 use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
 use corediscover_model::catalog::{Catalog, Command, Depth};
 use corediscover_model::election::{BirthReply, BirthRequest};
@@ -14,11 +15,9 @@ use openraft::raft::{
     VoteResponse,
 };
 
-pub use super::log::fuzz::seeds as log_seeds;
-pub use super::log::fuzz::segment as log_segment;
+pub use super::log::fuzz::{seeds as log_seeds, segment as log_segment};
 use super::network::SnapshotPiece;
 use super::types::TypeConfig;
-use crate::handle::{ConsensusStatus, Order, ServerRead};
 use crate::rpc::messages::{
     FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
     ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer,
@@ -100,13 +99,13 @@ pub fn snapshot(bytes: &[u8]) {
 
 /// Message bodies as servers send them.
 pub fn message_seeds() -> Vec<Vec<u8>> {
+    use corediscover_agent_core::handle::{Freshness, ReadMode};
     use corediscover_model::catalog::{
         Condition, Deregistration, KvDelete, KvQuery, KvWrite, Registration, ServerQuery,
     };
     use corediscover_model::names::ClusterId;
     use openraft::impls::leader_id_std::LeaderId;
 
-    use crate::handle::{Freshness, ReadMode};
     use crate::rpc::encode;
     use crate::rpc::messages::ReadIndex;
 
@@ -172,7 +171,7 @@ pub fn snapshot_seeds() -> Vec<Vec<u8>> {
     catalog.apply(1, &Command::Register(Box::new(registration())));
     let bytes = catalog.to_bytes(Depth::Full).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let store = super::snapshot::SnapshotStore::in_folder(dir.path()).unwrap();
+    let store = super::snapshot::SnapshotStore::in_dir(dir.path()).unwrap();
     store.save(&super::types::SnapshotMeta::default(), &Bytes::from(bytes.clone())).unwrap();
     let file = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
     vec![bytes, std::fs::read(file).unwrap()]

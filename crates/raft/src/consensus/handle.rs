@@ -1,14 +1,14 @@
 //! The interface through which the other parts of the agent use a server.
 
 use async_trait::async_trait;
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
+    ReadMode, ServerRead,
+};
 use corediscover_model::catalog::{self, Command, ServerAnswer};
 
 use super::state::Server;
 use super::write::Write;
-use crate::handle::{
-    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
-    ReadMode, ServerRead,
-};
 
 #[async_trait]
 impl Consensus for Server {

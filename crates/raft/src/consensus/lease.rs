@@ -43,15 +43,15 @@ pub(super) struct Pause<'a>(&'a Lease);
 
 impl Lease {
     /// Call this before requesting a confirmation from Raft.
-    pub(super) fn asked(&self) -> LeaseRequest {
+    pub(super) fn request(&self) -> LeaseRequest {
         LeaseRequest { at: Instant::now(), turn: self.0.lock().turns }
     }
 
     /// Renews the lease after Raft has confirmed this server's leadership.
-    pub(super) fn confirm(&self, asked: LeaseRequest) {
+    pub(super) fn confirm(&self, request: LeaseRequest) {
         let mut state = self.0.lock();
-        if state.paused == 0 && state.turns == asked.turn {
-            state.until = Some(asked.at + CONFIRMATION_TTL);
+        if state.paused == 0 && state.turns == request.turn {
+            state.until = Some(request.at + CONFIRMATION_TTL);
         }
     }
 
@@ -93,9 +93,9 @@ mod tests {
     async fn lease_is_measured_from_the_time_of_the_request() {
         let lease = Lease::default();
         assert!(!lease.holds());
-        let asked = lease.asked();
+        let request = lease.request();
         tokio::time::advance(CONFIRMATION_TTL / 2).await;
-        lease.confirm(asked);
+        lease.confirm(request);
         assert!(lease.holds());
         tokio::time::advance(CONFIRMATION_TTL / 2).await;
         assert!(!lease.holds());
@@ -104,11 +104,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pause_revokes_the_lease_and_invalidates_earlier_requests() {
         let lease = Lease::default();
-        let before = lease.asked();
+        let before = lease.request();
         lease.confirm(before);
         let pause = lease.pause();
         assert!(!lease.holds());
-        let meanwhile = lease.asked();
+        let meanwhile = lease.request();
         lease.confirm(before);
         lease.confirm(meanwhile);
         assert!(!lease.holds());
@@ -116,7 +116,7 @@ mod tests {
         lease.confirm(before);
         lease.confirm(meanwhile);
         assert!(!lease.holds());
-        lease.confirm(lease.asked());
+        lease.confirm(lease.request());
         assert!(lease.holds());
     }
 }

@@ -7,9 +7,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_model::membership::MemberList;
 use corediscover_model::sync::servers::ConfiguredServer;
-use openraft::ChangeMembers;
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::watch;
 
 use super::state::{Server, ServerState};

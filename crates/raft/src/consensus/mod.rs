@@ -1,7 +1,7 @@
 //! Raft consensus among the servers: openraft on a custom log, with writes, fresh reads and membership changes.
 //!
 //! Only this module uses openraft. Other agents reach it over RPC, and this agent through
-//! [`crate::handle::Consensus`]. Which machines should be servers is decided elsewhere.
+//! [`corediscover_agent_core::handle::Consensus`]. Which machines should be servers is decided elsewhere.
 
 #[cfg(test)]
 mod backlog_tests;
@@ -28,10 +28,10 @@ mod read;
 #[cfg(test)]
 mod recorded;
 mod run;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod runtime;
 mod service;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod simulated;
 mod snapshot;
 mod start;
@@ -47,8 +47,8 @@ mod types;
 mod write;
 
 pub use self::directory::{FOLDER, owner_of, refuse_copy};
-#[cfg(test)]
-pub(crate) use self::simulated::RaftView;
+#[cfg(any(test, feature = "testing"))]
+pub use self::simulated::RaftView;
 pub use self::start::Settings;
 pub use self::state::{Leader, Server};
 pub use self::status::{LogEnd, LogState};

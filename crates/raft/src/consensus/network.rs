@@ -53,7 +53,7 @@ pub(super) struct Channels {
     /// All channels in use, including those that are not shared.
     opened: Mutex<Vec<(NodeId, Weak<Channel>)>>,
     book: Mutex<AddressBook>,
-    /// See [`Channels::tell_commits_now`].
+    /// See [`Channels::send_commits_now`].
     urgent: Arc<Notify>,
 }
 
@@ -69,7 +69,7 @@ impl AddressBook {
     /// The address of a live server. A wrong address is harmless: the server there must prove that it is
     /// `node`.
     fn find(&mut self, node: NodeId, identity: &Identity) -> Option<SocketAddr> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if histories::mutants::is(histories::mutants::Mutant::AddressesNotFollowed) {
             return None;
         }
@@ -109,7 +109,7 @@ impl Channels {
     }
 
     /// Flushes the delayed commit notices, because a read on a follower is waiting for them.
-    pub(super) fn tell_commits_now(&self) {
+    pub(super) fn send_commits_now(&self) {
         self.urgent.notify_waiters();
     }
 
@@ -228,7 +228,7 @@ pub(super) struct SnapshotPiece {
 }
 
 /// The response to a piece: `None` until the last one.
-pub(super) type SnapshotAnswer = Option<SnapshotResponse<TypeConfig>>;
+pub(super) type SnapshotReply = Option<SnapshotResponse<TypeConfig>>;
 
 type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
@@ -244,17 +244,17 @@ impl Network {
         Arc::clone(own)
     }
 
-    async fn ask<Q: Serialize, A: DeserializeOwned>(
+    async fn send_request<Q: Serialize, A: DeserializeOwned>(
         &mut self,
         method: Method,
-        question: &Q,
+        query: &Q,
         wait: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
         let unreachable = |error: &RpcError| RPCError::Unreachable(Unreachable::from_string(error));
-        let body = encode(question).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        let body = encode(query).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let channel = self.channel();
         match channel.call(method, body, wait).await {
-            Ok(answer) => decode(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error))),
+            Ok(response) => decode(&response).map_err(|error| RPCError::Network(NetworkError::new(&error))),
             Err(error) => {
                 if matches!(error, RpcError::Timeout(_)) {
                     channel.reset().await;
@@ -276,7 +276,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Method::RaftAppend, &rpc, APPEND_WAIT).await
+        self.send_request(Method::RaftAppend, &rpc, APPEND_WAIT).await
     }
 
     fn stream_append<S>(
@@ -296,7 +296,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Method::RaftVote, &rpc, option.soft_ttl()).await
+        self.send_request(Method::RaftVote, &rpc, option.soft_ttl()).await
     }
 
     async fn pre_vote(
@@ -304,7 +304,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Method::RaftPreVote, &rpc, option.soft_ttl()).await
+        self.send_request(Method::RaftPreVote, &rpc, option.soft_ttl()).await
     }
 
     async fn full_snapshot(
@@ -326,10 +326,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
                     total: total as u64,
                     bytes: snapshot.snapshot.slice(offset..end),
                 };
-                let answer: SnapshotAnswer =
-                    self.ask(Method::RaftSnapshot, &piece, SNAPSHOT_PIECE_WAIT).await?;
-                if let Some(answer) = answer {
-                    return Ok(answer);
+                let response: SnapshotReply =
+                    self.send_request(Method::RaftSnapshot, &piece, SNAPSHOT_PIECE_WAIT).await?;
+                if let Some(response) = response {
+                    return Ok(response);
                 }
                 if end == total {
                     let text = "the response to the last snapshot piece has no result";
@@ -350,7 +350,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Method::RaftTransfer, &request, option.soft_ttl()).await
+        self.send_request(Method::RaftTransfer, &request, option.soft_ttl()).await
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -368,8 +368,8 @@ mod tests {
     use corediscover_model::membership::{Member, MemberList, MemberStatus};
     use tokio::sync::watch;
 
-    use super::super::types::Peer;
     use super::Channels;
+    use crate::consensus::types::Peer;
     use crate::rpc::Identity;
 
     /// The gossip member for the server with Raft id 2.

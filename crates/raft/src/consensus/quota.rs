@@ -8,13 +8,13 @@ use std::collections::HashMap;
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::{NoLeader, ProposeError, ReadMode};
 use corediscover_model::catalog::Command;
 use corediscover_model::limits::Addition;
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
 
 use super::state::ServerState;
 use super::write::Write;
-use crate::handle::{NoLeader, ProposeError, ReadMode};
 
 /// Each kind of row has its own queue, so that a flood of one kind does not delay the others.
 #[derive(Default)]

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
 use corediscover_host::runtime::compute;
 use corediscover_model::catalog::Catalog;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 use super::state::{Leader, Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::write::{HOLD, wait_for_change};
-use crate::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
 use crate::rpc::messages::{ReadIndex, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
 use crate::rpc::{Method, RpcError, decode, encode, server_read};
 
@@ -52,41 +52,41 @@ impl ServerState {
     }
 
     async fn read_index_at(&self, leader: &Leader, mode: ReadMode) -> Result<u64, NoLeader> {
-        let question = encode(&ReadIndexQuestion { mode }).map_err(|_| NoLeader)?;
+        let request = encode(&ReadIndexQuestion { mode }).map_err(|_| NoLeader)?;
         let channel = self.channels.to(leader.id, &leader.peer);
-        let asked = tokio::select! {
+        let result = tokio::select! {
             biased;
-            asked = channel.call(Method::ReadIndexHere, question, READ_WAIT) => asked,
+            result = channel.call(Method::ReadIndexHere, request, READ_WAIT) => result,
             () = self.replaced(leader, Duration::ZERO) => Err(RpcError::Lost("the leader changed".to_owned())),
         };
-        let answer = asked.map_err(|error| {
+        let response = result.map_err(|error| {
             tracing::debug!(leader = %leader.peer.name, %error, "cannot get a read index from the leader");
             NoLeader
         })?;
-        decode::<ReadIndexAnswer>(&answer).map_err(|_| NoLeader)?.map(|read| read.index)
+        decode::<ReadIndexAnswer>(&response).map_err(|_| NoLeader)?.map(|read| read.index)
     }
 
     /// Computes the read index locally. Fails unless this server is the leader.
     pub(super) async fn read_index_here(&self, mode: ReadMode) -> Result<u64, NoLeader> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if histories::mutants::is(histories::mutants::Mutant::ReadWithoutLease) {
             return Ok(self.replica.load().index());
         }
         if mode == ReadMode::Consistent {
-            return self.ask_raft(ReadPolicy::ReadIndex.into()).await;
+            return self.query_raft(ReadPolicy::ReadIndex.into()).await;
         }
         if let Some(read) = self.read_index_at_once(mode) {
             return Ok(read.index);
         }
-        let asked = self.lease.asked();
+        let result = self.lease.request();
         let recent = LinearizerOption::new(Some(super::lease::AGE_MAX), false);
-        if let Ok(index) = self.ask_raft(recent.with_wait_timeout(Duration::ZERO)).await {
-            self.lease.confirm(asked);
+        if let Ok(index) = self.query_raft(recent.with_wait_timeout(Duration::ZERO)).await {
+            self.lease.confirm(result);
             return Ok(index);
         }
         // The majority's last acknowledgements may be too old to renew the lease but recent enough for this
         // one read.
-        self.ask_raft(ReadPolicy::LeaseRead.into()).await
+        self.query_raft(ReadPolicy::LeaseRead.into()).await
     }
 
     /// The read index for a default-mode read, if no request is needed to know it: the lease is valid, and
@@ -101,9 +101,9 @@ impl ServerState {
         (index >= last).then(|| ReadIndex { index, discovery: self.feed.last_discovery() })
     }
 
-    async fn ask_raft(&self, option: LinearizerOption) -> Result<u64, NoLeader> {
-        let asked = tokio::time::timeout(READ_WAIT, self.raft.get_read_linearizer(option)).await;
-        let linearizer = asked.map_err(|_| NoLeader)?.map_err(|error| {
+    async fn query_raft(&self, option: LinearizerOption) -> Result<u64, NoLeader> {
+        let result = tokio::time::timeout(READ_WAIT, self.raft.get_read_linearizer(option)).await;
+        let linearizer = result.map_err(|_| NoLeader)?.map_err(|error| {
             tracing::debug!(%error, "cannot get a read index from Raft");
             NoLeader
         })?;
@@ -117,8 +117,8 @@ impl ServerState {
                 Freshness { known_leader: true, last_contact: Duration::ZERO }
             }
             Some(leader) if leader.here => {
-                let answered = self.raft.metrics().borrow_watched().last_quorum_acked;
-                let last_contact = answered.map_or(Duration::MAX, |at| at.elapsed());
+                let last_acked = self.raft.metrics().borrow_watched().last_quorum_acked;
+                let last_contact = last_acked.map_or(Duration::MAX, |at| at.elapsed());
                 // A majority may have responded since the last check.
                 Freshness { known_leader: last_contact < LEADER_SILENCE_MAX, last_contact }
             }
@@ -157,42 +157,42 @@ impl ServerState {
         }
         self.barrier(read.mode).await?;
         let query = &read.query;
-        #[cfg(test)]
-        if let (None, Some(told)) = (&read.blocking, self.only_told(read.mode)) {
-            return Ok((told.server_query(query), self.freshness()));
+        #[cfg(any(test, feature = "testing"))]
+        if let (None, Some(acknowledged)) = (&read.blocking, self.acknowledged_catalog(read.mode)) {
+            return Ok((acknowledged.server_query(query), self.freshness()));
         }
         let substitute = query.cheap_substitute();
         let query = substitute.as_ref().unwrap_or(query);
-        let mut answer = match read.blocking {
+        let mut response = match read.blocking {
             None => self.replica.load().server_query(query),
             Some(wanted) => {
-                let look = |catalog: &Catalog| {
-                    let answer = catalog.server_query(query);
-                    (answer.index, answer)
+                let run_query = |catalog: &Catalog| {
+                    let response = catalog.server_query(query);
+                    (response.index, response)
                 };
                 let stop = self.spawner.stop_token();
                 let topic = Topic::from(query.awaited());
-                let change = blocking(&self.replica, topic, wanted.index, wanted.wait, look);
+                let change = blocking(&self.replica, topic, wanted.index, wanted.wait, run_query);
                 tokio::select! {
                     // A server that stops may become a client, whose replica does not hold these rows.
                     biased;
                     () = stop.cancelled() => return Err(NoLeader),
-                    (_, answer) = change => answer,
+                    (_, response) = change => response,
                 }
             }
         };
         if substitute.is_some() {
             let catalog = self.replica.snapshot();
-            answer = Box::pin(compute(true, || catalog.server_query(&read.query))).await;
+            response = Box::pin(compute(true, || catalog.server_query(&read.query))).await;
         }
-        Ok((answer, self.freshness()))
+        Ok((response, self.freshness()))
     }
 
     /// Forwards a read to the leader, because this server falls behind while its disk is full.
     async fn read_at(&self, leader: &Leader, read: &ServerRead) -> ServerReadAnswer {
         let wait = read.blocking.map_or(Duration::ZERO, |blocking| blocking.wait) + HOLD;
         let channel = &*self.channels.to(leader.id, &leader.peer);
-        let asked = server_read(read, move |method, question| channel.call(method, question, wait)).await;
-        asked.map_err(|_| NoLeader)
+        let result = server_read(read, move |method, request| channel.call(method, request, wait)).await;
+        result.map_err(|_| NoLeader)
     }
 }

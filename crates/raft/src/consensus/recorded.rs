@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::{Order, OrderReply};
 use corediscover_model::acl::{Enforcement, Level};
 use corediscover_model::catalog::tables::acl::{
     AclEnforcement, AclPolicyCommand, AclRoleCommand, AclSecurity, AclTokenCommand, AclTokens, Grants, Link,
@@ -31,9 +32,9 @@ use openraft::raft::{
 use super::network::SnapshotPiece;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft_config};
 use super::types::{LogId, TypeConfig, Vote};
-use crate::handle::{Order, OrderReply};
 use crate::rpc::enrollment::Enrollment;
-use crate::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, recorded_by, value};
+use crate::rpc::fixtures::recorded_by;
+use crate::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, value};
 use crate::rpc::{decode, encode};
 
 const M1: u64 = 12_167_396_162_463_336_093;
@@ -104,7 +105,7 @@ fn write(key: &str, value: &'static str, flags: u64) -> Command {
 
 #[test]
 fn commands_are_logged_in_the_format_of_the_first_release() {
-    let born = Command::ClusterBorn { cluster_id: CLUSTER.parse().unwrap() };
+    let bootstrap_entry = Command::ClusterBorn { cluster_id: CLUSTER.parse().unwrap() };
     let deregistered = |node: &str| {
         Command::Deregister(Deregistration { node: node.to_owned(), service_id: None, check_id: None })
     };
@@ -123,7 +124,7 @@ fn commands_are_logged_in_the_format_of_the_first_release() {
     let settled = ServersCommand::Settle { serial: 28_037, retire: vec![M5], outcome };
     let autopilot = Autopilot { cleanup_dead_servers: false, ..Autopilot::default() };
     for (name, wanted) in [
-        ("cluster-born", born),
+        ("cluster-born", bootstrap_entry),
         ("deregister", deregistered("outside")),
         ("kv-write", write("many/4", "x", 0)),
         ("kv-write.condition", Command::KvWrite(created)),
@@ -331,7 +332,7 @@ fn node_lookup_by_id_keeps_the_format_of_protocol_4() {
     let mut catalog = Catalog::from_bytes(&recorded_by(4, "catalog")).unwrap();
     assert_eq!((catalog.protocol(), &*catalog.service("web").unwrap().name), (4, "Web"));
     let result = catalog.apply(catalog.index() + 1, &wanted).result;
-    assert!(matches!(&result, Ok(Reply::Txn(answer)) if answer.rows.len() == 1), "{result:?}");
+    assert!(matches!(&result, Ok(Reply::Txn(response)) if response.rows.len() == 1), "{result:?}");
 }
 
 #[test]

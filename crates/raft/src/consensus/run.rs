@@ -5,14 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::handle::ReadMode;
+use corediscover_agent_core::telemetry::{RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::timers::next_tick;
 use corediscover_model::catalog::Command;
 use corediscover_model::catalog::tables::restoring::Restoring;
 use corediscover_model::names::ClusterId;
-use openraft::Instant as _;
-use openraft::ServerState as RaftRole;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::{Instant as _, ServerState as RaftRole};
 use tokio::time::{Instant, sleep_until};
 
 use super::full_disk;
@@ -21,21 +22,19 @@ use super::state::{Leader, ServerState};
 use super::timing::{ELECTION_MAX, LEADER_SILENCE_MAX};
 use super::types::LogId;
 use super::write::Write;
-use crate::handle::ReadMode;
-use crate::telemetry::{RAFT_CANDIDATE, RAFT_LAST_CONTACT, RAFT_LEADER};
 
 /// The log is compacted, regardless of the number of entries, once its commands exceed this many bytes. They
 /// are all held in memory.
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// Time between checks of Raft's health and of the log's size.
-const LOOK_PAUSE: Duration = Duration::from_millis(512);
+const POLL_INTERVAL: Duration = Duration::from_millis(512);
 /// Delay before the cluster's bootstrap entry is proposed again.
-const BIRTH_RETRY: Duration = Duration::from_millis(50);
+const BOOTSTRAP_RETRY: Duration = Duration::from_millis(50);
 impl ServerState {
     pub(super) async fn run(self: Arc<Self>) -> anyhow::Result<()> {
         let stop = self.spawner.stop_token();
         let mut changes = self.raft.server_metrics();
-        let mut look_at = Instant::now();
+        let mut check_at = Instant::now();
         let mut compacted = None;
         let mut room = full_disk::Watch::default();
         let mut space = self.space.clone();
@@ -48,8 +47,8 @@ impl ServerState {
                 // Never happens for a log in memory (`-dev`).
                 Ok(()) = space.changed() => {}
                 changed = changes.changed() => if changed.is_err() { break self.health() },
-                () = sleep_until(look_at) => {
-                    look_at = next_tick(LOOK_PAUSE);
+                () = sleep_until(check_at) => {
+                    check_at = next_tick(POLL_INTERVAL);
                     if let Err(error) = self.health() { break Err(error) }
                     self.measure_contact();
                     self.compact(&mut compacted).await;
@@ -66,7 +65,7 @@ impl ServerState {
         }
         let log = self.log.clone();
         self.platform.blocking(move || log.close()).await.context("cannot close the Raft log")?;
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         self.log.written().await;
         *self.directory.lock() = None;
         ended
@@ -84,7 +83,7 @@ impl ServerState {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().count() <= 1;
-        let silence = metrics.last_quorum_acked.filter(|_| !is_alone).map(|answered| answered.elapsed());
+        let silence = metrics.last_quorum_acked.filter(|_| !is_alone).map(|received| received.elapsed());
         if let Some(silence) = silence {
             RAFT_LAST_CONTACT.record(silence);
         }
@@ -148,7 +147,7 @@ impl ServerState {
                     );
                 }
             }
-            tokio::time::sleep(BIRTH_RETRY).await;
+            tokio::time::sleep(BOOTSTRAP_RETRY).await;
         }
     }
 

@@ -21,11 +21,11 @@ impl TryRng for TestRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-        self.try_next_u64().map(|number| u32::try_from(number >> 32).unwrap())
+        self.try_next_u64().map(|number| u32::try_from(number >> 32).expect("32 bits remain"))
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        let bits = running::bits().map(|bits| u64::try_from(bits >> 64).unwrap());
+        let bits = running::bits().map(|bits| u64::try_from(bits >> 64).expect("64 bits remain"));
         Ok(bits.unwrap_or_else(rand::random))
     }
 

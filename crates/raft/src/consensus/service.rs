@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use corediscover_agent_core::handle::ServerRead;
 use corediscover_model::catalog::KvAnswer;
 use corediscover_model::names::ClusterId;
 use parking_lot::Mutex;
@@ -13,11 +14,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::follow;
-use super::network::{SnapshotAnswer, SnapshotPiece};
+use super::network::{SnapshotPiece, SnapshotReply};
 use super::state::ServerState;
 use super::types::{Raft, SnapshotMeta, TypeConfig, Vote};
 use super::write::Write;
-use crate::handle::ServerRead;
 use crate::rpc::messages::{
     FollowQuestion, KvReadAnswer, KvReadQuestion, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
 };
@@ -51,13 +51,13 @@ impl Service {
                 let rpc = decode::<openraft::raft::AppendEntriesRequest<TypeConfig>>(&body)?;
                 state.admit_entries(&rpc)?;
                 let arrived = Instant::now();
-                let answer = raft(state.timeout_if_stuck(state.raft.append_entries(rpc)).await?)?;
-                if let openraft::raft::AppendEntriesResponse::HigherVote(_) = answer {
+                let response = raft(state.timeout_if_stuck(state.raft.append_entries(rpc)).await?)?;
+                if let openraft::raft::AppendEntriesResponse::HigherVote(_) = response {
                 } else {
                     *state.contact.lock() = Some(Instant::now());
                     state.heard_leader(arrived);
                 }
-                encode(&answer)
+                encode(&response)
             }
             Method::RaftVote => {
                 state.admit_vote()?;
@@ -86,23 +86,23 @@ impl Service {
                 })
             }
             Method::ReadIndex => {
-                let question: ReadIndexQuestion = decode(&body)?;
-                encode(&state.fresh_index(question.mode).await)
+                let query: ReadIndexQuestion = decode(&body)?;
+                encode(&state.fresh_index(query.mode).await)
             }
             Method::ReadIndexHere => {
-                let question: ReadIndexQuestion = decode(&body)?;
-                state.channels.tell_commits_now();
-                let answer: ReadIndexAnswer =
-                    state.read_index_here(question.mode).await.map(|index| ReadIndex { index, discovery: 0 });
-                encode(&answer)
+                let query: ReadIndexQuestion = decode(&body)?;
+                state.channels.send_commits_now();
+                let response: ReadIndexAnswer =
+                    state.read_index_here(query.mode).await.map(|index| ReadIndex { index, discovery: 0 });
+                encode(&response)
             }
             Method::Read => encode(&state.read(decode::<ServerRead>(&body)?).await),
             Method::KvRead => {
-                let question: KvReadQuestion = decode(&body)?;
-                let answer: KvReadAnswer = state.read(question.into()).await.map(|(found, freshness)| {
+                let query: KvReadQuestion = decode(&body)?;
+                let response: KvReadAnswer = state.read(query.into()).await.map(|(found, freshness)| {
                     (KvAnswer { index: found.index, rows: found.rows.into_keys() }, freshness)
                 });
-                encode(&answer)
+                encode(&response)
             }
             Method::Status => encode(&state.status()),
             Method::Order => encode(&state.order(decode(&body)?).await),
@@ -116,7 +116,7 @@ impl Service {
     }
 
     /// Assembles the pieces of a snapshot and installs it.
-    async fn take_piece(&self, piece: SnapshotPiece) -> Result<SnapshotAnswer, RemoteError> {
+    async fn take_piece(&self, piece: SnapshotPiece) -> Result<SnapshotReply, RemoteError> {
         if piece.total > SNAPSHOT_BYTES_MAX {
             return Err(RemoteError::Malformed(format!("a snapshot of {} bytes is too large", piece.total)));
         }
@@ -146,11 +146,11 @@ impl Service {
     }
 
     fn follow(&self, speaks: u32, body: &Bytes) -> Result<mpsc::Receiver<Bytes>, RemoteError> {
-        let question: FollowQuestion = decode(body)?;
+        let query: FollowQuestion = decode(body)?;
         let (events, stream) = mpsc::channel(EVENTS_WAITING_MAX);
         let state = Arc::clone(&self.state);
         self.state.spawner.start_short("replica stream", async move {
-            if let Err(error) = follow::stream(state, question.have, speaks, events).await {
+            if let Err(error) = follow::stream(state, query.have, speaks, events).await {
                 tracing::debug!(%error, "a replica stream ended");
             }
         });
@@ -168,7 +168,7 @@ pub(super) async fn install_snapshot(
     vote: Vote,
     meta: SnapshotMeta,
     snapshot: Bytes,
-) -> Result<SnapshotAnswer, RemoteError> {
+) -> Result<SnapshotReply, RemoteError> {
     let barrier = openraft::raft::AppendEntriesRequest {
         vote,
         prev_log_id: None,

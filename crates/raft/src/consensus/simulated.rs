@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::ReadMode;
 use corediscover_host::simulation::running;
 use corediscover_model::catalog::Catalog;
 use corediscover_model::names::ClusterId;
@@ -12,7 +13,6 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use super::log::{Log, LogSettings};
 use super::state::{Server, ServerState};
 use super::types::{LogId, NodeId};
-use crate::handle::ReadMode;
 
 /// Size of the first segment in bytes. Small, so that even short simulation runs fill several segments.
 const SEGMENT_BYTES_FIRST: u64 = 32 << 10;
@@ -21,13 +21,13 @@ const SEGMENT_BYTES_MAX: u64 = 64 << 10;
 
 /// The state of Raft, for the checks of the simulation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RaftView {
-    pub(crate) id: NodeId,
-    pub(crate) cluster: Option<ClusterId>,
-    pub(crate) term: u64,
-    pub(crate) leads: bool,
-    pub(crate) voters: Vec<NodeId>,
-    pub(crate) applied: u64,
+pub struct RaftView {
+    pub id: NodeId,
+    pub cluster: Option<ClusterId>,
+    pub term: u64,
+    pub leads: bool,
+    pub voters: Vec<NodeId>,
+    pub applied: u64,
 }
 
 /// Opens a log whose writer stops with the simulated process.
@@ -41,33 +41,36 @@ pub(super) fn open_log(settings: LogSettings) -> anyhow::Result<Log> {
 
 impl ServerState {
     /// Whether an injected fault withholds the result of this committed write from the caller.
-    pub(super) fn leaves_untold(&self, written: LogId) -> bool {
+    pub(super) fn withholds_result(&self, written: LogId) -> bool {
         if !mutants::is(Mutant::ReadsForgetTheUntold) {
             return false;
         }
-        let untold = written.index.is_multiple_of(2);
-        let mut told = self.told.lock();
-        if !untold && told.as_ref().is_none_or(|(last, _)| *last < written) {
-            *told = Some((written, self.replica.snapshot()));
+        let is_withheld = written.index.is_multiple_of(2);
+        let mut acknowledged = self.acknowledged.lock();
+        if !is_withheld && acknowledged.as_ref().is_none_or(|(last, _)| *last < written) {
+            *acknowledged = Some((written, self.replica.snapshot()));
         }
-        untold
+        is_withheld
     }
 
     /// Under the same fault, the catalog that a leader uses for a default-mode read: the state after the last
     /// write whose result was returned.
-    pub(super) fn only_told(&self, mode: ReadMode) -> Option<Arc<Catalog>> {
+    pub(super) fn acknowledged_catalog(&self, mode: ReadMode) -> Option<Arc<Catalog>> {
         let leads = self.leader.borrow().as_ref().is_some_and(|leader| leader.here);
         if !mutants::is(Mutant::ReadsForgetTheUntold) || mode != ReadMode::Default || !leads {
             return None;
         }
         let term = self.raft.metrics().borrow_watched().current_term;
-        let told = self.told.lock();
-        told.as_ref().filter(|(last, _)| last.leader_id.term == term).map(|(_, catalog)| Arc::clone(catalog))
+        let acknowledged = self.acknowledged.lock();
+        acknowledged
+            .as_ref()
+            .filter(|(last, _)| last.leader_id.term == term)
+            .map(|(_, catalog)| Arc::clone(catalog))
     }
 }
 
 impl Server {
-    pub(crate) fn view(&self) -> RaftView {
+    pub fn view(&self) -> RaftView {
         let metrics = self.state.raft.metrics();
         let metrics = metrics.borrow_watched();
         RaftView {

@@ -62,11 +62,11 @@ impl SnapshotStore {
     /// # Errors
     /// When the directory cannot be created.
     #[cfg(any(test, feature = "testing"))]
-    pub(super) fn in_folder(dir: &Path) -> anyhow::Result<Self> {
+    pub(super) fn in_dir(dir: &Path) -> anyhow::Result<Self> {
         Self::on(Arc::new(corediscover_host::disk::HostDisk), dir)
     }
 
-    /// As [`SnapshotStore::in_folder`], on any disk.
+    /// As [`SnapshotStore::in_dir`], on any disk.
     ///
     /// # Errors
     /// When the directory cannot be created.
@@ -102,13 +102,13 @@ impl SnapshotStore {
         meta: &SnapshotMeta,
         catalog: &Bytes,
     ) -> io::Result<()> {
-        let mut told = false;
+        let mut has_logged = false;
         loop {
             let (meta, catalog) = (meta.clone(), catalog.clone());
             let saved = self.off_thread(move |store| store.save(&meta, &catalog)).await;
             match saved {
                 Err(error) if disk::is_full(&error) => {
-                    if !std::mem::replace(&mut told, true) {
+                    if !std::mem::replace(&mut has_logged, true) {
                         tracing::warn!("not enough disk space for a Raft snapshot, retrying: {error}");
                     }
                 }
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn snapshot_round_trips_and_every_flipped_byte_is_detected() {
         let dir = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::in_folder(dir.path()).unwrap();
+        let store = SnapshotStore::in_dir(dir.path()).unwrap();
         assert!(store.load().unwrap().is_none());
         let meta = SnapshotMeta { last_log_id: Some(LogId::new_term_index(3, 9)), ..SnapshotMeta::default() };
         store.save(&meta, &Bytes::from_static(b"catalog")).unwrap();

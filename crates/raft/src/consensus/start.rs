@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::handle::{ReadMode, Replica};
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
@@ -26,8 +27,6 @@ use super::state::{Server, ServerState};
 use super::state_machine::StateMachine;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, raft_config};
 use super::types::{NodeId, Peer, Raft};
-use crate::handle::{ReadMode, Replica};
-use crate::login::Verifier;
 use crate::rpc::{Barrier, Identity, Router};
 
 #[derive(Debug, Clone)]
@@ -70,21 +69,21 @@ impl Server {
         start_elections(&raft, votes_from, settings.platform.random_share(), &spawner);
         let stop = spawner.stop_token();
         let state = Arc::new_cyclic(|weak: &std::sync::Weak<ServerState>| {
-            let ask = |mode: ReadMode| {
+            let fetch_index = |mode: ReadMode| {
                 let weak = weak.clone();
                 move |deadline| {
                     let state = weak.upgrade();
                     async move {
                         match state {
                             Some(state) => state.read_index(mode, deadline).await,
-                            None => Err(crate::handle::NoLeader),
+                            None => Err(corediscover_agent_core::handle::NoLeader),
                         }
                     }
                 }
             };
-            let (reads_default, task) = Barrier::new(stop.clone(), ask(ReadMode::Default));
+            let (reads_default, task) = Barrier::new(stop.clone(), fetch_index(ReadMode::Default));
             spawner.start("default reads", task);
-            let (reads_consistent, task) = Barrier::new(stop.clone(), ask(ReadMode::Consistent));
+            let (reads_consistent, task) = Barrier::new(stop.clone(), fetch_index(ReadMode::Consistent));
             spawner.start("consistent reads", task);
             ServerState {
                 raft,
@@ -101,9 +100,8 @@ impl Server {
                 heard: watch::channel(None).0,
                 reads_default,
                 reads_consistent,
-                steward: Mutex::default(),
+                autopilot: Mutex::default(),
                 quotas: Quotas::default(),
-                logins: Verifier::default(),
                 votes_from,
                 store,
                 space: log.space(),
@@ -111,8 +109,8 @@ impl Server {
                 storage: watch::channel(None).0,
                 handing_over: AtomicBool::new(false),
                 alone: AtomicBool::new(false),
-                #[cfg(test)]
-                told: Mutex::default(),
+                #[cfg(any(test, feature = "testing"))]
+                acknowledged: Mutex::default(),
                 log,
                 directory: Mutex::new(directory),
                 platform: settings.platform,

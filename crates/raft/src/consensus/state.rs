@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use anyhow::bail;
+use corediscover_agent_core::handle::{AutopilotHandle, Replica};
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
 use corediscover_model::names::ClusterId;
@@ -18,11 +19,9 @@ use super::log::{Log, Space};
 use super::network::Channels;
 use super::quota::Quotas;
 use super::snapshot::SnapshotStore;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 use super::types::LogId;
 use super::types::{NodeId, Peer, Raft};
-use crate::handle::{AutopilotHandle, Replica};
-use crate::login::Verifier;
 use crate::rpc::{Barrier, Hello, Identity, Method, RemoteError};
 
 /// The current Raft leader, as seen by this server.
@@ -62,10 +61,9 @@ pub(super) struct ServerState {
     pub(super) reads_default: Barrier,
     pub(super) reads_consistent: Barrier,
     /// Weak, because autopilot holds this server: otherwise both would leak when the machine becomes a client.
-    pub(super) steward: Mutex<Option<Weak<dyn AutopilotHandle>>>,
+    pub(super) autopilot: Mutex<Option<Weak<dyn AutopilotHandle>>>,
     /// Before this time the server neither votes nor asks for votes (see `start.rs`).
     pub(super) votes_from: Instant,
-    pub(super) logins: Verifier,
     pub(super) quotas: Quotas,
     pub(super) store: SnapshotStore,
     pub(super) space: watch::Receiver<Space>,
@@ -79,8 +77,8 @@ pub(super) struct ServerState {
     pub(super) alone: AtomicBool,
     /// For an injected fault: the last entry whose result was returned to the caller, and the catalog at that
     /// time.
-    #[cfg(test)]
-    pub(super) told: Mutex<Option<(LogId, Arc<corediscover_model::catalog::Catalog>)>>,
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) acknowledged: Mutex<Option<(LogId, Arc<corediscover_model::catalog::Catalog>)>>,
     pub(super) log: Log,
     pub(super) directory: Mutex<Option<Directory>>,
     pub(super) platform: Arc<dyn Platform>,
@@ -93,8 +91,8 @@ impl Server {
     }
 
     /// Returns a weak reference, so that tests can check whether this server has been dropped.
-    #[cfg(test)]
-    pub(crate) fn downgrade(&self) -> Weak<impl Sized + use<>> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn downgrade(&self) -> Weak<impl Sized + use<>> {
         Arc::downgrade(&self.state)
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::Replica;
 use corediscover_model::catalog::{Catalog, Changes, Command, Depth};
 use corediscover_model::protocol;
 use futures_util::{Stream, StreamExt as _};
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use super::feed::{AppliedCommand, Feed};
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::handle::Replica;
 use crate::rpc::{decode, encode};
 
 /// Maximum number of entries that are applied before the result is published and the writers are notified.
@@ -40,7 +40,7 @@ pub(super) struct StateMachine {
     feed: Arc<Feed>,
     store: SnapshotStore,
     last_build: Arc<Mutex<Option<LastBuild>>>,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     number: u64,
 }
 
@@ -66,7 +66,7 @@ impl StateMachine {
             feed,
             store,
             last_build: Arc::default(),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             number: corediscover_host::simulation::running::new_machine(),
         };
         if let Some((meta, bytes)) = loaded {
@@ -86,8 +86,8 @@ impl StateMachine {
         self.catalog = catalog;
     }
 
-    #[cfg(test)]
-    fn tell_simulation(&self, entry: &super::types::Entry) {
+    #[cfg(any(test, feature = "testing"))]
+    fn notify_simulation(&self, entry: &super::types::Entry) {
         let (command, voters) = match &entry.payload {
             EntryPayload::Normal(proposal) => (Some(proposal.0.clone()), None),
             EntryPayload::Membership(membership) => (None, Some(membership.get_joint_config().clone())),
@@ -169,7 +169,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut commands = Vec::new();
         let mut changes = Changes::default();
         loop {
@@ -177,8 +177,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let ended = next.is_none();
             if let Some((entry, responder)) = next {
                 let index = entry.log_id.index;
-                #[cfg(test)]
-                self.tell_simulation(&entry);
+                #[cfg(any(test, feature = "testing"))]
+                self.notify_simulation(&entry);
                 let reply = match entry.payload {
                     EntryPayload::Blank => Reply::Nothing,
                     EntryPayload::Membership(membership) => {
@@ -203,11 +203,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 };
                 self.catalog.skip_to(index);
                 self.applied = Some(entry.log_id);
-                answers.push((responder, reply));
+                responses.push((responder, reply));
             }
-            if answers.len() >= ENTRIES_TOGETHER_MAX || (ended && !answers.is_empty()) {
+            if responses.len() >= ENTRIES_TOGETHER_MAX || (ended && !responses.is_empty()) {
                 self.publish(&std::mem::take(&mut changes), &mut commands);
-                for (responder, reply) in answers.drain(..) {
+                for (responder, reply) in responses.drain(..) {
                     if let Some(responder) = responder {
                         responder.send(reply);
                     }
@@ -257,12 +257,12 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use corediscover_agent_core::handle::Replica;
     use corediscover_model::catalog::Changes;
 
     use super::StateMachine;
     use crate::consensus::feed::{AppliedCommand, Feed};
     use crate::consensus::snapshot::SnapshotStore;
-    use crate::handle::Replica;
 
     /// Number of entries that one thread publishes while another reads: enough for many reads to fall between
     /// the feed update and the replica update.

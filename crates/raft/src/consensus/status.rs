@@ -1,11 +1,11 @@
 //! Raft status for operators.
 
+use corediscover_agent_core::handle::{ConsensusState, ConsensusStatus, Peer};
 use openraft::ServerState as RaftRole;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::state::{Server, ServerState};
 use super::types::LogId;
-use crate::handle::{ConsensusState, ConsensusStatus, Peer};
 
 /// Term and index of an entry. Servers of the first release do not report the term.
 pub type LogEnd = (Option<u64>, u64);

@@ -66,7 +66,7 @@ pub async fn prepare_successor_of_replica(
             2 => 2,
             _ => 3,
         },
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         tail: (replica.index(), Vec::new()),
         catalog: replica,
     };
@@ -82,8 +82,8 @@ async fn prepare(
     peer: Peer,
 ) -> anyhow::Result<PathBuf> {
     let successor = last.catalog.succeeded_by(cluster.clone(), last.voters);
-    #[cfg(test)]
-    last.tell_simulation(&successor, id);
+    #[cfg(any(test, feature = "testing"))]
+    last.notify_simulation(&successor, id);
     let FinalState { id: last, vote, .. } = last;
     let next = data.join(NEXT_FOLDER);
     if disk.exists(&next).with_context(|| format!("cannot access {}", next.display()))? {
@@ -105,7 +105,7 @@ async fn prepare(
     let own = Vote::new(vote.map_or(1, |vote| vote.leader_id.term + 1), id);
     log.save_vote(&own).await.context("cannot write the successor's log")?;
     log.close();
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     log.written().await;
     write_owner(&**disk, &next, id, Some(cluster.clone()))?;
     disk.sync_folder(data).with_context(|| format!("cannot sync {}", data.display()))?;
@@ -122,13 +122,13 @@ struct FinalState {
     /// The number of voters in the last membership.
     voters: u32,
     /// The index of the last snapshot, and the entries after it.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     tail: (u64, Vec<super::types::Entry>),
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl FinalState {
-    fn tell_simulation(&self, successor: &Catalog, id: NodeId) {
+    fn notify_simulation(&self, successor: &Catalog, id: NodeId) {
         let (from, tail) = &self.tail;
         let entry = |entry: &super::types::Entry| {
             let command = match &entry.payload {
@@ -183,7 +183,7 @@ async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<FinalState> {
         last = Some(entry.log_id);
     }
     log.close();
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     log.written().await;
     let dir = data.join(FOLDER);
     let id = last.with_context(|| format!("{} holds no data to recover from", dir.display()))?;
@@ -194,7 +194,7 @@ async fn read(disk: &Arc<dyn Disk>, data: &Path) -> anyhow::Result<FinalState> {
         id,
         vote,
         voters,
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         tail: (snapshot.unwrap_or(0), entries),
     })
 }

@@ -8,6 +8,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_agent_core::handle::{
+    AutopilotHandle, Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError,
+    ReadMode, Replica, ServerRead,
+};
 use corediscover_host::tasks::Tasks;
 use corediscover_model::catalog::{
     Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery,
@@ -21,10 +25,6 @@ use uuid::Uuid;
 
 use super::write::Write;
 use super::{NodeId, Peer, Server, Settings};
-use crate::handle::{
-    AutopilotHandle, Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError,
-    ReadMode, Replica, ServerRead,
-};
 use crate::rpc::messages::{FollowEvent, FollowQuestion};
 use crate::rpc::{
     Channel, Connection, Identity, Listener, Method, RemoteError, Router, RpcError, decode, encode,
@@ -32,11 +32,11 @@ use crate::rpc::{
 
 const WAIT: Duration = Duration::from_mins(1);
 
-/// Polls until `look` returns `Some`.
-async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Polls until `probe` returns `Some`.
+async fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + WAIT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = probe() {
             return found;
         }
         assert!(Instant::now() < deadline, "not within {WAIT:?}: {what}");
@@ -164,8 +164,8 @@ async fn write(server: &Server, key: &str, value: &str) {
 }
 
 fn value(replica: &Replica, key: &str) -> Option<Bytes> {
-    let answer = replica.load().kv_query(&KvQuery::Get { key: key.to_owned() });
-    match answer.rows {
+    let response = replica.load().kv_query(&KvQuery::Get { key: key.to_owned() });
+    match response.rows {
         KvRows::Entries(entries) => entries.first().map(|entry| entry.value.clone()),
         KvRows::Keys(_) => None,
     }
@@ -368,10 +368,10 @@ async fn restarted_voter_does_not_vote_until_the_leader_lease_expires() {
         Channel::new(cluster.all[voter].peer.address, Some(cluster.all[voter].id), identity, tasks.spawner());
     let vote = super::types::Vote::new(1_000_000, cluster.all[rival].id);
     let wish = openraft::raft::VoteRequest::<super::types::TypeConfig>::new(vote, None);
-    let question = encode(&wish).unwrap();
+    let request = encode(&wish).unwrap();
     let deadline = before + WAIT;
     loop {
-        match channel.call(Method::RaftVote, question.clone(), WAIT).await {
+        match channel.call(Method::RaftVote, request.clone(), WAIT).await {
             Ok(_) => break,
             Err(RpcError::Remote(RemoteError::Unavailable(text))) => {
                 assert!(text.contains("just started"), "{text}");
@@ -456,15 +456,15 @@ async fn leadership_transfer_completes_promptly() {
 
 /// An autopilot stub that either responds to commands or hangs.
 struct StubAutopilot {
-    answers: bool,
-    asked: watch::Sender<bool>,
+    responds: bool,
+    was_called: watch::Sender<bool>,
 }
 
 #[async_trait]
 impl AutopilotHandle for StubAutopilot {
     async fn carry_out(&self, _order: Order) -> Result<OrderReply, OrderError> {
-        self.asked.send_replace(true);
-        if !self.answers {
+        self.was_called.send_replace(true);
+        if !self.responds {
             std::future::pending::<()>().await;
         }
         Ok(OrderReply::Done)
@@ -480,15 +480,15 @@ async fn session_renewal_moves_to_the_next_leader_if_the_first_hangs() {
     let cluster = Machines::born(15, 3).await;
     write(cluster.all[0].server(), "k", "v").await;
     let leader = cluster.leader().await;
-    let (asked, mut silent) = watch::channel(false);
-    let stewards =
-        [0, 1, 2].map(|at| Arc::new(StubAutopilot { answers: at != leader, asked: asked.clone() }));
-    for (machine, steward) in cluster.all.iter().zip(&stewards) {
-        machine.server().set_steward(steward);
+    let (was_called, mut silent) = watch::channel(false);
+    let autopilots = [0, 1, 2]
+        .map(|at| Arc::new(StubAutopilot { responds: at != leader, was_called: was_called.clone() }));
+    for (machine, autopilot) in cluster.all.iter().zip(&autopilots) {
+        machine.server().set_steward(autopilot);
     }
     let renewing = cluster.all[(leader + 1) % 3].server().order(Order::Renew("a session".to_owned()));
     let replacing = async {
-        silent.wait_for(|asked| *asked).await.unwrap();
+        silent.wait_for(|was_called| *was_called).await.unwrap();
         // On a slow machine the transfer may time out before the next leader is elected.
         let _late = cluster.all[leader].server().transfer_leadership(None).await.is_err();
     };
@@ -571,8 +571,8 @@ async fn client_receives_freshness_updates_under_constant_writes() {
     let identity = Identity::new(5, "client", Some(cluster.cluster.clone()));
     let address = cluster.all[0].peer.address;
     let connection = Connection::open(address, &identity, &tasks.spawner()).await.unwrap();
-    let question = encode(&FollowQuestion { have: None }).unwrap();
-    let mut events = connection.follow(Method::Follow, question).await.unwrap();
+    let request = encode(&FollowQuestion { have: None }).unwrap();
+    let mut events = connection.follow(Method::Follow, request).await.unwrap();
     let changes = async {
         // These writes take a minute or more, and are frequent enough that the stream is never idle.
         for number in 0..1200 {

@@ -62,7 +62,7 @@ pub(super) fn raft_config() -> Config {
         ..Config::default()
     };
     // Simulation runs last only seconds, but must include snapshots and followers that need one.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     let config = if corediscover_host::simulation::running::is_on() {
         Config {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(48),

@@ -1,18 +1,16 @@
-//! Routes operator commands to autopilot if this server is the leader, and otherwise forwards them to the
+//! Routes operator commands to their handler if this server is the leader, and otherwise forwards them to the
 //! leader.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use corediscover_host::tls::cluster_ca;
-#[cfg(test)]
+use corediscover_agent_core::handle::{AutopilotHandle, NoLeader, Order, OrderError, OrderReply, ReadMode};
+#[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 use tokio::time::Instant;
 
 use super::state::{Leader, Server, ServerState};
 use super::write::{HOLD, wait_for_change};
-use crate::handle::{AutopilotHandle, NoLeader, Order, OrderError, OrderReply, ReadMode};
-use crate::login::check_keys;
 use crate::rpc::messages::OrderAnswer;
 use crate::rpc::{Method, RpcError, decode, encode};
 
@@ -20,16 +18,16 @@ use crate::rpc::{Method, RpcError, decode, encode};
 pub(super) const ORDER_WAIT: Duration = Duration::from_secs(10);
 
 impl Server {
-    /// Sets the autopilot that executes operator commands while this server is the leader. Only a weak
+    /// Sets the handler that executes operator commands while this server is the leader. Only a weak
     /// reference is kept.
-    pub fn set_steward(&self, steward: &Arc<impl AutopilotHandle + 'static>) {
-        *self.state.steward.lock() = Some(Arc::downgrade(steward) as _);
+    pub fn set_steward(&self, autopilot: &Arc<impl AutopilotHandle + 'static>) {
+        *self.state.autopilot.lock() = Some(Arc::downgrade(autopilot) as _);
     }
 }
 
 impl ServerState {
-    pub(super) fn steward(&self) -> Result<Arc<dyn AutopilotHandle>, NoLeader> {
-        self.steward.lock().as_ref().and_then(Weak::upgrade).ok_or(NoLeader)
+    pub(super) fn autopilot(&self) -> Result<Arc<dyn AutopilotHandle>, NoLeader> {
+        self.autopilot.lock().as_ref().and_then(Weak::upgrade).ok_or(NoLeader)
     }
 
     /// Executes an operator command, locally or on the leader.
@@ -57,20 +55,20 @@ impl ServerState {
     }
 
     async fn order_at(&self, leader: &Leader, order: &Order) -> OrderAnswer {
-        let question = encode(order).map_err(|error| OrderError::Refused(error.to_string()))?;
+        let request = encode(order).map_err(|error| OrderError::Refused(error.to_string()))?;
         let channel = self.channels.to(leader.id, &leader.peer);
         let is_repeatable = order.is_repeatable();
-        let asked = tokio::select! {
+        let result = tokio::select! {
             biased;
-            asked = channel.call(Method::OrderHere, question, ORDER_WAIT) => asked,
+            result = channel.call(Method::OrderHere, request, ORDER_WAIT) => result,
             // Do not wait for a replaced leader: a client gives up its locks if a session renewal takes too
             // long.
             () = self.replaced(leader, Duration::ZERO), if is_repeatable => {
                 Err(RpcError::Lost("the leader changed".to_owned()))
             }
         };
-        match asked {
-            Ok(answer) => decode::<OrderAnswer>(&answer)
+        match result {
+            Ok(response) => decode::<OrderAnswer>(&response)
                 .unwrap_or_else(|error| Err(OrderError::Refused(error.to_string()))),
             Err(error) if error.may_repeat(is_repeatable) => Err(NoLeader.into()),
             Err(error) => Err(OrderError::Refused(format!("the leader did not respond: {error}"))),
@@ -86,7 +84,7 @@ impl ServerState {
             return Err(NoLeader.into());
         }
         let index = match &order {
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Order::Renew(_) if mutants::is(Mutant::RenewedWithoutLease) => self.replica.load().index(),
             Order::Renew(_) | Order::Heartbeat { .. } | Order::VerifyLogin { .. } => {
                 self.read_index_here(ReadMode::Default).await?
@@ -94,20 +92,6 @@ impl ServerState {
             _ => self.read_index_here(ReadMode::Consistent).await?,
         };
         self.replica.wait_applied(index).await;
-        match order {
-            Order::VerifyLogin { method, bearer, datacenter } => {
-                let verifying = self.logins.verify(self.replica.snapshot(), &method, &bearer, datacenter);
-                Ok(OrderReply::Verified(Box::pin(verifying).await.map(Box::new)))
-            }
-            Order::CheckSigningKeys { config } => {
-                Box::pin(check_keys(&config)).await.map_err(OrderError::Refused)?;
-                Ok(OrderReply::Done)
-            }
-            Order::Sign(request) => match cluster_ca::sign(self.replica.load().table(), &request) {
-                Ok(certificate) => Ok(OrderReply::Signed(Box::new(certificate))),
-                Err(error) => Err(OrderError::Refused(format!("cannot sign the certificate: {error:#}"))),
-            },
-            order => self.steward()?.carry_out(order).await,
-        }
+        self.autopilot()?.carry_out(order).await
     }
 }

@@ -67,9 +67,9 @@ impl fmt::Display for Peer {
     }
 }
 
-#[cfg(not(test))]
+#[cfg(not(any(test, feature = "testing")))]
 type Runtime = openraft::impls::TokioRuntime;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 type Runtime = super::runtime::Runtime;
 
 openraft::declare_raft_types!(

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::{NoLeader, ProposeError};
+use corediscover_agent_core::telemetry::WriteKind;
 use corediscover_model::catalog::{self, Command, Holder};
 use corediscover_model::limits::Addition;
 use openraft::error::{ClientWriteError, RaftError};
@@ -16,10 +18,8 @@ use tokio::time::Instant;
 
 use super::state::{Leader, Server, ServerState};
 use super::types::{Proposal, Reply};
-use crate::handle::{NoLeader, ProposeError};
 use crate::rpc::messages::ProposeAnswer;
 use crate::rpc::{Method, RemoteError, RpcError, decode, encode};
-use crate::telemetry::WriteKind;
 
 /// How long writes and reads wait for a leader: Consul's `rpc_hold_timeout`.
 pub(super) const HOLD: Duration = Duration::from_secs(7);
@@ -91,14 +91,14 @@ impl ServerState {
 
     async fn propose_at(&self, leader: &Leader, write: Write) -> ProposeAnswer {
         let channel = self.channels.to(leader.id, &leader.peer);
-        let asked = tokio::select! {
+        let result = tokio::select! {
             biased;
-            asked = channel.call_speaking(write.protocol, Method::ProposeHere, write.bytes, WRITE_WAIT) => asked,
+            result = channel.call_speaking(write.protocol, Method::ProposeHere, write.bytes, WRITE_WAIT) => result,
             () = self.replaced(leader, REPLACED_WAIT) => Err(RpcError::Lost("the leader changed".to_owned())),
         };
-        match asked {
-            Ok(answer) => {
-                decode(&answer).unwrap_or_else(|error| Err(ProposeError::Uncertain(error.to_string())))
+        match result {
+            Ok(response) => {
+                decode(&response).unwrap_or_else(|error| Err(ProposeError::Uncertain(error.to_string())))
             }
             Err(error @ RpcError::TooOld(_)) => Err(ProposeError::Unavailable(error.to_string())),
             Err(error) if error.nothing_done() => {
@@ -109,14 +109,14 @@ impl ServerState {
         }
     }
 
-    /// Completes `patience` after another server has become the leader. Needed because a dead machine does
+    /// Completes `timeout` after another server has become the leader. Needed because a dead machine does
     /// not close its connections.
-    pub(super) async fn replaced(&self, leader: &Leader, patience: Duration) {
+    pub(super) async fn replaced(&self, leader: &Leader, timeout: Duration) {
         let mut leaders = self.leader.subscribe();
         let other = leaders.wait_for(|now| now.as_ref().is_some_and(|now| now.id != leader.id));
         // The sender lives as long as `self`, so this cannot fail.
         let _closed = other.await.is_err();
-        tokio::time::sleep(patience).await;
+        tokio::time::sleep(timeout).await;
     }
 
     /// Writes a command if this server is the leader, and fails otherwise. The first command that needs a
@@ -141,7 +141,7 @@ impl ServerState {
         if !self.leader.borrow().as_ref().is_some_and(|leader| leader.here) {
             return Err(NoLeader.into());
         }
-        self.steward()?.raise_protocol(number).await
+        self.autopilot()?.raise_protocol(number).await
     }
 
     /// Writes a command if this server is the leader, without checking its protocol version.
@@ -153,8 +153,8 @@ impl ServerState {
             write.kind.record(begin.elapsed());
         }
         match written {
-            #[cfg(test)]
-            Ok(Ok(written)) if self.leaves_untold(written.log_id) => {
+            #[cfg(any(test, feature = "testing"))]
+            Ok(Ok(written)) if self.withholds_result(written.log_id) => {
                 Err(ProposeError::Uncertain("an injected fault".to_owned()))
             }
             Ok(Ok(written)) => match written.data {

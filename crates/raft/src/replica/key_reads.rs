@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Freshness, NoLeader, ReadMode, ServerRead};
 use corediscover_model::catalog::tables::acl::Authorization;
 use corediscover_model::catalog::{KvAnswer, KvQuery, ServerAnswer, ServerQuery, ServerRows};
 use futures_util::stream::FuturesUnordered;
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Inner;
-use crate::handle::{Freshness, NoLeader, ReadMode, ServerRead};
 
 /// Capacity of the read queue. Further reads wait until there is room.
 pub(super) const WAITING_MAX: usize = 4096;
@@ -31,7 +31,7 @@ pub(super) struct Waiter {
     mode: ReadMode,
     tokens: Vec<Authorization>,
     /// Receives `None` if the server refused one of the batch's tokens.
-    answer: oneshot::Sender<Option<(KvAnswer, Freshness)>>,
+    response: oneshot::Sender<Option<(KvAnswer, Freshness)>>,
 }
 
 impl Inner {
@@ -48,10 +48,10 @@ impl Inner {
         let (ServerQuery::Keys(query @ KvQuery::Get { .. }), None) = (query, read.blocking) else {
             return Ok(None);
         };
-        let (answer, answered) = oneshot::channel();
-        let waiter = Waiter { query: query.clone(), mode: read.mode, tokens, answer };
+        let (response, received) = oneshot::channel();
+        let waiter = Waiter { query: query.clone(), mode: read.mode, tokens, response };
         self.key_reads.send(waiter).await.map_err(|_| NoLeader)?;
-        Ok(answered.await.map_err(|_| NoLeader)?.map(|(found, freshness)| {
+        Ok(received.await.map_err(|_| NoLeader)?.map(|(found, freshness)| {
             (ServerAnswer { index: found.index, rows: ServerRows::Keys(found.rows) }, freshness)
         }))
     }
@@ -112,7 +112,7 @@ pub(super) async fn run(
             group = others;
             requests += 1;
             last = Some((requests, Instant::now() + GATHERING_MAX));
-            under_way.push(ask(inner.clone(), mode, same, requests));
+            under_way.push(call_server(inner.clone(), mode, same, requests));
         }
     }
 }
@@ -123,7 +123,7 @@ fn unless_ended(last: Option<(u64, Instant)>, ended: u64) -> Option<(u64, Instan
 
 /// Sends requests until the server has responded to all these reads; each response holds as many results as
 /// fit into one message. If no server can be reached, the waiters see their channels close. Returns `number`.
-async fn ask(inner: Weak<Inner>, mode: ReadMode, mut waiters: Vec<Waiter>, number: u64) -> u64 {
+async fn call_server(inner: Weak<Inner>, mode: ReadMode, mut waiters: Vec<Waiter>, number: u64) -> u64 {
     while !waiters.is_empty() {
         let Some(inner) = inner.upgrade() else { break };
         let queries = waiters.iter().map(|waiter| waiter.query.clone()).collect();
@@ -133,21 +133,21 @@ async fn ask(inner: Weak<Inner>, mode: ReadMode, mut waiters: Vec<Waiter>, numbe
             query = ServerQuery::Authorized(tokens.into_iter().collect(), Box::new(query));
         }
         let read = ServerRead::new(query, mode);
-        let Ok((answer, freshness)) = inner.read_at_server(&read).await else { break };
-        if matches!(answer.rows, ServerRows::TokenChanged(_)) {
+        let Ok((response, freshness)) = inner.read_at_server(&read).await else { break };
+        if matches!(response.rows, ServerRows::TokenChanged(_)) {
             for waiter in waiters {
-                drop(waiter.answer.send(None));
+                drop(waiter.response.send(None));
             }
             break;
         }
-        let found = answer.rows.into_together();
+        let found = response.rows.into_together();
         if found.is_empty() {
             break;
         }
         let count = found.len().min(waiters.len());
         for (waiter, found) in waiters.drain(..count).zip(found) {
             // The reader may have gone away.
-            drop(waiter.answer.send(Some((found, freshness))));
+            drop(waiter.response.send(Some((found, freshness))));
         }
     }
     number

@@ -19,6 +19,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_agent_core::handle::{
+    Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
+    ProposeError, ReadError, ReadMode, Replica, ServerRead,
+};
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
@@ -30,10 +34,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::store::ReplicaFile;
-use crate::handle::{
-    Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
-    ProposeError, ReadError, ReadMode, Replica, ServerRead,
-};
 use crate::rpc::messages::{OrderAnswer, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion};
 use crate::rpc::{
     Barrier, Channel, Identity, Method, RemoteError, Request, RpcError, decode, encode, server_read,
@@ -170,14 +170,14 @@ fn barrier(
         let inner = weak.upgrade();
         async move {
             let inner = inner.ok_or(NoLeader)?;
-            let question = encode(&ReadIndexQuestion { mode }).map_err(|_| NoLeader)?;
-            let request = Request { method: Method::ReadIndex, body: question };
-            let asked = inner.ask(protocol::FIRST, request, deadline, HOLD, |_| true).await;
-            let answer = asked.map_err(|error| {
+            let query = encode(&ReadIndexQuestion { mode }).map_err(|_| NoLeader)?;
+            let request = Request { method: Method::ReadIndex, body: query };
+            let result = inner.call_server(protocol::FIRST, request, deadline, HOLD, |_| true).await;
+            let response = result.map_err(|error| {
                 tracing::debug!(%error, "cannot get a read index from a server");
                 NoLeader
             })?;
-            let read = decode::<ReadIndexAnswer>(&answer).map_err(|_| NoLeader)??;
+            let read = decode::<ReadIndexAnswer>(&response).map_err(|_| NoLeader)??;
             let applied = inner.replica.wait_applied(read.discovery);
             tokio::time::timeout_at(deadline, applied).await.map_err(|_| NoLeader)?;
             Ok(read)
@@ -190,7 +190,7 @@ impl Inner {
     /// another server, while `again` allows it, the deadline has not passed, and this machine is still a
     /// client (a former client cannot detect that the server has died). The request is not sent to a server
     /// that does not support `protocol`.
-    async fn ask(
+    async fn call_server(
         &self,
         protocol: u32,
         request: Request,
@@ -210,16 +210,16 @@ impl Inner {
                         tokio::time::sleep(LAST_RESPONSE_WAIT).await;
                     }
                 };
-                let asked = tokio::select! {
+                let result = tokio::select! {
                     biased;
-                    asked = server.call_speaking(protocol, request.method, request.body.clone(), wait) => asked,
+                    result = server.call_speaking(protocol, request.method, request.body.clone(), wait) => result,
                     // A dead machine does not close its connections, but the replica stream times out and
                     // switches servers.
                     () = left => Err(RpcError::Lost("this client stopped following the server".to_owned())),
                     () = stop.cancelled() => return Err(RpcError::Lost("this agent is stopping or has become a server".to_owned())),
                 };
-                match asked {
-                    Ok(answer) => return Ok(answer),
+                match result {
+                    Ok(response) => return Ok(response),
                     Err(error) if again(&error) => last = error,
                     Err(error) => return Err(error),
                 }
@@ -247,7 +247,7 @@ impl Inner {
             let deadline = begin + HOLD;
             let wait =
                 HOLD.saturating_mul(2) + read.blocking.map_or(Duration::ZERO, |blocking| blocking.wait);
-            // Whether the server was lost too late for `ask` to try another one.
+            // Whether the server was lost too late for `call_server` to try another one.
             let is_lost = &AtomicBool::new(false);
             let again = move |error: &RpcError| {
                 let is_late = matches!(error, RpcError::Lost(_)) && Instant::now() >= deadline;
@@ -255,16 +255,16 @@ impl Inner {
                 // Do not retry a failure that would recur, such as a response that is too long.
                 !matches!(error, RpcError::TooOld(_) | RpcError::Remote(RemoteError::Failed(_)))
             };
-            let answer = server_read(&read, move |method, question| {
-                self.ask(method.protocol(), Request { method, body: question }, deadline, wait, again)
+            let response = server_read(&read, move |method, query| {
+                self.call_server(method.protocol(), Request { method, body: query }, deadline, wait, again)
             })
             .await;
             let Some(blocking) = read.blocking.filter(|_| is_lost.load(Ordering::Relaxed)) else {
-                return answer;
+                return response;
             };
             let rest = blocking.wait.saturating_sub(begin.elapsed());
             if rest.is_zero() {
-                return answer;
+                return response;
             }
             read.to_mut().blocking = Some(Blocking { wait: rest, ..blocking });
         }
@@ -288,7 +288,7 @@ impl Inner {
 #[async_trait]
 impl Consensus for Client {
     async fn propose(&self, command: Command) -> Result<Reply, ProposeError> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if histories::mutants::is(histories::mutants::Mutant::UncommittedShown) {
             let mut catalog = self.inner.replica.snapshot().as_ref().clone();
             let changes = catalog.apply(catalog.index() + 1, &command).changes;
@@ -299,9 +299,9 @@ impl Consensus for Client {
         let request = Request { method: Method::Propose, body };
         // Do not retry after `TooOld`: while one server is too old, every server rejects the write.
         let again = |error: &RpcError| error.nothing_done() && !matches!(error, RpcError::TooOld(_));
-        let asked = self.inner.ask(command.protocol(), request, deadline, WRITE_WAIT, again).await;
-        match asked {
-            Ok(answer) => decode::<ProposeAnswer>(&answer)
+        let result = self.inner.call_server(command.protocol(), request, deadline, WRITE_WAIT, again).await;
+        match result {
+            Ok(response) => decode::<ProposeAnswer>(&response)
                 .unwrap_or_else(|error| Err(ProposeError::Uncertain(error.to_string())))
                 .map(|(_, reply)| reply),
             Err(error @ RpcError::TooOld(_)) => Err(ProposeError::Unavailable(error.to_string())),
@@ -325,7 +325,7 @@ impl Consensus for Client {
 
     async fn read(&self, read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
         match self.inner.read_in_batch(&read).await? {
-            Some(answer) => Ok(answer),
+            Some(response) => Ok(response),
             None => self.inner.read_at_server(&read).await,
         }
     }
@@ -340,9 +340,9 @@ impl Consensus for Client {
         let request = Request { method: Method::Order, body };
         let is_repeatable = order.is_repeatable();
         let again = |error: &RpcError| error.may_repeat(is_repeatable);
-        let asked = self.inner.ask(protocol::FIRST, request, deadline, WRITE_WAIT, again).await;
-        match asked {
-            Ok(answer) => decode::<OrderAnswer>(&answer)
+        let result = self.inner.call_server(protocol::FIRST, request, deadline, WRITE_WAIT, again).await;
+        match result {
+            Ok(response) => decode::<OrderAnswer>(&response)
                 .unwrap_or_else(|error| Err(OrderError::Refused(error.to_string()))),
             Err(error) if error.may_repeat(is_repeatable) => Err(NoLeader.into()),
             Err(error) => Err(OrderError::Refused(format!("the server did not respond: {error}"))),
@@ -354,10 +354,11 @@ impl Consensus for Client {
         let has_untried = self.inner.failures.load(Ordering::Relaxed) < self.inner.servers.borrow().len();
         let deadline = Instant::now() + if has_untried { STATUS_WAIT } else { Duration::ZERO };
         let request = Request { method: Method::Status, body: Bytes::new() };
-        let asked = self.inner.ask(protocol::FIRST, request, deadline, STATUS_WAIT, |_| true).await;
-        let answered = asked.and_then(|answer| decode::<ConsensusStatus>(&answer).map_err(RpcError::from));
+        let result = self.inner.call_server(protocol::FIRST, request, deadline, STATUS_WAIT, |_| true).await;
+        let received =
+            result.and_then(|response| decode::<ConsensusStatus>(&response).map_err(RpcError::from));
         let applied_index = self.inner.replica.load().index();
-        match answered {
+        match received {
             Ok(status) => {
                 ConsensusStatus { state: ConsensusState::Client, applied_index, storage: None, ..status }
             }

@@ -121,8 +121,8 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
     // Resume only within the same cluster: the indexes of two clusters have nothing in common.
     let goes_on = catalog.cluster() == Some(&cluster) && inner.is_complete.load(Ordering::Relaxed);
     let have = goes_on.then(|| catalog.index());
-    let question = encode(&FollowQuestion { have })?;
-    let mut events = connection.follow(Method::Follow, question).await?;
+    let request = encode(&FollowQuestion { have })?;
+    let mut events = connection.follow(Method::Follow, request).await?;
     let mut snapshot = BytesMut::new();
     let mut fresh = have.is_some();
     let mut led_at = Instant::now();

@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_agent_core::handle::{
+    Blocking, Consensus as _, Freshness, Order, OrderReply, ProposeError, ReadMode, Replica, ServerRead,
+};
+use corediscover_agent_core::testing::poll;
 use corediscover_host::tasks::Tasks;
 use corediscover_model::catalog::{
     Catalog, CatalogError, Command, Condition, Depth, KvQuery, KvRows, KvWrite, NodeRegistration,
@@ -21,9 +25,6 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{Client, Settings};
-use crate::handle::{
-    Blocking, Consensus as _, Freshness, Order, OrderReply, ProposeError, ReadMode, Replica, ServerRead,
-};
 use crate::rpc::messages::{
     FollowEvent, FollowQuestion, OrderAnswer, ProposeAnswer, ReadIndex, ReadIndexAnswer, ServerReadAnswer,
 };
@@ -31,7 +32,6 @@ use crate::rpc::{
     Answer, FRAME_BYTES_MAX, Handler, Hello, Identity, Listener, Method, RemoteError, Request, Router,
     decode, encode,
 };
-use crate::testing::poll;
 
 const WAIT: Duration = Duration::from_mins(1);
 /// The wait time of a blocking read. The fake server responds at once to a read with a shorter one.
@@ -81,7 +81,7 @@ impl FakeServer {
         Self { state, reply: Arc::new(Mutex::new(Ok(Ok((9, Reply::Done))))) }
     }
 
-    async fn say(&self, event: &FollowEvent) {
+    async fn send_event(&self, event: &FollowEvent) {
         let followers = self.state.lock().followers.clone();
         for follower in followers {
             let _gone = follower.send(encode(event).unwrap()).await.is_err();
@@ -104,11 +104,11 @@ impl Handler for FakeServer {
     async fn call(&self, _peer: &Hello, request: Request) -> Answer {
         match request.method {
             Method::Follow => {
-                let question: FollowQuestion = decode(&request.body).unwrap();
+                let message: FollowQuestion = decode(&request.body).unwrap();
                 let (events, stream) = mpsc::channel(16);
                 let mut state = self.state.lock();
-                state.questions.push(question.have);
-                if question.have.is_none() {
+                state.questions.push(message.have);
+                if message.have.is_none() {
                     let bytes = Bytes::from(state.catalog.to_bytes(Depth::Discovery).unwrap());
                     let total = bytes.len() as u64;
                     for piece in [bytes.slice(..20), bytes.slice(20..)] {
@@ -127,8 +127,8 @@ impl Handler for FakeServer {
             }
             Method::ReadIndex => {
                 let index = self.state.lock().catalog.index();
-                let answer: ReadIndexAnswer = Ok(ReadIndex { index: index + 100, discovery: index });
-                Answer::One(encode(&answer))
+                let response: ReadIndexAnswer = Ok(ReadIndex { index: index + 100, discovery: index });
+                Answer::One(encode(&response))
             }
             Method::Read => {
                 let read: ServerRead = decode(&request.body).unwrap();
@@ -145,9 +145,9 @@ impl Handler for FakeServer {
                         tokio::time::sleep(blocking.wait).await;
                     }
                 }
-                let answer: ServerReadAnswer =
+                let response: ServerReadAnswer =
                     Ok((self.state.lock().catalog.server_query(&read.query), FRESH));
-                Answer::One(encode(&answer))
+                Answer::One(encode(&response))
             }
             Method::Order => {
                 let ordered = {
@@ -158,16 +158,16 @@ impl Handler for FakeServer {
                 if ordered == 1 {
                     std::future::pending::<()>().await;
                 }
-                let answer: OrderAnswer = Ok(OrderReply::Done);
-                Answer::One(encode(&answer))
+                let response: OrderAnswer = Ok(OrderReply::Done);
+                Answer::One(encode(&response))
             }
             _ => Answer::One(Err(RemoteError::Unavailable("not implemented".to_owned()))),
         }
     }
 }
 
-async fn until(what: &str, look: impl FnMut() -> bool) {
-    poll(WAIT, what, look).await;
+async fn until(what: &str, probe: impl FnMut() -> bool) {
+    poll(WAIT, what, probe).await;
 }
 
 fn open(
@@ -204,12 +204,12 @@ async fn client_applies_the_snapshot_then_commands_and_resumes_after_reconnectin
     until("a keep-alive", || client.freshness().known_leader).await;
     let commands = vec![(4, encode(&node("old")).unwrap()), (7, encode(&node("second")).unwrap())];
     stage.state.lock().catalog.apply(7, &node("second"));
-    stage.say(&FollowEvent::Commands(commands)).await;
+    stage.send_event(&FollowEvent::Commands(commands)).await;
     // The barrier waits until the stream has delivered all discovery changes.
     until("a server to ask", || client.followed().is_some()).await;
     client.barrier(ReadMode::Default).await.unwrap();
     assert_eq!(names(&replica), ["first", "second"], "old commands are not applied again");
-    stage.say(&FollowEvent::Alive { index: 50, freshness: FRESH }).await;
+    stage.send_event(&FollowEvent::Alive { index: 50, freshness: FRESH }).await;
     until("the index of a keep-alive", || replica.load().index() == 50).await;
 
     first.run_until(async {}).await.unwrap();
@@ -273,15 +273,15 @@ async fn write_is_retried_only_if_it_definitely_was_not_applied() {
     *stage.reply.lock() = Ok(Err(ProposeError::Rejected(CatalogError::MissingNode)));
     assert_eq!(client.propose(node("x")).await, Err(ProposeError::Rejected(CatalogError::MissingNode)));
     *stage.reply.lock() = Err(RemoteError::Failed("broke in the middle".to_owned()));
-    let answer = client.propose(node("x")).await;
-    assert!(matches!(answer, Err(ProposeError::Uncertain(_))), "{answer:?}");
+    let response = client.propose(node("x")).await;
+    assert!(matches!(response, Err(ProposeError::Uncertain(_))), "{response:?}");
     assert_eq!(stage.state.lock().proposed, 3);
     *stage.reply.lock() = Err(RemoteError::Busy);
-    let (answer, ()) = tokio::join!(client.propose(node("x")), async {
+    let (response, ()) = tokio::join!(client.propose(node("x")), async {
         until("a second try", || stage.state.lock().proposed > 4).await;
         *stage.reply.lock() = Ok(Ok((9, Reply::Done)));
     });
-    assert_eq!(answer, Ok(Reply::Done));
+    assert_eq!(response, Ok(Reply::Done));
 }
 
 #[tokio::test]
@@ -300,8 +300,8 @@ async fn concurrent_kv_reads_share_requests_and_get_their_own_results() {
     let reads = (0..READERS).map(async |number| {
         let query = ServerQuery::Keys(KvQuery::Get { key: format!("k{number}") });
         let mode = if number % 3 == 0 { ReadMode::Default } else { ReadMode::Stale };
-        let (answer, _) = client.read(ServerRead::new(query, mode)).await.unwrap();
-        let KvRows::Entries(entries) = answer.rows.into_keys() else { panic!("k{number} is not an entry") };
+        let (response, _) = client.read(ServerRead::new(query, mode)).await.unwrap();
+        let KvRows::Entries(entries) = response.rows.into_keys() else { panic!("k{number} is not an entry") };
         assert!(entries[0].value == value(number), "k{number}");
     });
     join_all(reads).await;
@@ -370,8 +370,9 @@ async fn blocking_read_continues_on_the_next_server_with_its_remaining_wait() {
         tokio::time::resume();
     };
     let both = async { tokio::join!(read, losing) };
-    let (answer, ()) = tokio::time::timeout(silence + WAIT, both).await.expect("the wait time is shortened");
-    assert!(answer.unwrap().0.rows.into_keys().is_empty());
+    let (response, ()) =
+        tokio::time::timeout(silence + WAIT, both).await.expect("the wait time is shortened");
+    assert!(response.unwrap().0.rows.into_keys().is_empty());
     let rest = stage.state.lock().last_wait.unwrap();
     assert!(rest + silence <= BLOCKING_WAIT && rest + silence + WAIT >= BLOCKING_WAIT, "{rest:?}");
 }
@@ -400,7 +401,7 @@ async fn client_switches_away_from_a_server_without_a_leader() {
     until("the first server", || client.followed() == Some(servers[0])).await;
     let freshness = Freshness { known_leader: false, last_contact: Duration::ZERO };
     for index in 100..130 {
-        lost.say(&FollowEvent::Alive { index, freshness }).await;
+        lost.send_event(&FollowEvent::Alive { index, freshness }).await;
         until("the event", || replica.load().index() == index).await;
         if client.followed() != Some(servers[0]) {
             break;
@@ -425,7 +426,7 @@ async fn kv_writes_alone_do_not_cause_the_replica_to_be_saved() {
         let process = Tasks::default();
         let (client, replica, _servers) = open(&process, Some(data.path()), None, vec![address]);
         until("a server", || client.followed().is_some()).await;
-        stage.say(&FollowEvent::Alive { index, freshness: FRESH }).await;
+        stage.send_event(&FollowEvent::Alive { index, freshness: FRESH }).await;
         until("the index", || replica.load().index() == index).await;
         process.run_until(async {}).await.unwrap();
         saved.push(std::fs::read(data.path().join("replica/discovery.snapshot")).unwrap());

@@ -5,13 +5,13 @@
 
 use std::future::Future;
 
+use corediscover_agent_core::handle::NoLeader;
 use futures_util::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::messages::ReadIndex;
-use crate::handle::NoLeader;
 
 /// Capacity of the read queue. Further reads wait until there is room.
 const READS_WAITING_MAX: usize = 4096;
@@ -31,14 +31,14 @@ impl Barrier {
     /// Creates a barrier and its task. `ask(deadline)` requests the index from the leader and fails at the deadline.
     pub fn new<F, A>(
         stop: CancellationToken,
-        ask: F,
+        fetch: F,
     ) -> (Self, impl Future<Output = anyhow::Result<()>> + Send)
     where
         F: Fn(Instant) -> A + Send + Sync + 'static,
         A: Future<Output = Result<ReadIndex, NoLeader>> + Send,
     {
         let (waiting, reads) = mpsc::channel(READS_WAITING_MAX);
-        (Self { waiting }, run(reads, stop, ask))
+        (Self { waiting }, run(reads, stop, fetch))
     }
 
     /// Returns an index that is at least as high as that of every write acknowledged before this call.
@@ -46,13 +46,13 @@ impl Barrier {
     /// # Errors
     /// If no leader responds before `deadline`.
     pub async fn wait(&self, deadline: Instant) -> Result<ReadIndex, NoLeader> {
-        let (answer, answered) = oneshot::channel();
-        self.waiting.send((deadline, answer)).await.map_err(|_| NoLeader)?;
-        answered.await.map_err(|_| NoLeader)?
+        let (response, received) = oneshot::channel();
+        self.waiting.send((deadline, response)).await.map_err(|_| NoLeader)?;
+        received.await.map_err(|_| NoLeader)?
     }
 }
 
-async fn run<F, A>(mut reads: mpsc::Receiver<Waiter>, stop: CancellationToken, ask: F) -> anyhow::Result<()>
+async fn run<F, A>(mut reads: mpsc::Receiver<Waiter>, stop: CancellationToken, fetch: F) -> anyhow::Result<()>
 where
     F: Fn(Instant) -> A + Send + Sync + 'static,
     A: Future<Output = Result<ReadIndex, NoLeader>> + Send,
@@ -79,14 +79,14 @@ where
         }
         // Use the latest deadline, so that reads that came late still get their full waiting time.
         let deadline = group.iter().map(|(deadline, _)| *deadline).max().unwrap_or_else(Instant::now);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = ask(deadline) => answer,
+            response = fetch(deadline) => response,
             () = stop.cancelled() => return Ok(()),
         };
         for (_, waiter) in group.drain(..) {
             // The reader may have gone away.
-            let _gone = waiter.send(answer).is_err();
+            let _gone = waiter.send(response).is_err();
         }
     }
 }
@@ -106,9 +106,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reads_share_a_request_that_was_sent_after_they_began() {
-        let asked = Arc::new(AtomicU64::new(0));
+        let fetches = Arc::new(AtomicU64::new(0));
         let go = Arc::new(Semaphore::new(0));
-        let (counter, gate) = (Arc::clone(&asked), Arc::clone(&go));
+        let (counter, gate) = (Arc::clone(&fetches), Arc::clone(&go));
         let stop = CancellationToken::new();
         let (barrier, task) = Barrier::new(stop.clone(), move |_| {
             let index = counter.fetch_add(1, Ordering::Relaxed) + 1;
@@ -123,7 +123,7 @@ mod tests {
         let reads = async {
             let first = read();
             let later = async {
-                while asked.load(Ordering::Relaxed) == 0 {
+                while fetches.load(Ordering::Relaxed) == 0 {
                     tokio::task::yield_now().await;
                 }
                 let late = futures_util::future::join_all((0..50).map(|_| read()));
@@ -144,8 +144,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reads_in_quick_succession_share_a_request() {
-        let asked = Arc::new(AtomicU64::new(0));
-        let counter = Arc::clone(&asked);
+        let fetches = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&fetches);
         let stop = CancellationToken::new();
         let (barrier, task) = Barrier::new(stop.clone(), move |_| {
             let index = counter.fetch_add(1, Ordering::Relaxed) + 1;
@@ -160,13 +160,13 @@ mod tests {
                 }
                 barrier.wait(deadline).await
             };
-            let answers = futures_util::future::join_all((0..20).map(after)).await;
-            assert!(answers.iter().all(Result::is_ok));
+            let responses = futures_util::future::join_all((0..20).map(after)).await;
+            assert!(responses.iter().all(Result::is_ok));
             stop.cancel();
         };
         // Each turn polls the barrier first, then the reads.
         let (ended, ()) = futures_util::future::join(task, reads).await;
         ended.unwrap();
-        assert_eq!(asked.load(Ordering::Relaxed), 1);
+        assert_eq!(fetches.load(Ordering::Relaxed), 1);
     }
 }

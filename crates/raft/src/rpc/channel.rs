@@ -80,7 +80,7 @@ impl Channel {
         }
         tokio::select! {
             biased;
-            answer = connection.call(method, body, wait.saturating_sub(begin.elapsed())) => answer,
+            response = connection.call(method, body, wait.saturating_sub(begin.elapsed())) => response,
             () = self.abandoned.cancelled() => {
                 Err(RpcError::Lost(format!("the server at {} has moved to another address", self.address)))
             }

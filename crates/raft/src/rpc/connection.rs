@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
 use corediscover_host::tasks::Spawner;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -14,12 +15,11 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL, KIND_END, KIND_ERROR,
-    KIND_MORE, RESPONSE_BYTES_MAX, read, write_all,
+    CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE,
+    KIND_RESPONSE, RESPONSE_BYTES_MAX, read, write_all,
 };
 use super::handshake::{Established, connect};
 use super::{FRAME_BYTES_MAX, Hello, Identity, Method, RemoteError, RpcError, decode};
-use crate::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
 
 /// Maximum number of unread responses in one stream. Beyond that, the whole connection applies backpressure
 /// to the sender.
@@ -181,8 +181,8 @@ impl Connection {
 
     async fn exchange(&self, method: Method, body: Bytes, wait: Duration) -> Result<Bytes, RpcError> {
         let begin = Instant::now();
-        let (answer, mut answered) = oneshot::channel();
-        let sent = timeout(wait, self.send(method, body, Waiter::One(answer, Vec::new()))).await;
+        let (response, mut answered) = oneshot::channel();
+        let sent = timeout(wait, self.send(method, body, Waiter::One(response, Vec::new()))).await;
         let pending = sent.map_err(|_| RpcError::Timeout(wait))??;
         let (mut remaining, mut received) = (wait.saturating_sub(begin.elapsed()), 0);
         loop {
@@ -207,8 +207,8 @@ impl Connection {
     /// # Errors
     /// See [`RpcError`].
     pub async fn follow(&self, method: Method, body: Bytes) -> Result<mpsc::Receiver<Bytes>, RpcError> {
-        let (answers, stream) = mpsc::channel(STREAM_WAITING_MAX);
-        self.send(method, body, Waiter::Many(answers)).await?.keep();
+        let (responses, stream) = mpsc::channel(STREAM_WAITING_MAX);
+        self.send(method, body, Waiter::Many(responses)).await?.keep();
         Ok(stream)
     }
 
@@ -264,10 +264,10 @@ impl Shared {
             return;
         }
         let Some(waiter) = self.waiting.lock().remove(&frame.id) else { return };
-        let Waiter::One(answer, mut parts) = waiter else { return };
+        let Waiter::One(response, mut parts) = waiter else { return };
         let result = match frame.kind {
-            KIND_ANSWER if parts.is_empty() => Ok(frame.body),
-            KIND_ANSWER => {
+            KIND_RESPONSE if parts.is_empty() => Ok(frame.body),
+            KIND_RESPONSE => {
                 parts.extend_from_slice(&frame.body);
                 Ok(parts.into())
             }
@@ -282,14 +282,14 @@ impl Shared {
             kind => Err(RemoteError::Malformed(format!("unknown response kind {kind}")).into()),
         };
         // The requester may have stopped waiting.
-        drop(answer.send(result));
+        drop(response.send(result));
     }
 
     fn fail_all(&self, reason: &str) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         for waiter in waiting.into_values() {
-            if let Waiter::One(answer, _) = waiter {
-                drop(answer.send(Err(RpcError::Lost(reason.to_owned()))));
+            if let Waiter::One(response, _) = waiter {
+                drop(response.send(Err(RpcError::Lost(reason.to_owned()))));
             }
         }
     }

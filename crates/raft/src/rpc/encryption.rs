@@ -8,6 +8,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
+use corediscover_agent_core::handle::{ClusterKeys, Keys};
+use corediscover_agent_core::protection::Rejections;
 use corediscover_host::tls::{self, AutoTls, Trust};
 use corediscover_model::key_ring::{KeyId, KeyRing};
 use parking_lot::Mutex;
@@ -17,8 +19,6 @@ use tokio::sync::watch;
 
 use super::RpcError;
 use super::enrollment::Issuer;
-use super::rejections::Rejections;
-use crate::handle::{ClusterKeys, Keys};
 
 /// The name in self-signed certificates. It is never verified.
 const MADE_NAME: &str = "corediscover";
@@ -114,10 +114,10 @@ pub struct Certificates {
 
 /// The properties of an agent's TLS configuration that decide whether it can be promoted to a server.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ServerTls {
+pub struct ServerTls {
     /// Whether other agents would reject its certificate if it were a server.
-    pub(crate) lacks_certificate: bool,
-    pub(crate) verifies_incoming: bool,
+    pub lacks_certificate: bool,
+    pub verifies_incoming: bool,
 }
 
 /// The encryption settings of this agent's connections. Clones share them.
@@ -134,7 +134,7 @@ struct Shared {
     made: OnceLock<SelfSigned>,
     /// The last logged failure for each machine.
     complaints: Mutex<BTreeMap<IpAddr, String>>,
-    rejections: Rejections,
+    rejections: Arc<Rejections>,
     automatic: Arc<AutoTls>,
     /// The reference is weak, because the issuer uses connections itself.
     issuer: Mutex<Option<Weak<dyn Issuer>>>,
@@ -160,22 +160,22 @@ impl Encryption {
         self.0.rejections.clear();
     }
 
-    pub(crate) fn set_server_tls(&self, server_tls: ServerTls) {
+    pub fn set_server_tls(&self, server_tls: ServerTls) {
         self.0.server_tls.send_replace(server_tls);
     }
 
     /// Receives a new value after each reload.
-    pub(crate) fn server_tls(&self) -> watch::Receiver<ServerTls> {
+    pub fn server_tls(&self) -> watch::Receiver<ServerTls> {
         self.0.server_tls.subscribe()
     }
 
     /// The certificates of `auto_encrypt`, which outlast a reload.
-    pub(crate) fn automatic(&self) -> &Arc<AutoTls> {
+    pub fn automatic(&self) -> &Arc<AutoTls> {
         &self.0.automatic
     }
 
     /// Lets clients request certificates for as long as `issuer` exists.
-    pub(crate) fn set_issuer(&self, issuer: Weak<dyn Issuer>) {
+    pub fn set_issuer(&self, issuer: Weak<dyn Issuer>) {
         *self.0.issuer.lock() = Some(issuer);
     }
 
@@ -183,17 +183,17 @@ impl Encryption {
         self.0.issuer.lock().as_ref()?.upgrade()
     }
 
-    pub(crate) fn rejections(&self) -> &Rejections {
+    pub fn rejections(&self) -> &Arc<Rejections> {
         &self.0.rejections
     }
 
     /// Whether this agent has a key or verifies certificates.
-    pub(crate) fn is_configured(&self) -> bool {
+    pub fn is_configured(&self) -> bool {
         self.terms().calls_encrypted()
     }
 
     /// Whether this agent can authenticate the servers of other datacenters.
-    pub(crate) fn can_federate(&self) -> bool {
+    pub fn can_federate(&self) -> bool {
         let terms = self.terms();
         terms.ring().is_some() || terms.federates_without_key()
     }
@@ -314,7 +314,7 @@ impl SecurityPolicy<'_> {
     }
 
     /// Whether this agent accepts encrypted connections.
-    pub(super) fn answers_encrypted(&self) -> bool {
+    pub(super) fn accepts_encrypted(&self) -> bool {
         self.keys.ring.is_some() || self.has_certificate()
     }
 

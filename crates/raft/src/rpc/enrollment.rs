@@ -1,6 +1,6 @@
 //! The exchange in which a client obtains its certificate (`auto_encrypt`).
 //!
-//! The client has no certificate yet, so it cannot use an ordinary connection. It sends [`MARKER`] before the TLS
+//! The client has no certificate yet, so it cannot use an ordinary connection. It sends `MARKER` before the TLS
 //! handshake, proves the cluster key as usual, and gets one response to one request. No other method is reachable.
 
 use std::net::SocketAddr;
@@ -27,13 +27,13 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Enrollment {
-    pub(crate) token: Secret,
-    pub(crate) request: SigningRequest,
+pub struct Enrollment {
+    pub token: Secret,
+    pub request: SigningRequest,
 }
 
 /// Authorizes and signs the requests of clients.
-pub(crate) trait Issuer: Send + Sync {
+pub trait Issuer: Send + Sync {
     /// `has_key` is whether the client has proved that it has the cluster key.
     fn issue(
         &self,
@@ -43,7 +43,7 @@ pub(crate) trait Issuer: Send + Sync {
 }
 
 /// Requests a certificate from the server at `address`.
-pub(crate) async fn enroll(
+pub async fn enroll(
     address: SocketAddr,
     identity: &Identity,
     enrollment: &Enrollment,

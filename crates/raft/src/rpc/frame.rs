@@ -35,7 +35,7 @@ pub(super) const PART_BYTES: usize = 1 << 20;
 pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// Kinds of response frames.
-pub(super) const KIND_ANSWER: u8 = 0;
+pub(super) const KIND_RESPONSE: u8 = 0;
 pub(super) const KIND_ERROR: u8 = 0x81;
 pub(super) const KIND_MORE: u8 = 0x82;
 pub(super) const KIND_END: u8 = 0x83;

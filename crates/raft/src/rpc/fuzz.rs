@@ -39,8 +39,12 @@ pub fn greetings(bytes: &[u8]) {
     let session = Session { ring: Some(&ring), binding: [0; BINDING_BYTES], is_trusted: false };
     let mut sent = Vec::new();
     let met = session.greet_client(&mut reader(bytes), &mut sent, &ours, &refusal).now_or_never();
-    let is_told = sent.windows(SECRET_NAME.len()).any(|part| part == SECRET_NAME.as_bytes());
-    assert_eq!(is_told, matches!(met, Some(Ok(_))), "the name is revealed only to peers with the key");
+    let reports_missing = sent.windows(SECRET_NAME.len()).any(|part| part == SECRET_NAME.as_bytes());
+    assert_eq!(
+        reports_missing,
+        matches!(met, Some(Ok(_))),
+        "the name is revealed only to peers with the key"
+    );
     drop(session.greet_server(&mut reader(bytes), &mut Vec::new(), &ours).now_or_never());
 }
 

@@ -70,9 +70,9 @@ impl Session<'_> {
     ) -> Result<(Hello, TrustBasis), RpcError> {
         let keys = self.ring.into_iter().flat_map(KeyRing::keys);
         send_first(writer, &self.greeting(Side::Client, ours, keys)?).await?;
-        let answer: Greeting = receive_first(reader).await?;
-        let theirs: Hello = decode(&answer.hello)?;
-        match self.key_of(Side::Server, &answer) {
+        let response: Greeting = receive_first(reader).await?;
+        let theirs: Hello = decode(&response.hello)?;
+        match self.key_of(Side::Server, &response) {
             Some(key) => Ok((theirs, TrustBasis::Key(key.id()))),
             None if self.is_trusted && RequiredCredential::of_version(theirs.version).is_none() => {
                 Ok((theirs, TrustBasis::Certificate))

@@ -1,10 +1,10 @@
 //! Compatibility tests with the guarded commands in `tests/fixtures/protocol-9`.
 
+use corediscover_agent_core::handle::ProposeError;
 use corediscover_model::catalog::{Catalog, CatalogError, Command, Depth};
 
-use crate::handle::ProposeError;
+use crate::rpc::fixtures::recorded_by;
 use crate::rpc::messages::ProposeAnswer;
-use crate::rpc::recorded::recorded_by;
 use crate::rpc::{decode, encode};
 
 #[test]

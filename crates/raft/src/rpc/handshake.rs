@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use corediscover_host::net::{ReadHalf, Stream, WriteHalf};
 use corediscover_host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
 use corediscover_model::names::ClusterId;
+use corediscover_model::protection::Rejection;
 
 use super::encryption::{RequiredCredential, SecurityPolicy, Side, TrustBasis};
 use super::frame::{FrameReader, broken, in_time, reader, shake_hands};
@@ -46,7 +47,7 @@ pub(super) async fn connect(address: SocketAddr, identity: &Identity) -> Result<
         call_plain(address, identity).await
     };
     let met = met.and_then(|met| identity.check(&met.peer).map(|()| met));
-    encryption.rejections().record(address, met.as_ref().err());
+    encryption.rejections().record(address, met.as_ref().err().and_then(|error| rejection(address, error)));
     encryption.note(address.ip(), met.as_ref().err());
     met
 }
@@ -99,7 +100,7 @@ pub(super) async fn accept(
         return super::wan::accept(stream, identity).await;
     }
     let terms = identity.encryption().terms();
-    let met = if terms.answers_encrypted() {
+    let met = if terms.accepts_encrypted() {
         let first = in_time(async { stream.first_byte().await.map_err(broken) }).await?;
         match terms.needed() {
             _ if first == HANDSHAKE_RECORD => in_time(decrypt(stream, identity, &terms, formed)).await?,
@@ -130,4 +131,13 @@ async fn decrypt(
     let refusal = identity.refusal(RequiredCredential::Key, formed());
     let (peer, ground) = session.greet_client(&mut reader, &mut writer, &identity.hello(), &refusal).await?;
     Ok(Established { peer, ground, reader, writer })
+}
+
+/// Describes a failed handshake, if a certificate or the cluster key was the cause.
+fn rejection(server: SocketAddr, error: &RpcError) -> Option<Rejection> {
+    error.is_about_trust().then(|| Rejection {
+        server: server.to_string(),
+        is_about_key: matches!(error, RpcError::Unproven { needed: RequiredCredential::Key, .. }),
+        error: error.to_string(),
+    })
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::{ClusterKeys, Keys};
 use corediscover_host::net::Network;
 use corediscover_host::simulation::network::Net;
 use corediscover_host::tasks::Tasks;
@@ -19,7 +20,6 @@ use super::{
     Answer, Certificates, Channel, Encryption, Handler, Hello, Identity, Link, Listener, Method, Request,
     Router, RpcError,
 };
-use crate::handle::{ClusterKeys, Keys};
 
 const SERVER: u64 = 7;
 /// A connection that is not encrypted, as its client sees it.
@@ -71,7 +71,7 @@ async fn meet(client: Link, server: Link) -> Result<TrustBasis, RpcError> {
     }
 }
 
-fn is_told(met: &Result<TrustBasis, RpcError>, needs: RequiredCredential) -> bool {
+fn reports_missing(met: &Result<TrustBasis, RpcError>, needs: RequiredCredential) -> bool {
     matches!(met, Err(RpcError::Unproven { needed, .. }) if *needed == needs)
 }
 
@@ -99,7 +99,7 @@ async fn shared_key_encrypts_and_plaintext_works_unless_a_key_is_required() {
         let met = meet(with_keys(client.0, client.1), with_keys(server.0, server.1)).await;
         let is_right = match wanted {
             Some(ground) => met == Ok(ground),
-            None => is_told(&met, RequiredCredential::Key),
+            None => reports_missing(&met, RequiredCredential::Key),
         };
         assert!(is_right, "{client:?} {server:?}: {met:?}");
     }
@@ -201,8 +201,8 @@ async fn agents_connect_if_the_same_ca_signed_both_certificates() {
     let nobody = || with_keys(&[], false);
     let strict = |signer: &Signer| with_certificate(signer, true, Some("server.dc1.consul"));
     assert_eq!(meet(strict(&ours), strict(&ours)).await, Ok(TrustBasis::Certificate));
-    assert!(is_told(&meet(nobody(), strict(&ours)).await, RequiredCredential::Certificate));
-    assert!(is_told(&meet(strict(&ours), nobody()).await, RequiredCredential::Certificate));
+    assert!(reports_missing(&meet(nobody(), strict(&ours)).await, RequiredCredential::Certificate));
+    assert!(reports_missing(&meet(strict(&ours), nobody()).await, RequiredCredential::Certificate));
     for (client, server) in [
         (strict(&other), strict(&ours)),
         (with_certificate(&other, false, None), strict(&ours)),
@@ -254,9 +254,9 @@ async fn proof_cannot_be_replayed_or_reflected() {
     let mut nothing = super::frame::reader(&b""[..]);
     session(1).greet_server(&mut nothing, &mut sent, &hello).await.unwrap_err();
     for (binding, fits) in [(1, true), (2, false)] {
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         let mut heard = super::frame::reader(&sent[..]);
-        let met = session(binding).greet_client(&mut heard, &mut answer, &hello, &hello).await;
+        let met = session(binding).greet_client(&mut heard, &mut response, &hello, &hello).await;
         assert_eq!(met.is_ok(), fits, "{met:?}");
     }
     let mut echo = super::frame::reader(&sent[..]);
@@ -283,7 +283,7 @@ async fn probe_finds_an_existing_cluster_without_credentials() {
     let tasks = Tasks::default();
     for demanding in [with_keys(&[1], true), with_certificate(&Signer::new(), true, None)] {
         let address = serve(demanding, &tasks).await;
-        let found = crate::probe(&[address.to_string()], 0).await.unwrap();
+        let found = super::probe(&[address.to_string()], 0).await.unwrap();
         assert_eq!(found, Some(cluster()));
     }
 }
@@ -297,8 +297,8 @@ async fn requests_work_over_an_encrypted_connection() {
     // Larger than the TLS buffers.
     let long = Bytes::from(vec![7; 1 << 20]);
     let calls = (0..8).map(|_| channel.call(Method::Propose, long.clone(), WAIT));
-    for answer in futures_util::future::join_all(calls).await {
-        assert!(answer.unwrap() == long);
+    for response in futures_util::future::join_all(calls).await {
+        assert!(response.unwrap() == long);
     }
 }
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use corediscover_agent_core::connection_limits::{Connections, Slot};
+use corediscover_agent_core::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
 use corediscover_host::interfaces::not_bound;
 use corediscover_host::net::{self, Stream};
 use corediscover_host::tasks::Spawner;
@@ -20,14 +22,11 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_ANSWER, KIND_CANCEL,
-    KIND_END, KIND_ERROR, KIND_MORE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read,
-    write_all,
+    BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR,
+    KIND_MORE, KIND_RESPONSE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read, write_all,
 };
 use super::handshake::{Established, accept};
 use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode, enrollment};
-use crate::connection_limits::{Connections, Slot};
-use crate::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
 
 /// Maximum number of connections from machines that are not servers. A client has two, so 1,000 clients have
 /// 2,000 when only one server is left. After a power failure of all machines, as many dead connections may
@@ -49,7 +48,7 @@ const KEY_CHANGED: &str = "the cluster's key has changed";
 /// Selects the handler of a request. Handlers are added while the agent starts, before or after it listens.
 #[derive(Default)]
 pub struct Router {
-    birth: ArcSwapOption<Box<dyn Handler>>,
+    bootstrap: ArcSwapOption<Box<dyn Handler>>,
     promises: ArcSwapOption<Box<dyn Handler>>,
     federation: ArcSwapOption<Box<dyn Handler>>,
     consensus: ArcSwapOption<Box<dyn Handler>>,
@@ -58,7 +57,7 @@ pub struct Router {
 impl Router {
     /// Sets the handler of [`Method::Birth`].
     pub fn set_birth(&self, handler: impl Handler) {
-        self.birth.store(Some(Arc::new(Box::new(handler))));
+        self.bootstrap.store(Some(Arc::new(Box::new(handler))));
     }
 
     /// Sets the handler of [`Method::Promise`].
@@ -67,7 +66,7 @@ impl Router {
     }
 
     /// Sets the handler of [`Method::FederatedRead`] and [`Method::FederatedWrite`].
-    pub(crate) fn set_federation(&self, handler: impl Handler) {
+    pub fn set_federation(&self, handler: impl Handler) {
         self.federation.store(Some(Arc::new(Box::new(handler))));
     }
 
@@ -88,7 +87,7 @@ impl Router {
 
     async fn call(&self, peer: &Hello, request: Request) -> Answer {
         let slot = match request.method {
-            Method::Birth => &self.birth,
+            Method::Birth => &self.bootstrap,
             Method::Promise => &self.promises,
             Method::FederatedRead | Method::FederatedWrite => &self.federation,
             _ => &self.consensus,
@@ -121,7 +120,7 @@ impl Listener {
     }
 
     /// Accepts connections only from these networks, if any are given.
-    pub(crate) fn restricted_to(self, allowed: Vec<Network>) -> Self {
+    pub fn restricted_to(self, allowed: Vec<Network>) -> Self {
         Self { allowed, ..self }
     }
 
@@ -289,7 +288,7 @@ async fn serve(
                     let (abort, registration) = AbortHandle::new_pair();
                     aborts.insert(frame.id, (abort, Method::from_byte(frame.kind).is_some_and(Method::is_write)));
                     let id = frame.id;
-                    let work = Abortable::new(answer(router, &peer, frame, &out), registration);
+                    let work = Abortable::new(respond(router, &peer, frame, &out), registration);
                     under_way.push(async move { (id, work.await) });
                 }
             }
@@ -308,21 +307,21 @@ async fn serve(
     }
 }
 
-async fn answer(router: &Router, peer: &Hello, frame: Frame, out: &mpsc::Sender<Frame>) {
+async fn respond(router: &Router, peer: &Hello, frame: Frame, out: &mpsc::Sender<Frame>) {
     let id = frame.id;
     let Some(method) = Method::from_byte(frame.kind) else {
         let unknown = RemoteError::Unavailable(format!("method {}", frame.kind));
         return send(out, error(id, &unknown)).await;
     };
-    let answer = router.call(peer, Request { method, body: frame.body }).await;
+    let response = router.call(peer, Request { method, body: frame.body }).await;
     if !method.is_raft() {
         RPC_REQUEST.count();
         RPC_QUERY.add(method.is_read().into());
-        RPC_ERROR.add(matches!(answer, Answer::One(Err(_))).into());
+        RPC_ERROR.add(matches!(response, Answer::One(Err(_))).into());
     }
     let may_split = peer.protocol >= PARTS_PROTOCOL;
     let bytes_max = if may_split { RESPONSE_BYTES_MAX } else { BODY_BYTES_MAX };
-    match answer {
+    match response {
         Answer::One(Ok(body)) if body.len() > bytes_max => {
             let reason = format!("a response of {} bytes is too long", body.len());
             send(out, error(id, &RemoteError::Failed(reason))).await;
@@ -331,7 +330,7 @@ async fn answer(router: &Router, peer: &Hello, frame: Frame, out: &mpsc::Sender<
             while may_split && body.len() > PART_BYTES {
                 send(out, Frame { id, kind: KIND_MORE, body: body.split_to(PART_BYTES) }).await;
             }
-            send(out, Frame { id, kind: KIND_ANSWER, body }).await;
+            send(out, Frame { id, kind: KIND_RESPONSE, body }).await;
         }
         Answer::One(Err(reason)) => send(out, error(id, &reason)).await,
         Answer::Many(mut stream) => {

@@ -1,13 +1,12 @@
 //! RPC request and response types, except those of the Raft protocol.
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::{
+    Blocking, Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadMode, ServerRead,
+};
 use corediscover_model::catalog::{KvAnswer, KvQuery, Reply, ServerAnswer, ServerQuery};
 use corediscover_model::names::ClusterId;
 use serde::{Deserialize, Serialize};
-
-use crate::handle::{
-    Blocking, Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadMode, ServerRead,
-};
 
 /// Response to [`super::Method::Propose`] and [`super::Method::ProposeHere`], whose request is an encoded
 /// command: the log index and the catalog's reply.
@@ -79,8 +78,8 @@ pub struct KvReadQuestion {
 pub type KvReadAnswer = Result<(KvAnswer, Freshness), NoLeader>;
 
 impl From<KvReadQuestion> for ServerRead {
-    fn from(question: KvReadQuestion) -> Self {
-        Self { query: ServerQuery::Keys(question.query), mode: question.mode, blocking: question.blocking }
+    fn from(request: KvReadQuestion) -> Self {
+        Self { query: ServerQuery::Keys(request.query), mode: request.mode, blocking: request.blocking }
     }
 }
 

@@ -8,19 +8,23 @@ mod barrier;
 mod channel;
 mod connection;
 mod encryption;
-pub(crate) mod enrollment;
+pub mod enrollment;
+#[cfg(any(test, feature = "testing"))]
+pub mod fixtures;
 mod frame;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod greeting;
+#[cfg(test)]
+mod guarded_tests;
 mod handshake;
 #[cfg(test)]
 mod handshake_tests;
 mod listener;
 pub mod messages;
+mod probe;
 #[cfg(test)]
 pub(crate) mod recorded;
-mod rejections;
 mod server_read;
 #[cfg(test)]
 mod tests;
@@ -32,25 +36,22 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+pub use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_host::net::{Network, Stream};
 use corediscover_model::names::ClusterId;
 use corediscover_model::protocol;
 use parking_lot::RwLock;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 pub use self::barrier::Barrier;
 pub use self::channel::Channel;
 pub use self::connection::Connection;
-pub(crate) use self::encryption::ServerTls;
-pub use self::encryption::{Certificates, Encryption, Needed, RequiredCredential};
+pub use self::encryption::{Certificates, Encryption, Needed, RequiredCredential, ServerTls};
 pub use self::listener::{Listener, Router};
+pub use self::probe::probe;
 pub use self::server_read::server_read;
 
-/// Maximum nesting depth of decoded values. Valid messages have ten levels; deeply nested batches could
-/// overflow the stack.
-const DEPTH_MAX: usize = 64;
 /// Version of the frame format, which must match on both sides. [`Hello::protocol`] determines which requests
 /// are supported.
 pub const PROTOCOL_VERSION: u32 = 1;
@@ -221,7 +222,7 @@ impl Identity {
     }
 
     /// A server's identity for connections between datacenters.
-    pub(crate) fn for_wan(link: Link, node: u64, datacenter: &str) -> Arc<Self> {
+    pub fn for_wan(link: Link, node: u64, datacenter: &str) -> Arc<Self> {
         Arc::new(Self { node, name: datacenter.to_owned(), cluster: RwLock::default(), link, is_wan: true })
     }
 
@@ -344,23 +345,6 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
-/// Why the other side did not handle a request.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum RemoteError {
-    /// The peer has no handler for the method, or not yet; nothing was done.
-    #[error("not handled by that agent: {0}")]
-    Unavailable(String),
-    /// Too many of our requests are in flight at the peer; nothing was done.
-    #[error("too many requests at once")]
-    Busy,
-    /// The request was malformed; nothing was done.
-    #[error("malformed request: {0}")]
-    Malformed(String),
-    /// The request failed.
-    #[error("{0}")]
-    Failed(String),
-}
-
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
@@ -429,22 +413,4 @@ impl RpcError {
     pub fn may_repeat(&self, is_repeatable: bool) -> bool {
         self.nothing_done() || (is_repeatable && matches!(self, Self::Lost(_)))
     }
-}
-
-/// Encodes a value as `MessagePack` with field names, so that fields can be added later.
-///
-/// # Errors
-/// If the value cannot be encoded, which is a bug.
-pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, RemoteError> {
-    rmp_serde::to_vec_named(value).map(Bytes::from).map_err(|error| RemoteError::Malformed(error.to_string()))
-}
-
-/// Decodes a value from [`encode`].
-///
-/// # Errors
-/// If the bytes are invalid or nested too deeply.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RemoteError> {
-    let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
-    decoder.set_max_depth(DEPTH_MAX);
-    T::deserialize(&mut decoder).map_err(|error| RemoteError::Malformed(error.to_string()))
 }

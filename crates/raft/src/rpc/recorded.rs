@@ -6,6 +6,10 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::{
+    Blocking, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
+    ProposeError, ReadMode, ServerRead, ServerSelector,
+};
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::tables::acl::{AclRevisions, Authorization, ChangedTokens, TokenChanged};
 use corediscover_model::catalog::{
@@ -17,18 +21,14 @@ use corediscover_model::protocol;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::frame::{Frame, KIND_ANSWER, KIND_MORE, read, reader};
+use super::fixtures::recorded_by;
+use super::frame::{Frame, KIND_MORE, KIND_RESPONSE, read, reader};
 use super::messages::{
     FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
     ProposeAnswer, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
 };
 use super::{Hello, Method, RemoteError, decode, encode};
-use crate::handle::{
-    Blocking, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
-    ProposeError, ReadMode, ServerRead, ServerSelector,
-};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
 /// The cluster of most messages, and two of its servers.
 pub(crate) const CLUSTER: &str = "bcc83dbe-6b9d-4842-bde7-8fed57b225ab";
 pub(crate) const M2: u64 = 7_921_166_841_530_259_098;
@@ -37,12 +37,6 @@ pub(crate) const M5: u64 = 16_687_568_564_022_636_111;
 /// The bytes of one message of release 0.1.
 pub(crate) fn recorded(name: &str) -> Bytes {
     recorded_by(protocol::FIRST, name)
-}
-
-/// The recorded bytes of a message that was introduced in protocol version `protocol`.
-pub(crate) fn recorded_by(protocol: u32, name: &str) -> Bytes {
-    let path = format!("{FOLDER}/protocol-{protocol}/{name}");
-    Bytes::from(std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}")))
 }
 
 /// Decodes a recorded message, and asserts that it encodes to the same bytes.
@@ -153,13 +147,13 @@ fn reads_keep_the_format_of_the_first_release() {
     assert_value("rpc/read-index.answer.no-leader", &ReadIndexAnswer::Err(NoLeader));
 
     let get = |key: &str| KvQuery::Get { key: key.to_owned() };
-    let question = |query, mode| KvReadQuestion { query, mode, blocking: None };
-    assert_value("rpc/kv-read.get", &question(get("a/6"), ReadMode::Consistent));
-    assert_value("rpc/kv-read.list", &question(KvQuery::List { prefix: "a".to_owned() }, ReadMode::Default));
+    let request = |query, mode| KvReadQuestion { query, mode, blocking: None };
+    assert_value("rpc/kv-read.get", &request(get("a/6"), ReadMode::Consistent));
+    assert_value("rpc/kv-read.list", &request(KvQuery::List { prefix: "a".to_owned() }, ReadMode::Default));
     let keys = KvQuery::Keys { prefix: "a/".to_owned(), separator: "/".to_owned() };
-    assert_value("rpc/kv-read.keys", &question(keys, ReadMode::Default));
+    assert_value("rpc/kv-read.keys", &request(keys, ReadMode::Default));
     let blocking = Blocking { index: 1, wait: Duration::new(1, 6_876_097) };
-    let waiting = KvReadQuestion { blocking: Some(blocking), ..question(get("a/1"), ReadMode::Default) };
+    let waiting = KvReadQuestion { blocking: Some(blocking), ..request(get("a/1"), ReadMode::Default) };
     assert_value("rpc/kv-read.blocking", &waiting);
 
     let entry = KvEntry {
@@ -180,8 +174,8 @@ fn reads_keep_the_format_of_the_first_release() {
 fn replica_stream_keeps_the_format_of_the_first_release() {
     assert_value("rpc/follow", &FollowQuestion { have: None });
     assert_value("rpc/follow.alive", &FollowEvent::Alive { index: 5, freshness: freshness(17_776_713) });
-    let born = Bytes::from_static(b"\x81\xa7Servers\x81\xa4Born\x81\xa7servers\x05");
-    assert_value("rpc/follow.commands", &FollowEvent::Commands(vec![(11, born)]));
+    let bootstrap_entry = Bytes::from_static(b"\x81\xa7Servers\x81\xa4Born\x81\xa7servers\x05");
+    assert_value("rpc/follow.commands", &FollowEvent::Commands(vec![(11, bootstrap_entry)]));
 
     let FollowEvent::Snapshot { total, piece } = value("rpc/follow.snapshot") else {
         panic!("another event")
@@ -207,10 +201,11 @@ fn bootstrap_and_recovery_keep_the_format_of_the_first_release() {
     let machines: Vec<&str> = certificate.initial.iter().map(|member| member.machine_id.as_str()).collect();
     assert_eq!(machines, ["m2", "m3", "m1", "m5", "m4"]);
     assert_eq!(proposer.to_string(), "43b1bb3f-4042-4bc0-8713-645412323950");
-    let BirthRequest::Proclaim { certificate: proclaimed, to: told } = value("rpc/birth.proclaim") else {
+    let BirthRequest::Proclaim { certificate: proclaimed, to: recipient } = value("rpc/birth.proclaim")
+    else {
         panic!("another request")
     };
-    assert_eq!((proclaimed, told), (certificate, to));
+    assert_eq!((proclaimed, recipient), (certificate, to));
     assert_value("rpc/birth.answer", &BirthReply::Accepted { cluster_id: cluster(), born: false });
 
     let lost = "0fa0a41b-968f-4ef3-98cb-5e73104cc2f7".parse().unwrap();
@@ -228,9 +223,9 @@ fn operator_commands_and_reports_keep_the_format_of_the_first_release() {
     assert_value("rpc/order.answer.refused", &OrderAnswer::Err(OrderError::Refused(unknown)));
 
     let bytes = recorded("rpc/order.answer.report");
-    let answer: OrderAnswer = decode(&bytes).unwrap();
-    assert_extended(&encode(&answer).unwrap(), &bytes, "holds");
-    let Ok(OrderReply::Report(report)) = answer else { panic!("another response") };
+    let response: OrderAnswer = decode(&bytes).unwrap();
+    assert_extended(&encode(&response).unwrap(), &bytes, "holds");
+    let Ok(OrderReply::Report(report)) = response else { panic!("another response") };
     assert_eq!((report.wanted, report.replace_after_ms, report.servers.len()), (5, 30_000, 5));
     let leader = &report.servers[0];
     assert_eq!(
@@ -274,7 +269,7 @@ fn token_checks_keep_the_format_of_protocol_5() {
 async fn split_response_keeps_the_frames_of_protocol_4() {
     let bytes = recorded_by(4, "rpc/split-response");
     let mut frames = reader(&bytes[..]);
-    for (kind, body) in [(KIND_MORE, "first"), (KIND_ANSWER, "last")] {
+    for (kind, body) in [(KIND_MORE, "first"), (KIND_RESPONSE, "last")] {
         assert_eq!(read(&mut frames).await.unwrap(), Some(Frame { id: 1, kind, body: body.into() }));
     }
 }

@@ -12,7 +12,7 @@ use corediscover_model::names::ClusterId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use super::frame::{self, Frame, KIND_ANSWER, KIND_MORE, PART_BYTES, RESPONSE_BYTES_MAX};
+use super::frame::{self, Frame, KIND_MORE, KIND_RESPONSE, PART_BYTES, RESPONSE_BYTES_MAX};
 use super::{
     Answer, Channel, Connection, Handler, Hello, Identity, Listener, Method, RemoteError, Request, Router,
     RpcError,
@@ -114,7 +114,7 @@ async fn concurrent_split_responses_arrive_intact() {
 async fn responses_are_split_only_for_peers_with_protocol_4() {
     let tasks = Tasks::default();
     let address = start(&tasks, None).await;
-    for (protocol, first_frame) in [(3, (KIND_ANSWER, PART_BYTES + 1)), (4, (KIND_MORE, PART_BYTES))] {
+    for (protocol, first_frame) in [(3, (KIND_RESPONSE, PART_BYTES + 1)), (4, (KIND_MORE, PART_BYTES))] {
         let (reader, mut writer) = tokio::net::TcpStream::connect(address).await.unwrap().into_split();
         let mut reader = frame::reader(reader);
         let hello = Hello { protocol, ..Identity::new(2, "two", None).hello() };
@@ -182,9 +182,9 @@ async fn a_stop_fails_pending_requests_without_waiting_for_their_timeout() {
     let unanswered = connection.call(Method::KvRead, Bytes::new(), WAIT);
     // Requests are sent in order, so the first one is pending when the second has its response.
     let stop = client.run_until(connection.call(Method::Status, Bytes::new(), WAIT));
-    let (answer, stopped) = tokio::join!(biased; unanswered, stop);
+    let (reply, stopped) = tokio::join!(biased; unanswered, stop);
     stopped.unwrap();
-    assert!(matches!(answer, Err(RpcError::Lost(_))), "{answer:?}");
+    assert!(matches!(reply, Err(RpcError::Lost(_))), "{reply:?}");
     assert!(connection.is_closed());
 }
 
@@ -204,13 +204,13 @@ async fn a_lost_connection_fails_pending_requests_and_is_reopened() {
     router.set_consensus(Echo);
     let listener = Listener::bind(address, Identity::new(1, "one", None), router).await.unwrap();
     tasks.start("listener", listener.run(tasks.spawner()));
-    let mut answered = Err(RpcError::Timeout(WAIT));
+    let mut received = Err(RpcError::Timeout(WAIT));
     let deadline = tokio::time::Instant::now() + WAIT;
-    while answered.is_err() && tokio::time::Instant::now() < deadline {
-        answered = channel.call(Method::Propose, Bytes::from("y"), WAIT).await;
+    while received.is_err() && tokio::time::Instant::now() < deadline {
+        received = channel.call(Method::Propose, Bytes::from("y"), WAIT).await;
         tokio::task::yield_now().await;
     }
-    assert_eq!(answered.unwrap(), "y");
+    assert_eq!(received.unwrap(), "y");
 }
 
 #[tokio::test]

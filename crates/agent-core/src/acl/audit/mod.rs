@@ -26,7 +26,7 @@ const USER_AGENT_BYTES_MAX: usize = 128;
 
 /// The other end of an API connection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Peer {
+pub enum Peer {
     Tcp {
         client: SocketAddr,
         listener: Option<SocketAddr>,
@@ -58,15 +58,15 @@ impl Peer {
 }
 
 /// The facts about a request that help an operator to find its program.
-pub(crate) struct RequestSource<'a> {
-    pub(crate) method: &'static str,
-    pub(crate) route: &'static str,
-    pub(crate) peer: Peer,
-    pub(crate) user_agent: &'a [u8],
+pub struct RequestSource<'a> {
+    pub method: &'static str,
+    pub route: &'static str,
+    pub peer: Peer,
+    pub user_agent: &'a [u8],
 }
 
 /// Records the permissions that one request would lack in mode `on`.
-pub(crate) struct Auditor {
+pub struct Auditor {
     log: Arc<AuditLog>,
     cleared: watch::Receiver<()>,
     method: &'static str,
@@ -76,28 +76,28 @@ pub(crate) struct Auditor {
     accessor_id: String,
     current: Permissions,
     /// The permissions in mode `on`.
-    pub(crate) strict: Permissions,
+    pub strict: Permissions,
     /// The entry of each missing permission, so that the request is counted once.
     entries: Mutex<BTreeMap<String, Option<Arc<Mutex<Entry>>>>>,
 }
 
 impl Auditor {
     /// Records an access that is allowed now, but not in mode `on`.
-    pub(crate) fn note(&self, resource: Resource<'_>, access: Access) {
+    pub fn note(&self, resource: Resource<'_>, access: Access) {
         if !self.strict.allows(resource, access) && self.current.allows(resource, access) {
             self.record(resource, access);
         }
     }
 
     /// Records a missing permission that only mode `on` checks.
-    pub(crate) fn note_requirement(&self, resource: Resource<'_>, access: Access) {
+    pub fn note_requirement(&self, resource: Resource<'_>, access: Access) {
         if !self.strict.allows(resource, access) {
             self.record(resource, access);
         }
     }
 
     /// Records a read of all names that begin with the resource's name, none of which is readable in mode `on`.
-    pub(crate) fn note_listing(&self, prefix: Resource<'_>) {
+    pub fn note_listing(&self, prefix: Resource<'_>) {
         if self.current.allows(prefix, Access::Read) {
             let (permission, name) = permission_and_name(prefix, Access::Read);
             self.add(permission, name, true);
@@ -105,13 +105,13 @@ impl Auditor {
     }
 
     /// Records a missing permission without checking it.
-    pub(crate) fn record(&self, resource: Resource<'_>, access: Access) {
+    pub fn record(&self, resource: Resource<'_>, access: Access) {
         let (permission, name) = permission_and_name(resource, access);
         self.add(permission, name, matches!(resource, Resource::KeyPrefix(_)));
     }
 
     /// Records a token that does not exist, unless the request is already listed.
-    pub(crate) fn note_unknown_token(&self) {
+    pub fn note_unknown_token(&self) {
         if self.accessor_id == UNKNOWN_TOKEN && self.entries.lock().is_empty() {
             self.add(String::new(), "", false);
         }
@@ -143,7 +143,7 @@ impl Auditor {
 
 impl Acl {
     /// In mode `audit`, gives the caller an [`Auditor`].
-    pub(crate) fn audited<'a>(&self, caller: Caller, source: impl FnOnce() -> RequestSource<'a>) -> Caller {
+    pub fn audited<'a>(&self, caller: Caller, source: impl FnOnce() -> RequestSource<'a>) -> Caller {
         let (Some(identity), Some(acl)) = (caller.identity(), &self.0) else { return caller };
         // The accessor id is empty if the route needs no token, or if no server could resolve the token.
         if identity.accessor_id.is_empty() || acl.state().mode() != SecurityMode::Audit {
@@ -176,11 +176,11 @@ impl Acl {
         caller.with_auditor(auditor)
     }
 
-    pub(crate) fn audit_report(&self) -> AuditReport {
+    pub fn audit_report(&self) -> AuditReport {
         self.0.as_ref().map_or_else(|| AuditLog::default().report(), |acl| acl.audit.report())
     }
 
-    pub(crate) fn clear_audit(&self) {
+    pub fn clear_audit(&self) {
         if let Some(acl) = &self.0 {
             acl.audit.clear();
         }

@@ -13,9 +13,8 @@ use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::versioned::Format;
 use corediscover_model::election::Incarnation;
+use corediscover_raft::consensus;
 use serde::{Deserialize, Serialize};
-
-use crate::consensus;
 
 /// File with the current server generation. Absent in generation 0.
 const LIFE_FILE: &str = "raft-life.json";
@@ -40,7 +39,7 @@ pub(crate) struct StartupRole {
 
 /// Determines the machine's role. `flags` is whether the agent is configured as a server, which applies only
 /// in generation 0.
-pub(crate) fn look(
+pub(crate) fn startup_role(
     disk: &dyn Disk,
     data: Option<&Path>,
     flags: bool,
@@ -100,7 +99,7 @@ pub(crate) fn retire(disk: &dyn Disk, data: Option<&Path>, life: u32) -> anyhow:
 }
 
 /// Ends a server generation and installs the prepared successor cluster's directory in place of the archived
-/// one. The change is final once the next generation is written; after a crash, [`look`] completes it.
+/// one. The change is final once the next generation is written; after a crash, [`startup_role`] completes it.
 pub(super) fn succeed(disk: &dyn Disk, data: &Path, life: u32) -> anyhow::Result<u32> {
     let next = end(disk, data, life)?;
     install_successor(disk, data)?;

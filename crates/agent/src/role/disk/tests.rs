@@ -6,24 +6,24 @@ use corediscover_host::disk::simulated::SimulatedDisk;
 use corediscover_host::disk::{Disk as _, HostDisk};
 use corediscover_host::files::{write_atomic, write_atomic_on};
 use corediscover_model::election::Incarnation;
+use corediscover_raft::consensus::{FOLDER, NEXT_FOLDER, owner_of};
 
-use super::{MODE_PRIVATE, StartupRole, load, look, retire, succeed};
-use crate::consensus::{FOLDER, NEXT_FOLDER, owner_of};
+use super::{MODE_PRIVATE, StartupRole, load, retire, startup_role, succeed};
 
 #[test]
 fn the_role_on_disk_takes_precedence_over_the_flags() {
     let dir = tempfile::tempdir().unwrap();
     let (data, incarnation) = (dir.path(), Incarnation::from_random(7));
-    let look = |flags| look(&HostDisk, Some(data), flags, &incarnation).unwrap();
-    assert_eq!(look(false), StartupRole { life: 0, server: false, by_flags: false });
-    assert_eq!(look(true), StartupRole { life: 0, server: true, by_flags: true });
+    let startup_role = |flags| startup_role(&HostDisk, Some(data), flags, &incarnation).unwrap();
+    assert_eq!(startup_role(false), StartupRole { life: 0, server: false, by_flags: false });
+    assert_eq!(startup_role(true), StartupRole { life: 0, server: true, by_flags: true });
     std::fs::create_dir(data.join("raft")).unwrap();
-    assert_eq!(look(false), StartupRole { life: 0, server: true, by_flags: false });
+    assert_eq!(startup_role(false), StartupRole { life: 0, server: true, by_flags: false });
     assert_eq!(retire(&HostDisk, Some(data), 0).unwrap(), 1);
     assert!(data.join("raft.retired-0").is_dir());
-    assert_eq!(look(true), StartupRole { life: 1, server: false, by_flags: false });
+    assert_eq!(startup_role(true), StartupRole { life: 1, server: false, by_flags: false });
     std::fs::create_dir(data.join("raft")).unwrap();
-    assert_eq!(look(false), StartupRole { life: 1, server: true, by_flags: false });
+    assert_eq!(startup_role(false), StartupRole { life: 1, server: true, by_flags: false });
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn interrupted_archiving_is_completed_at_the_next_start() {
     write_atomic(&data.join("raft/owner.json"), owner.as_bytes(), MODE_PRIVATE).unwrap();
     write_atomic(&data.join("raft-life.json"), br#"{"format": 1, "life": 1}"#, MODE_PRIVATE).unwrap();
     assert_eq!(
-        look(&HostDisk, Some(data), true, &incarnation).unwrap(),
+        startup_role(&HostDisk, Some(data), true, &incarnation).unwrap(),
         StartupRole { life: 1, server: false, by_flags: false }
     );
     assert!(data.join("raft.retired-0/owner.json").is_file());
@@ -63,7 +63,7 @@ fn with_successor_at_hand() -> SimulatedDisk {
 
 /// The machine's role when it starts on this disk, and the generation that its log belongs to.
 fn started(disk: &SimulatedDisk, flags: bool) -> (StartupRole, Option<u32>) {
-    let start = look(disk, Some(Path::new(DATA)), flags, &machine()).unwrap();
+    let start = startup_role(disk, Some(Path::new(DATA)), flags, &machine()).unwrap();
     assert!(!disk.exists(&Path::new(DATA).join(NEXT_FOLDER)).unwrap(), "the prepared successor must be gone");
     let owner = owner_of(disk, &Path::new(DATA).join(FOLDER)).unwrap();
     let life = owner.map(|id| (0..3).find(|life| machine().node_id_in_life(*life) == id).unwrap());
@@ -147,7 +147,7 @@ fn crash_during_retirement_never_creates_a_successor() {
 fn on_a_full_disk_an_incomplete_recovery_is_removed_later() {
     let disk = with_successor_at_hand();
     disk.set(|faults| faults.full_for_removing = true);
-    let start = look(&disk, Some(Path::new(DATA)), false, &machine()).unwrap();
+    let start = startup_role(&disk, Some(Path::new(DATA)), false, &machine()).unwrap();
     assert_eq!(start, AS_BEFORE.0);
     retire(&disk, Some(Path::new(DATA)), 0).unwrap_err();
     assert_eq!(load(&disk, Path::new(DATA)).unwrap(), 0, "the generation must not have ended");

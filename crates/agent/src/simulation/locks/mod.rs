@@ -80,8 +80,8 @@ fn play(seed: u64, habit: Behaviour, happens: impl AsyncFnOnce(&mut World)) -> u
     let holds = Holds::default();
     let hash = in_world(seed, async |world| {
         for number in 0..USERS {
-            let chance = Chance::new(seed.rotate_left(9) ^ (number << 40));
-            let user = User::new(number, world.users.clone(), chance);
+            let rng = Chance::new(seed.rotate_left(9) ^ (number << 40));
+            let user = User::new(number, world.users.clone(), rng);
             running::spawn(user.run(habit, holds.clone()));
         }
         happens(world).await;

@@ -73,15 +73,15 @@ impl User {
     async fn take_a_turn(&mut self, habit: Behaviour, session: &str, holds: &Holds) -> Option<bool> {
         let recipe = habit.recipe;
         // A semaphore slot has no lock delay, so its session must live for its whole TTL.
-        let lasts = recipe == Recipe::Semaphore || self.chance.one_in(2);
+        let lasts = recipe == Recipe::Semaphore || self.rng.one_in(2);
         let mut renewed = Instant::now();
         self.create(session, recipe, lasts).await.filter(|created| *created)?;
         let cluster = self.cluster()?;
         while self.take(recipe, session).await != Some(true) {
             self.pause(250).await;
-            let asked = Instant::now();
+            let requested_at = Instant::now();
             match self.renew(session).await {
-                Some(true) => renewed = asked,
+                Some(true) => renewed = requested_at,
                 Some(false) => return None,
                 None => {}
             }
@@ -93,17 +93,17 @@ impl User {
         }
         let mut hold = Hold { session: session.to_owned(), cluster, from, until: renewed + SAFE, lock_index };
         holds.note(&hold);
-        for _ in 0..self.chance.pick(habit.renewals) {
+        for _ in 0..self.rng.pick(habit.renewals) {
             self.pause(300).await;
-            let asked = Instant::now();
+            let requested_at = Instant::now();
             match self.renew(session).await {
-                Some(true) => hold.until = asked + SAFE,
+                Some(true) => hold.until = requested_at + SAFE,
                 Some(false) => return None,
                 None => {}
             }
             holds.note(&hold);
         }
-        if !lasts && self.chance.one_in(2) {
+        if !lasts && self.rng.one_in(2) {
             // The user is not notified and keeps relying on the lock.
             return self.end_from_outside(session).await;
         }
@@ -145,7 +145,7 @@ impl User {
     /// Invalidates the session externally: by an operator, a failing check, or deregistration of its node.
     async fn end_from_outside(&mut self, session: &str) -> Option<bool> {
         let node = self.node();
-        match self.chance.below(3) {
+        match self.rng.below(3) {
             0 => self.change(SessionCommand::Destroy { id: session.to_owned() }).await,
             1 => self.register(&node, Status::Critical).await,
             _ => {

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus, Order, OrderReply, ProposeError, ReadMode, ServerRead};
 use corediscover_model::catalog::tables::sessions::SessionCommand;
 use corediscover_model::catalog::{Command, KvEntry, KvQuery, KvRows, Reply, ServerQuery, TableCommand};
 use corediscover_model::names::ClusterId;
 use histories::chance::Chance;
 use tokio::time::{sleep, timeout};
 
-use crate::handle::{Consensus, Order, OrderReply, ProposeError, ReadMode, ServerRead};
 use crate::simulation::workload::{Access, Users};
 
 /// Request timeout.
@@ -19,20 +19,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 /// A user of a lock.
 pub(super) struct User {
     pub(super) number: u64,
-    pub(super) chance: Chance,
+    pub(super) rng: Chance,
     users: Users,
     /// The agent that responded last.
     agent: Option<Access>,
 }
 
 impl User {
-    pub(super) fn new(number: u64, users: Users, chance: Chance) -> Self {
-        Self { number, chance, users, agent: None }
+    pub(super) fn new(number: u64, users: Users, rng: Chance) -> Self {
+        Self { number, rng, users, agent: None }
     }
 
     /// Waits for a random time of at most this many milliseconds.
     pub(super) async fn pause(&mut self, longest: usize) {
-        sleep(Duration::from_millis(1 + self.chance.below(longest) as u64)).await;
+        sleep(Duration::from_millis(1 + self.rng.below(longest) as u64)).await;
     }
 
     /// The cluster of the agent that responded last.
@@ -67,25 +67,25 @@ impl User {
     /// Reads KV entries in consistent mode.
     pub(super) async fn read(&mut self, query: KvQuery) -> Option<Vec<Arc<KvEntry>>> {
         let read = ServerRead::new(ServerQuery::Keys(query), ReadMode::Consistent);
-        let (answer, _) = self.ask(|consensus| async move { consensus.read(read).await }).await?.ok()?;
-        match answer.rows.into_keys() {
+        let (response, _) = self.ask(|consensus| async move { consensus.read(read).await }).await?.ok()?;
+        match response.rows.into_keys() {
             KvRows::Entries(entries) => Some(entries),
             KvRows::Keys(_) => None,
         }
     }
 
-    async fn ask<T, F>(&mut self, question: impl FnOnce(Arc<dyn Consensus>) -> F) -> Option<T>
+    async fn ask<T, F>(&mut self, request: impl FnOnce(Arc<dyn Consensus>) -> F) -> Option<T>
     where
         F: Future<Output = T>,
     {
         let same = self.agent.take().filter(|agent| !agent.gone.is_cancelled());
         let agent = match same {
             Some(agent) => agent,
-            None => self.users.pick(&mut self.chance)?,
+            None => self.users.pick(&mut self.rng)?,
         };
-        let asked = agent.within(question(agent.consensus.clone()));
-        let answer = timeout(REQUEST_TIMEOUT, asked).await.ok().flatten()?;
+        let result = agent.within(request(agent.consensus.clone()));
+        let response = timeout(REQUEST_TIMEOUT, result).await.ok().flatten()?;
         self.agent = Some(agent);
-        Some(answer)
+        Some(response)
     }
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Order, OrderReply};
 use corediscover_host::simulation::running;
 use corediscover_model::scheduler::executor::{Executor, Inputs, Observed};
 use corediscover_model::scheduler::messages::{Heartbeat, Plan, Report};
@@ -13,7 +14,6 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::handle::{Order, OrderReply};
 use crate::simulation::workload::Users;
 
 pub(super) struct Process {

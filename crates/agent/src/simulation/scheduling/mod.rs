@@ -168,7 +168,7 @@ impl<'a> Run<'a> {
     async fn recover(&mut self) {
         self.world.net.heal();
         self.world.net.weather(NetworkConditions::default());
-        self.world.look().await;
+        self.world.check_invariants().await;
         let machines = 0..u8::try_from(self.hosts.len()).unwrap();
         for machine in machines.clone() {
             self.take(Event::Fault(Step::Resume { machine })).await;

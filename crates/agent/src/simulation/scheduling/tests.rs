@@ -23,11 +23,11 @@ impl Histories for Scheduling {
     }
 
     fn plan(&self, seed: u64) -> Vec<Event> {
-        let (Setup { servers, clients }, mut chance) = (Setup::of(seed), Chance::new(seed));
+        let (Setup { servers, clients }, mut rng) = (Setup::of(seed), Chance::new(seed));
         let count = u8::try_from(servers + clients).unwrap();
         let mut events = Vec::new();
         for _ in 0..8 {
-            let (machine, to) = (chance.byte() % count, chance.byte() % count);
+            let (machine, to) = (rng.byte() % count, rng.byte() % count);
             let faults = [
                 Step::Kill { machine },
                 Step::PowerOff { machine },
@@ -39,11 +39,11 @@ impl Histories for Scheduling {
                 Step::Resume { machine },
                 Step::SetNetwork { max_delay_ms: 60, loss_percent: 20, duplicate_percent: 10 },
             ];
-            let drain = Event::Drain { machine, drain: chance.pick(&[Drain::Move, Drain::Force]) };
-            events.push(if chance.one_in(6) { drain } else { Event::Fault(chance.pick(&faults)) });
+            let drain = Event::Drain { machine, drain: rng.pick(&[Drain::Move, Drain::Force]) };
+            events.push(if rng.one_in(6) { drain } else { Event::Fault(rng.pick(&faults)) });
             // These durations end close to the expiry of a lease, a grace period or a fence.
-            events.push(Event::Wait { seconds: chance.pick(&[0, 0, 9, 14, 44]) + chance.byte() % 3 });
-            if chance.one_in(2) {
+            events.push(Event::Wait { seconds: rng.pick(&[0, 0, 9, 14, 44]) + rng.byte() % 3 });
+            if rng.one_in(2) {
                 events.extend(
                     [Step::HealNetwork, Step::Resume { machine }, Step::Start { machine }].map(Event::Fault),
                 );

@@ -3,7 +3,7 @@
 use corediscover_model::catalog::{Departure, Purpose, ServersCommand, Settlement};
 use corediscover_model::sync::servers::{Action, ServerChange};
 
-use super::servers::DecisionInput;
+use super::DecisionInput;
 
 /// The name of the server with this Raft id, for the log.
 fn name_of(id: u64, facts: &DecisionInput) -> &str {

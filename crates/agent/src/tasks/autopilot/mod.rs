@@ -1,10 +1,18 @@
 //! Autopilot. On the leader, it executes the actions that `model::sync::servers` decides on, one at a time,
 //! and handles operator commands about the servers.
 
+mod log;
+#[cfg(test)]
+mod tests;
+
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use corediscover_agent_core::handle::{
+    AutopilotHandle as CommandHandler, Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError,
+    Replica, ServerSelector, Topic,
+};
 use corediscover_host::platform::Platform;
 use corediscover_host::timers::next_tick;
 use corediscover_model::catalog::{Catalog, Command, ServersCommand};
@@ -13,22 +21,18 @@ use corediscover_model::sync::servers::{
     Action, AutopilotState, ConfiguredServer, Policy, RequestRejected, ServerChange, ServerMember, View,
     usable,
 };
+use corediscover_raft::consensus::{Peer, Server};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::log::{audit, describe};
 use super::scheduler::Scheduler;
-use super::servers_log::{audit, describe};
 use super::sessions::SessionClock;
-use crate::consensus::{Peer, Server};
-use crate::handle::{
-    AutopilotHandle as CommandHandler, Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError,
-    Replica, ServerSelector, Topic,
-};
 
 /// Polling interval. Polling is needed because a learner can catch up without any notification.
-const LOOK_INTERVAL: Duration = Duration::from_millis(256);
+const POLL_INTERVAL: Duration = Duration::from_millis(256);
 /// Retry delay after a failed change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for the whole log to be applied; on timeout, this round decides nothing. A worn or shared disk can
@@ -57,7 +61,7 @@ pub(crate) struct Context {
 pub(crate) struct AutopilotTask {
     context: Context,
     began: Instant,
-    steward: Mutex<AutopilotState>,
+    autopilot: Mutex<AutopilotState>,
     /// See [`AutopilotTask::members`].
     members: Mutex<Option<UsableMembers>>,
     /// Notified when an operator command has changed something.
@@ -103,7 +107,7 @@ impl AutopilotTask {
         Arc::new(Self {
             context,
             began: Instant::now(),
-            steward: Mutex::default(),
+            autopilot: Mutex::default(),
             members: Mutex::default(),
             changed: Notify::new(),
             turn: tokio::sync::Mutex::default(),
@@ -115,20 +119,20 @@ impl AutopilotTask {
         let mut leaders = self.context.server.leader_changes();
         let mut table = self.context.replica.watch(Topic::Servers);
         // The leader from which this server last learned the ages of recent replacements.
-        let mut told_by = None;
+        let mut synced_with = None;
         loop {
             let leader = leaders.borrow_and_update().as_ref().map(|leader| (leader.id, leader.here));
             let leads = leader.is_some_and(|(_, here)| here);
-            let untold = leader.filter(|(id, here)| !here && told_by != Some(*id)).map(|(id, _)| id);
-            let look_at = if leads {
+            let new_leader = leader.filter(|(id, here)| !here && synced_with != Some(*id)).map(|(id, _)| id);
+            let check_at = if leads {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return Ok(()),
-                    look_at = self.look() => look_at,
+                    check_at = self.evaluate() => check_at,
                 }
             } else {
                 let catalog = self.context.replica.snapshot();
-                self.steward.lock().follow(self.began.elapsed(), catalog.servers());
+                self.autopilot.lock().follow(self.began.elapsed(), catalog.servers());
                 Instant::now() + Duration::from_hours(1)
             };
             tokio::select! {
@@ -137,8 +141,8 @@ impl AutopilotTask {
                 changed = leaders.changed() => if changed.is_err() { return Ok(()) },
                 () = self.changed.notified() => {}
                 () = table.changed(), if !leads => {}
-                () = self.learn(), if untold.is_some() => told_by = untold,
-                () = tokio::time::sleep_until(look_at) => {}
+                () = self.learn(), if new_leader.is_some() => synced_with = new_leader,
+                () = tokio::time::sleep_until(check_at) => {}
             }
         }
     }
@@ -149,9 +153,9 @@ impl AutopilotTask {
             match self.context.server.order(Order::Report).await {
                 Ok(OrderReply::Report(report)) => {
                     let (catalog, now) = (self.context.replica.snapshot(), self.began.elapsed());
-                    let mut steward = self.steward.lock();
-                    steward.follow(now, catalog.servers());
-                    if steward.learn(now, &report.replacements) {
+                    let mut autopilot = self.autopilot.lock();
+                    autopilot.follow(now, catalog.servers());
+                    if autopilot.learn(now, &report.replacements) {
                         return;
                     }
                 }
@@ -206,22 +210,22 @@ impl AutopilotTask {
 
     fn next_action(&self, facts: &DecisionInput) -> Option<Action> {
         let view = facts.view()?;
-        self.steward.lock().step(self.began.elapsed(), &view)
+        self.autopilot.lock().step(self.began.elapsed(), &view)
     }
 
     /// Executes the next action, if there is one, and returns the time of the next check.
-    async fn look(&self) -> Instant {
+    async fn evaluate(&self) -> Instant {
         let _turn = self.turn.lock().await;
         let facts = self.facts();
         // Fast path: usually the whole log is applied and there is nothing to do. Querying Raft for newer
         // entries wakes it up, so do that only before an action.
         if facts.catalog.index() >= self.context.server.log_end() && self.next_action(&facts).is_none() {
-            return next_tick(LOOK_INTERVAL);
+            return next_tick(POLL_INTERVAL);
         }
         let has_applied_all = self.has_applied_all().await;
         let facts = self.facts();
         let action = self.next_action(&facts).filter(|_| has_applied_all);
-        let Some(action) = action else { return next_tick(LOOK_INTERVAL) };
+        let Some(action) = action else { return next_tick(POLL_INTERVAL) };
         match self.carry_out(&action).await {
             Ok(()) => {
                 audit(&action, &facts);
@@ -330,7 +334,7 @@ impl CommandHandler for AutopilotTask {
         match order {
             Order::Report => {
                 let view = view()?;
-                let mut report = self.steward.lock().report(now, &view);
+                let mut report = self.autopilot.lock().report(now, &view);
                 if let Some(holds) = &mut report.holds {
                     let age = self.context.begun.and_then(|begun| begun.elapsed().ok());
                     holds.age_seconds = age.map(|age| age.as_secs());
@@ -339,28 +343,28 @@ impl CommandHandler for AutopilotTask {
             }
             Order::Standing { id, nomination } => {
                 let view = view()?;
-                Ok(OrderReply::Standing(self.steward.lock().standing(&view, id, nomination)))
+                Ok(OrderReply::Standing(self.autopilot.lock().standing(&view, id, nomination)))
             }
             Order::Depart { id } => {
                 let view = view()?;
-                let departure = self.steward.lock().order_departure(now, &view, id).map_err(refused)?;
+                let departure = self.autopilot.lock().order_departure(now, &view, id).map_err(refused)?;
                 let swapped = departure.is_some();
                 match departure {
                     Some(action) => self.act(action).await?,
-                    None => self.steward.lock().admit_departure(now, &view, id).map_err(refused)?,
+                    None => self.autopilot.lock().admit_departure(now, &view, id).map_err(refused)?,
                 }
                 Ok(OrderReply::Departing(swapped))
             }
             Order::CancelChange => {
                 let view = view()?;
-                let cancellation = self.steward.lock().order_cancellation(now, &view).map_err(refused)?;
+                let cancellation = self.autopilot.lock().order_cancellation(now, &view).map_err(refused)?;
                 self.act(cancellation).await?;
                 Ok(OrderReply::Done)
             }
             Order::Retire(which) => {
                 let view = view()?;
                 let server = find(&which, &facts.configured)?;
-                let retirement = self.steward.lock().order_retirement(&view, server).map_err(refused)?;
+                let retirement = self.autopilot.lock().order_retirement(&view, server).map_err(refused)?;
                 self.act(retirement).await?;
                 Ok(OrderReply::Done)
             }
@@ -372,7 +376,7 @@ impl CommandHandler for AutopilotTask {
             Order::Replace { old, new } => {
                 let view = view()?;
                 let ordered =
-                    self.steward.lock().order_replacement(now, &view, old.as_deref(), new.as_deref());
+                    self.autopilot.lock().order_replacement(now, &view, old.as_deref(), new.as_deref());
                 self.act(ordered.map_err(refused)?).await?;
                 Ok(OrderReply::Done)
             }
@@ -385,9 +389,7 @@ impl CommandHandler for AutopilotTask {
             Order::Heartbeat { node, heartbeat } => {
                 Ok(OrderReply::Plan(self.context.scheduler.heartbeat(&node, *heartbeat).await?))
             }
-            Order::VerifyLogin { .. } | Order::CheckSigningKeys { .. } | Order::Sign(_) => {
-                Err(OrderError::Refused("autopilot does not verify logins or sign certificates".to_owned()))
-            }
+            _ => Err(OrderError::Refused("autopilot does not verify logins or sign certificates".to_owned())),
         }
     }
 }
@@ -402,21 +404,14 @@ fn too_old(servers: &[String]) -> String {
 /// Whether this command changes which machines are servers. A leadership transfer does not, and must not wait
 /// for a change that the leader cannot complete.
 fn decides(order: &Order) -> bool {
-    match order {
-        Order::Report
-        | Order::Standing { .. }
-        | Order::Transfer(_)
-        | Order::Renew(_)
-        | Order::Heartbeat { .. }
-        | Order::VerifyLogin { .. }
-        | Order::CheckSigningKeys { .. }
-        | Order::Sign(_) => false,
+    matches!(
+        order,
         Order::Depart { .. }
-        | Order::Retire(_)
-        | Order::Replace { .. }
-        | Order::Want(_)
-        | Order::CancelChange => true,
-    }
+            | Order::Retire(_)
+            | Order::Replace { .. }
+            | Order::Want(_)
+            | Order::CancelChange
+    )
 }
 
 fn find<'a>(

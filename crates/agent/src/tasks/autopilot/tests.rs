@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{
+    AutopilotHandle, Consensus as _, Order, OrderError, OrderReply, Replica,
+};
+use corediscover_agent_core::testing::poll;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::platform::HostPlatform;
 use corediscover_host::tasks::Tasks;
@@ -12,16 +16,14 @@ use corediscover_model::election::Incarnation;
 use corediscover_model::membership::MemberList;
 use corediscover_model::names::ClusterId;
 use corediscover_model::sync::servers::{Mode, Policy};
+use corediscover_raft::consensus::{Peer, Server, Settings};
+use corediscover_raft::rpc::{Identity, Router};
 use tokio::sync::watch;
 
-use super::servers::{AutopilotTask, Context};
-use super::sessions::SessionClock;
-use crate::consensus::{Peer, Server, Settings};
-use crate::handle::{AutopilotHandle, Consensus as _, Order, OrderError, OrderReply, Replica};
-use crate::rpc::{Identity, Router};
-use crate::testing::poll;
+use super::{AutopilotTask, Context};
+use crate::tasks::sessions::SessionClock;
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn single_server(tasks: &Tasks, replica: &Arc<Replica>) -> Server {
     let incarnation = Incarnation::from_random(1);
@@ -38,7 +40,7 @@ async fn single_server(tasks: &Tasks, replica: &Arc<Replica>) -> Server {
     let server = Server::open(settings, identity, replica.clone(), &router, tasks.spawner()).await.unwrap();
     let members = BTreeMap::from([(incarnation.node_id(), peer)]);
     server.initialize(&ClusterId::from_random(2), members).await.unwrap();
-    poll(PATIENCE, "the cluster is formed", || replica.load().cluster().is_some()).await;
+    poll(TIMEOUT, "the cluster is formed", || replica.load().cluster().is_some()).await;
     server
 }
 
@@ -48,19 +50,19 @@ async fn server_commands_are_rejected_until_the_whole_log_is_applied() {
     let server = single_server(&tasks, &current).await;
     let lagging = Arc::new(Replica::default());
     lagging.replace(current.snapshot());
-    let stewardship = AutopilotTask::new(Context {
+    let autopilot = AutopilotTask::new(Context {
         server: server.clone(),
         replica: lagging.clone(),
         members: watch::channel(MemberList::default()).1,
-        policy: Policy { mode: Mode::Auto, replace_after: PATIENCE },
+        policy: Policy { mode: Mode::Auto, replace_after: TIMEOUT },
         begun: None,
         platform: Arc::new(HostPlatform),
-        scheduler: super::scheduler::Scheduler::new(server.clone(), lagging.clone()),
+        scheduler: crate::tasks::scheduler::Scheduler::new(server.clone(), lagging.clone()),
         sessions: SessionClock::new(server.clone(), lagging.clone(), Arc::new(HostPlatform)),
     });
     server.propose(Command::Servers(ServersCommand::Want { servers: 3 })).await.unwrap();
 
-    let refused = AutopilotHandle::carry_out(&*stewardship, Order::Want(5)).await;
+    let refused = AutopilotHandle::carry_out(&*autopilot, Order::Want(5)).await;
     assert!(
         matches!(&refused, Err(OrderError::Refused(why)) if why.contains("has not applied")),
         "{refused:?}"
@@ -68,7 +70,7 @@ async fn server_commands_are_rejected_until_the_whole_log_is_applied() {
     assert_eq!(current.load().servers().wanted, Some(3));
 
     lagging.replace(current.snapshot());
-    assert_eq!(AutopilotHandle::carry_out(&*stewardship, Order::Want(5)).await, Ok(OrderReply::Done));
+    assert_eq!(AutopilotHandle::carry_out(&*autopilot, Order::Want(5)).await, Ok(OrderReply::Done));
     assert_eq!(current.load().servers().wanted, Some(5));
     tasks.run_until(async {}).await.unwrap();
 }

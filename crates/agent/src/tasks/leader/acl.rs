@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
 use corediscover_host::platform::Platform;
 use corediscover_model::acl::Secret;
 use corediscover_model::catalog::Listed as _;
@@ -11,13 +12,11 @@ use corediscover_model::sync::{next_expiry, plan_acl};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::handle::{Consensus, ReadMode, Replica, Topic};
-
 /// Retry delay after a failed write. Older servers may have to be upgraded first.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Bounds on the delay until token expiry is checked again, since the wall clock can jump.
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
-const LOOK_PAUSE_MAX: Duration = Duration::from_mins(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
 /// One server's ACL maintenance task.
 pub struct AclDuty {
@@ -44,7 +43,7 @@ impl AclDuty {
         loop {
             let leads = *leading.borrow_and_update();
             let round = async {
-                let wait = if leads { self.look().await } else { None };
+                let wait = if leads { self.check().await } else { None };
                 match wait {
                     Some(wait) => tokio::time::sleep(wait).await,
                     None => table.changed().await,
@@ -64,11 +63,11 @@ impl AclDuty {
     }
 
     /// Writes pending ACL changes and returns the delay until the next check, or `None` if no token expires.
-    async fn look(&self) -> Option<Duration> {
+    async fn check(&self) -> Option<Duration> {
         match self.write().await {
             Ok(()) => {
                 let left = next_expiry(&self.replica.load(), self.platform.wall_nanoseconds())?;
-                Some(left.clamp(LOOK_PAUSE_MIN, LOOK_PAUSE_MAX))
+                Some(left.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX))
             }
             Err(error) => {
                 tracing::warn!("cannot write the built-in ACL tokens and policies, retrying: {error:#}");

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
 use corediscover_model::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
 use corediscover_model::catalog::tables::acl::{AclEnforcement, AclTokens};
 use corediscover_model::catalog::{Catalog, Command, Listed as _, TableCommand};
@@ -13,7 +14,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{MembersReceiver, while_leading};
-use crate::handle::{Consensus, ReadMode, Replica, Topic};
 
 /// Polling interval while a server's configuration differs from the policy. Raft membership changes send no
 /// notification.

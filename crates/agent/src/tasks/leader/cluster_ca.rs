@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus, ReadMode, Replica};
 use corediscover_host::tls::cluster_ca::{new_key, new_root};
 use corediscover_model::catalog::tables::cluster_ca::{CaRoot, ClusterCa, SetClusterCa};
 use corediscover_model::catalog::{Command, TableCommand};
@@ -13,7 +14,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::while_leading;
-use crate::handle::{Consensus, ReadMode, Replica};
 
 /// Consul's default for `leaf_cert_ttl`.
 const LEAF_TTL: Duration = Duration::from_hours(72);

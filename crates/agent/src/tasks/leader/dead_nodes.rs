@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use corediscover_agent_core::handle::{Freshness, Replica};
 use corediscover_host::tasks::Spawner;
 use corediscover_model::sync::dead_nodes;
 
 use super::MembersReceiver;
-use crate::handle::{Freshness, Replica};
 
 /// Interval for checking the contact with the leader while gossip reaches no member.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(256);

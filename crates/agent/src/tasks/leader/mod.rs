@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 use corediscover_host::tasks::Spawner;
 use corediscover_model::catalog::{Autopilot, Command, Key, Reply, ServersCommand, key_of};
 use corediscover_model::membership::MemberList;
@@ -28,13 +29,12 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 pub use self::acl::AclDuty;
-pub(super) use self::acl_policy::AclPolicyTask;
+pub(crate) use self::acl_policy::AclPolicyTask;
 pub(crate) use self::cluster_ca::{CaSettings, CaTask};
 pub use self::dead_nodes::follow_dead_nodes;
 pub(crate) use self::dead_nodes::{Connectivity, follow_dead_nodes_with};
-pub(super) use self::security::SecurityTask;
+pub(crate) use self::security::SecurityTask;
 use self::tombstones::Tombstones;
-use crate::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
 
 /// Interval between full reconciliations of the members with the catalog, as in Consul.
 const RECONCILE_INTERVAL: Duration = Duration::from_mins(1);

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
 use corediscover_model::acl::{SecurityMode, TAG_SECURE};
 use corediscover_model::catalog::tables::acl::{
     AclMachineCommand, AclMachines, AclSecurity, SecurityCommand,
@@ -18,7 +19,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{MembersReceiver, while_leading};
-use crate::handle::{Consensus, ReadMode, Replica, Topic};
 
 /// Polling interval while a write is pending. Raft membership changes send no notification.
 const POLL: Duration = Duration::from_millis(1024);

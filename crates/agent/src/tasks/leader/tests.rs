@@ -8,6 +8,11 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError, ReadMode,
+    Replica, ServerRead,
+};
+use corediscover_agent_core::testing::poll;
 use corediscover_host::tasks::Tasks;
 use corediscover_model::catalog::{
     Autopilot, Catalog, Command, Condition, Deregistration, KvDelete, KvWrite, Reply, SERF_HEALTH,
@@ -18,11 +23,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Settings, follow_dead_nodes, start_with};
-use crate::handle::{
-    Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError, ReadMode,
-    Replica, ServerRead,
-};
-use crate::testing::poll;
 
 #[derive(Default)]
 struct OneMachine {

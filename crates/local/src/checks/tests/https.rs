@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::{AgentTls, Board, answer, connectors, definition, http, probes_with, start, until};
+use super::{AgentTls, Board, connectors, definition, http, http_response, probes_with, start, until};
 
 /// Starts the server `web.test`, and returns its address and the TLS settings that it accepts. `respond` gets
 /// the request and the server's port, and returns the status and headers.
@@ -50,7 +50,7 @@ async fn server(tasks: &Tasks, respond: fn(&str, u16) -> String) -> (SocketAddr,
             let mut request = [0; 4096];
             drop(connection.read(&mut request).await);
             let head = respond(&String::from_utf8_lossy(&request), address.port());
-            drop(connection.write_all(answer(&head, "").as_bytes()).await);
+            drop(connection.write_all(http_response(&head, "").as_bytes()).await);
             drop(connection.shutdown().await);
         }
     });
@@ -64,7 +64,7 @@ async fn https_check_presents_agent_certificate_when_configured() {
     let kind = http(&format!("https://{address}/"));
     for (identity, status) in [(None, Status::Critical), (identity.clone(), Status::Passing)] {
         let own = AgentTls { identity, authorities: authorities.clone() };
-        let (found, output) = probes_with(own).ask(&kind, Duration::from_mins(1), 100).await;
+        let (found, output) = probes_with(own).probe(&kind, Duration::from_mins(1), 100).await;
         assert_eq!(found, status, "{output}");
     }
     let board = Board::new();
@@ -93,6 +93,6 @@ async fn redirect_to_the_tls_server_name_keeps_the_credentials() {
     if let CheckKind::Http { tls_server_name, .. } = &mut kind {
         "web.test".clone_into(tls_server_name);
     }
-    let (status, output) = probes_with(own).ask(&kind, Duration::from_mins(1), 100).await;
+    let (status, output) = probes_with(own).probe(&kind, Duration::from_mins(1), 100).await;
     assert_eq!(status, Status::Passing, "{output}");
 }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use corediscover_agent_core::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
+use corediscover_agent_core::testing::poll;
 use corediscover_host::runtime;
 use corediscover_host::tasks::{Spawner, Tasks};
 use corediscover_model::catalog::Status;
@@ -19,8 +21,6 @@ use tokio::sync::watch;
 use super::dial::Dialer;
 use super::http::HttpProbes;
 use super::{AgentTls, CheckResult, Connectors, script, tcp, udp};
-use crate::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
-use crate::testing::poll;
 
 /// A `ProbeBoard` on which the test sets the checks to run and reads their results.
 struct Board {
@@ -92,8 +92,8 @@ fn http(url: &str) -> CheckKind {
     }
 }
 
-/// Starts a server that responds to every request with `answer` and records the requests.
-async fn server(spawner: &Spawner, answer: String) -> (String, Arc<Mutex<Vec<String>>>) {
+/// Starts a server that responds to every request with `response` and records the requests.
+async fn server(spawner: &Spawner, response: String) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let requests = Arc::new(Mutex::new(Vec::new()));
@@ -111,13 +111,13 @@ async fn server(spawner: &Spawner, answer: String) -> (String, Arc<Mutex<Vec<Str
             }
             seen.lock().push(String::from_utf8_lossy(&request).into_owned());
             // The client may have closed the connection already.
-            drop(connection.write_all(answer.as_bytes()).await);
+            drop(connection.write_all(response.as_bytes()).await);
         }
     });
     (address, requests)
 }
 
-fn answer(head: &str, body: &str) -> String {
+fn http_response(head: &str, body: &str) -> String {
     format!("HTTP/1.1 {head}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
 }
 
@@ -129,8 +129,8 @@ fn probes_with(own: AgentTls) -> HttpProbes {
     HttpProbes::new(Arc::new(Dialer::new(own).unwrap()))
 }
 
-async fn ask(kind: &CheckKind) -> CheckResult {
-    probes().ask(kind, Duration::from_mins(1), 8).await
+async fn probe(kind: &CheckKind) -> CheckResult {
+    probes().probe(kind, Duration::from_mins(1), 8).await
 }
 
 fn connectors(own: AgentTls) -> Arc<Connectors> {
@@ -160,9 +160,9 @@ async fn http_codes_and_bodies_become_statuses_and_outputs() {
             "503 Service Unavailable Output: 23456789",
         ),
     ] {
-        let (address, requests) = server(&tasks.spawner(), answer(head, body)).await;
+        let (address, requests) = server(&tasks.spawner(), http_response(head, body)).await;
         let url = format!("http://{address}/health?x=1");
-        assert_eq!(ask(&http(&url)).await, (status, format!("HTTP GET {url}: {text}")));
+        assert_eq!(probe(&http(&url)).await, (status, format!("HTTP GET {url}: {text}")));
         let request = requests.lock()[0].to_ascii_lowercase();
         assert!(request.starts_with("get /health?x=1 http/1.1\r\n"), "{request}");
         assert!(request.contains("user-agent: consul health check\r\n"), "{request}");
@@ -174,8 +174,8 @@ async fn http_codes_and_bodies_become_statuses_and_outputs() {
 async fn malformed_and_numerous_headers_do_not_fail_a_check() {
     let tasks = Tasks::default();
     for headers in ["X-A : b", "X-A: b\r\n c", "Content Type: b", &["X-A: b"; 200].join("\r\n")] {
-        let (address, _) = server(&tasks.spawner(), answer(&format!("200 OK\r\n{headers}"), "")).await;
-        let (status, output) = ask(&http(&format!("http://{address}/"))).await;
+        let (address, _) = server(&tasks.spawner(), http_response(&format!("200 OK\r\n{headers}"), "")).await;
+        let (status, output) = probe(&http(&format!("http://{address}/"))).await;
         assert_eq!(status, Status::Passing, "{headers}: {output}");
     }
 }
@@ -183,15 +183,15 @@ async fn malformed_and_numerous_headers_do_not_fail_a_check() {
 #[tokio::test]
 async fn url_without_host_means_localhost() {
     let tasks = Tasks::default();
-    let (address, _) = server(&tasks.spawner(), answer("200 OK", "fine")).await;
+    let (address, _) = server(&tasks.spawner(), http_response("200 OK", "fine")).await;
     let url = format!("http://{}/health", address.trim_start_matches("127.0.0.1"));
-    assert_eq!(ask(&http(&url)).await, (Status::Passing, format!("HTTP GET {url}: 200 OK Output: fine")));
+    assert_eq!(probe(&http(&url)).await, (Status::Passing, format!("HTTP GET {url}: 200 OK Output: fine")));
 }
 
 #[tokio::test]
 async fn method_headers_and_body_of_a_check_are_sent() {
     let tasks = Tasks::default();
-    let (address, requests) = server(&tasks.spawner(), answer("204 No Content", "")).await;
+    let (address, requests) = server(&tasks.spawner(), http_response("204 No Content", "")).await;
     let kind = CheckKind::Http {
         url: format!("http://{address}/"),
         method: "PUT".to_owned(),
@@ -205,7 +205,7 @@ async fn method_headers_and_body_of_a_check_are_sent() {
         tls_skip_verify: false,
         tls_server_name: String::new(),
     };
-    assert_eq!(ask(&kind).await.0, Status::Passing);
+    assert_eq!(probe(&kind).await.0, Status::Passing);
     let request = requests.lock()[0].to_ascii_lowercase();
     for line in ["put / http/1.1", "host: web.example", "x-two: a", "x-two: b", "user-agent: mine"] {
         assert_eq!(request.matches(&format!("{line}\r\n")).count(), 1, "{line} in {request}");
@@ -216,7 +216,7 @@ async fn method_headers_and_body_of_a_check_are_sent() {
 #[tokio::test]
 async fn bodyless_post_put_and_patch_send_content_length_zero() {
     let tasks = Tasks::default();
-    let (address, requests) = server(&tasks.spawner(), answer("200 OK", "")).await;
+    let (address, requests) = server(&tasks.spawner(), http_response("200 OK", "")).await;
     for (method, has_length) in
         [("POST", true), ("put", true), ("PATCH", true), ("GET", false), ("DELETE", false)]
     {
@@ -224,7 +224,7 @@ async fn bodyless_post_put_and_patch_send_content_length_zero() {
         if let CheckKind::Http { method: wanted, .. } = &mut kind {
             method.clone_into(wanted);
         }
-        assert_eq!(ask(&kind).await.0, Status::Passing);
+        assert_eq!(probe(&kind).await.0, Status::Passing);
         let request = requests.lock().pop().unwrap();
         assert!(request.starts_with(&format!("{} / ", method.to_uppercase())), "{request}");
         let lines = request.to_ascii_lowercase().matches("content-length: 0\r\n").count();
@@ -235,16 +235,17 @@ async fn bodyless_post_put_and_patch_send_content_length_zero() {
 #[tokio::test]
 async fn redirects_are_followed_unless_disabled() {
     let tasks = Tasks::default();
-    let (target, _) = server(&tasks.spawner(), answer("200 OK", "there")).await;
+    let (target, _) = server(&tasks.spawner(), http_response("200 OK", "there")).await;
     let (address, _) =
-        server(&tasks.spawner(), answer(&format!("302 Found\r\nLocation: http://{target}/"), "")).await;
+        server(&tasks.spawner(), http_response(&format!("302 Found\r\nLocation: http://{target}/"), ""))
+            .await;
     let mut kind = http(&format!("http://{address}/"));
-    assert_eq!(ask(&kind).await.0, Status::Passing);
+    assert_eq!(probe(&kind).await.0, Status::Passing);
     if let CheckKind::Http { disable_redirects, .. } = &mut kind {
         *disable_redirects = true;
     }
     assert_eq!(
-        ask(&kind).await,
+        probe(&kind).await,
         (Status::Critical, format!("HTTP GET http://{address}/: 302 Found Output: "))
     );
 }
@@ -252,10 +253,11 @@ async fn redirects_are_followed_unless_disabled() {
 #[tokio::test]
 async fn password_in_the_url_is_not_sent_to_another_origin() {
     let tasks = Tasks::default();
-    let (target, there) = server(&tasks.spawner(), answer("200 OK", "")).await;
+    let (target, there) = server(&tasks.spawner(), http_response("200 OK", "")).await;
     let (address, here) =
-        server(&tasks.spawner(), answer(&format!("302 Found\r\nLocation: http://{target}/b"), "")).await;
-    assert_eq!(ask(&http(&format!("http://me:p%40ss@{address}/a"))).await.0, Status::Passing);
+        server(&tasks.spawner(), http_response(&format!("302 Found\r\nLocation: http://{target}/b"), ""))
+            .await;
+    assert_eq!(probe(&http(&format!("http://me:p%40ss@{address}/a"))).await.0, Status::Passing);
     let (first, second) = (here.lock()[0].clone(), there.lock()[0].clone());
     assert!(first.contains("authorization: Basic bWU6cEBzcw==\r\n"), "{first}");
     assert!(first.contains(&format!("host: {address}\r\n")), "{first}");
@@ -269,13 +271,13 @@ async fn redirect_status_determines_the_method_and_a_loop_is_critical() {
     let tasks = Tasks::default();
     for (code, next) in [(302, "GET"), (303, "GET"), (307, "POST"), (308, "POST")] {
         let (address, requests) =
-            server(&tasks.spawner(), answer(&format!("{code} Moved\r\nLocation: /again"), "")).await;
+            server(&tasks.spawner(), http_response(&format!("{code} Moved\r\nLocation: /again"), "")).await;
         let url = format!("http://{address}/");
         let mut kind = http(&url);
         if let CheckKind::Http { method, .. } = &mut kind {
             "POST".clone_into(method);
         }
-        assert_eq!(ask(&kind).await, (Status::Critical, format!("Post \"{url}\": too many redirects")));
+        assert_eq!(probe(&kind).await, (Status::Critical, format!("Post \"{url}\": too many redirects")));
         let requests = requests.lock().clone();
         assert_eq!(requests.len(), 11);
         assert!(requests[1].starts_with(&format!("{next} /again ")), "{code}: {}", requests[1]);
@@ -288,24 +290,24 @@ async fn output_of_failed_request_names_the_cause() {
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let refused = format!("dial tcp {closed}: connect: connection refused");
     let url = format!("http://{closed}/");
-    assert_eq!(ask(&http(&url)).await, (Status::Critical, format!("Get \"{url}\": {refused}")));
+    assert_eq!(probe(&http(&url)).await, (Status::Critical, format!("Get \"{url}\": {refused}")));
     let (dialer, wait) = (Dialer::new(AgentTls::default()).unwrap(), Duration::from_mins(1));
-    let found = tcp::ask(&dialer, &closed.to_string(), None, wait).await;
+    let found = tcp::probe(&dialer, &closed.to_string(), None, wait).await;
     assert_eq!(found, (Status::Critical, refused));
-    let no_port = tcp::ask(&dialer, "127.0.0.1", None, wait).await.1;
+    let no_port = tcp::probe(&dialer, "127.0.0.1", None, wait).await.1;
     assert_eq!(no_port, "dial tcp: address 127.0.0.1: missing port in address");
-    let found = udp::ask(&closed.to_string(), wait).await;
+    let found = udp::probe(&closed.to_string(), wait).await;
     assert_eq!(found, (Status::Critical, format!("read udp {closed}: read: connection refused")));
 
     // The kernel accepts connections, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", silent.local_addr().unwrap());
-    let late = probes().ask(&http(&url), Duration::from_millis(50), 8).await;
+    let late = probes().probe(&http(&url), Duration::from_millis(50), 8).await;
     let text = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
     assert_eq!(late, (Status::Critical, format!("Get \"{url}\": {text}")));
     for (url, scheme) in [("nope", ""), ("ftp://h/", "ftp"), ("localhost:80/x", "localhost")] {
         let text = format!("Get \"{url}\": unsupported protocol scheme \"{scheme}\"");
-        assert_eq!(ask(&http(url)).await, (Status::Critical, text));
+        assert_eq!(probe(&http(url)).await, (Status::Critical, text));
     }
 }
 
@@ -318,21 +320,21 @@ fn https_check_timeout_includes_dns_lookup() {
     // Simulates an unresponsive name server by occupying the only blocking thread, on which lookups run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
     runtime.unwrap().block_on(async {
-        let (answer, answered) = std::sync::mpsc::channel::<()>();
-        let silence = runtime::spawn_blocking(move || answered.recv().is_err());
+        let (response, received) = std::sync::mpsc::channel::<()>();
+        let silence = runtime::spawn_blocking(move || received.recv().is_err());
         let probes = probes();
-        let asked = probes.ask(&kind, Duration::from_millis(50), 8);
+        let result = probes.probe(&kind, Duration::from_millis(50), 8);
         let found =
-            tokio::time::timeout(Duration::from_mins(1), asked).await.expect("the check should time out");
+            tokio::time::timeout(Duration::from_mins(1), result).await.expect("the check should time out");
         let text = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
         assert_eq!(found, (Status::Critical, format!("Get \"https://localhost:1/\": {text}")));
-        drop(answer);
+        drop(response);
         assert!(silence.await.unwrap());
     });
 }
 
 async fn run(args: &[&str], timeout: Duration, output_max: usize) -> CheckResult {
-    script::ask(&words(args), timeout, output_max).await
+    script::probe(&words(args), timeout, output_max).await
 }
 
 #[tokio::test]

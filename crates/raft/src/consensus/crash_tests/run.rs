@@ -163,8 +163,8 @@ impl Run {
         let (sender, receiver) = TypeConfig::oneshot();
         let queued = self.log.append(entries, IOFlushed::signal(sender)).now_or_never().unwrap();
         if queued.is_ok() {
-            let answer = async move { matches!(receiver.await, Ok(Ok(()))) };
-            self.waiting.push_back((number, Box::pin(answer)));
+            let response = async move { matches!(receiver.await, Ok(Ok(()))) };
+            self.waiting.push_back((number, Box::pin(response)));
         }
     }
 
@@ -173,10 +173,10 @@ impl Run {
         let vote = Vote::new(self.term, self.below(3));
         let number = self.begin(|content| content.vote = Some(vote));
         let mut log = self.log.clone();
-        let mut answer: Answer = Box::pin(async move { log.save_vote(&vote).await.is_ok() });
+        let mut response: Answer = Box::pin(async move { log.save_vote(&vote).await.is_ok() });
         // Polling the future once queues the vote.
-        if (&mut answer).now_or_never().is_none() {
-            self.waiting.push_back((number, answer));
+        if (&mut response).now_or_never().is_none() {
+            self.waiting.push_back((number, response));
         }
     }
 
@@ -225,8 +225,8 @@ impl Run {
 
     pub(super) fn step(&mut self, idle: bool) -> bool {
         let again = self.pump.step(idle);
-        while let Some((number, answer)) = self.waiting.front_mut() {
-            let Some(fine) = answer.now_or_never() else { break };
+        while let Some((number, response)) = self.waiting.front_mut() {
+            let Some(fine) = response.now_or_never() else { break };
             let number = *number;
             self.waiting.pop_front();
             if fine {

@@ -110,7 +110,7 @@ impl Files {
     }
 
     fn sync(&self) -> io::Result<()> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if histories::mutants::is(histories::mutants::Mutant::SyncSkipped) {
             return Ok(());
         }
@@ -122,7 +122,7 @@ impl Files {
 
     /// Writes one frame; returns whether it purged entries.
     fn write(&mut self, buffer: &mut Vec<u8>, group: &[Job], committed: Option<LogId>) -> io::Result<bool> {
-        let mut told = self.encode(buffer, group, committed)?;
+        let mut encoded = self.encode(buffer, group, committed)?;
         let mut offset = self.offset;
         if group.is_empty() {
             // A seal begins in the next sector, so that damage to the last frame does not destroy the seal too.
@@ -130,7 +130,7 @@ impl Files {
         }
         if offset + buffer.len() as u64 > self.active.capacity {
             self.rotate(buffer.len())?;
-            told = self.encode(buffer, group, committed)?;
+            encoded = self.encode(buffer, group, committed)?;
             offset = self.offset;
         }
         record::finish_frame(buffer, self.ordinal, self.active.salt).map_err(io::Error::other)?;
@@ -138,10 +138,10 @@ impl Files {
         self.sync()?;
         self.ordinal += 1;
         self.offset = offset + buffer.len().next_multiple_of(ALIGNMENT) as u64;
-        self.highest = self.highest.max(told.highest);
-        self.marks = told.marks;
+        self.highest = self.highest.max(encoded.highest);
+        self.marks = encoded.marks;
         self.unsealed = !group.is_empty();
-        Ok(told.purged)
+        Ok(encoded.purged)
     }
 
     fn encode(
@@ -151,7 +151,7 @@ impl Files {
         committed: Option<LogId>,
     ) -> io::Result<FrameEffects> {
         record::begin_frame(buffer);
-        let mut told = FrameEffects { marks: self.marks.clone(), highest: None, purged: false };
+        let mut encoded = FrameEffects { marks: self.marks.clone(), highest: None, purged: false };
         let first = self.offset == segment::HEADER_BYTES as u64 && self.active.sequence > 1;
         if first || group.is_empty() {
             record::encode(&Record::Checkpoint(self.marks.clone()), buffer)?;
@@ -161,26 +161,26 @@ impl Files {
                 Job::Append(entries, ..) => {
                     for entry in entries {
                         record::encode_entry(entry, buffer)?;
-                        told.highest = told.highest.max(Some(entry.log_id.index));
+                        encoded.highest = encoded.highest.max(Some(entry.log_id.index));
                     }
                 }
                 Job::Vote(vote, _) => {
                     record::encode(&Record::Vote(*vote), buffer)?;
-                    told.marks.vote = Some(*vote);
+                    encoded.marks.vote = Some(*vote);
                 }
                 Job::Truncate(last) => record::encode(&Record::Truncate(*last), buffer)?,
                 Job::Purge(upto) => {
                     record::encode(&Record::Purge(*upto), buffer)?;
-                    told.marks.purged = told.marks.purged.max(Some(*upto));
-                    told.purged = true;
+                    encoded.marks.purged = encoded.marks.purged.max(Some(*upto));
+                    encoded.purged = true;
                 }
             }
         }
         if let Some(committed) = committed {
             record::encode(&Record::Committed(committed), buffer)?;
-            told.marks.committed = Some(committed);
+            encoded.marks.committed = Some(committed);
         }
-        Ok(told)
+        Ok(encoded)
     }
 
     /// Switches to the next segment, which must hold a checkpoint and a frame of `length` bytes.

@@ -34,7 +34,7 @@ use self::files::Files;
 use self::queue::Job;
 use self::recovery::Content;
 pub(super) use self::room::{Room, Space};
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub(super) use self::writer::Pump;
 use self::writer::Writer;
 use super::types::{Entry, LogId, TypeConfig, Vote};
@@ -64,7 +64,7 @@ pub(super) struct LogSettings {
 
 impl LogSettings {
     /// Settings with the default segment sizes.
-    pub(super) fn in_folder(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+    pub(super) fn in_dir(disk: Arc<dyn Disk>, dir: &Path) -> Self {
         Self { disk, dir: dir.to_owned(), first_bytes: SEGMENT_BYTES_FIRST, max_bytes: SEGMENT_BYTES_MAX }
     }
 
@@ -104,7 +104,7 @@ impl Log {
 
     /// Like [`Log::open`], but the caller runs the writer as a simulation task, and can drop it to simulate a
     /// crash.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) fn open_pumped(settings: LogSettings) -> anyhow::Result<(Self, Pump)> {
         let (content, files) = Self::read(settings)?;
         let (writer, pump) = Writer::pumped(files);
@@ -180,7 +180,7 @@ impl Log {
     }
 
     /// Waits until the writer task of a closed log has written all queued jobs.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) async fn written(&self) {
         if let Some(writer) = &self.writer {
             writer.ended().await;
@@ -268,7 +268,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if histories::mutants::is(histories::mutants::Mutant::VoteNotPersisted) {
             self.content.write().marks.vote = Some(*vote);
             return Ok(());

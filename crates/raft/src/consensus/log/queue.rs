@@ -31,7 +31,7 @@ impl Job {
     }
 
     /// Reports the result to the caller that queued the job.
-    pub(super) fn answer(self, result: io::Result<()>) {
+    pub(super) fn respond(self, result: io::Result<()>) {
         match self {
             Self::Append(_, callback, _permit) => callback.io_completed(result),
             Self::Vote(_, done) => {
@@ -184,16 +184,16 @@ impl Queue {
         std::mem::take(&mut waiting.jobs)
     }
 
-    fn wakes(waiting: &QueueState, patience: Option<Duration>) -> bool {
+    fn wakes(waiting: &QueueState, timeout: Option<Duration>) -> bool {
         // A writer that waits with a timeout writes the committed position when the timeout expires.
-        !waiting.jobs.is_empty() || waiting.stop || (patience.is_none() && waiting.committed.is_some())
+        !waiting.jobs.is_empty() || waiting.stop || (timeout.is_none() && waiting.committed.is_some())
     }
 
-    /// Blocks the thread until there is work or the timeout `patience` expires.
-    pub(super) fn wait(&self, patience: Option<Duration>) -> Wake {
-        let deadline = patience.map(|patience| std::time::Instant::now() + patience);
+    /// Blocks the thread until there is work or the timeout `timeout` expires.
+    pub(super) fn wait(&self, timeout: Option<Duration>) -> Wake {
+        let deadline = timeout.map(|timeout| std::time::Instant::now() + timeout);
         let mut waiting = self.waiting.lock();
-        while !Self::wakes(&waiting, patience) {
+        while !Self::wakes(&waiting, timeout) {
             match deadline {
                 Some(deadline) if self.changed.wait_until(&mut waiting, deadline).timed_out() => {
                     return Wake::Pause;
@@ -209,25 +209,25 @@ impl Queue {
         Wake::Work
     }
 
-    /// Blocks the thread until the timeout `patience` expires or the writer should stop.
-    pub(super) fn hold(&self, patience: Duration) {
-        let deadline = std::time::Instant::now() + patience;
+    /// Blocks the thread until the timeout `timeout` expires or the writer should stop.
+    pub(super) fn hold(&self, timeout: Duration) {
+        let deadline = std::time::Instant::now() + timeout;
         let mut waiting = self.waiting.lock();
         while !waiting.stop && !self.changed.wait_until(&mut waiting, deadline).timed_out() {}
     }
 
     /// As [`Queue::hold`], for a writer that runs as a task.
-    #[cfg(test)]
-    pub(super) async fn hold_as_task(&self, patience: Duration) {
-        let deadline = tokio::time::Instant::now() + patience;
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) async fn hold_as_task(&self, timeout: Duration) {
+        let deadline = tokio::time::Instant::now() + timeout;
         while !self.stopping() && tokio::time::timeout_at(deadline, self.woken.notified()).await.is_ok() {}
     }
 
     /// As [`Queue::wait`], for a writer that runs as a task.
-    #[cfg(test)]
-    pub(super) async fn wait_as_task(&self, patience: Option<Duration>) -> Wake {
-        let deadline = patience.map(|patience| tokio::time::Instant::now() + patience);
-        while !Self::wakes(&self.waiting.lock(), patience) {
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) async fn wait_as_task(&self, timeout: Option<Duration>) -> Wake {
+        let deadline = timeout.map(|timeout| tokio::time::Instant::now() + timeout);
+        while !Self::wakes(&self.waiting.lock(), timeout) {
             match deadline {
                 Some(deadline) => {
                     if tokio::time::timeout_at(deadline, self.woken.notified()).await.is_err() {

@@ -234,7 +234,7 @@ fn finish(content: &mut Content) -> anyhow::Result<()> {
             first.log_id.index
         );
     }
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     if histories::mutants::is(histories::mutants::Mutant::AcknowledgedEntryDropped) {
         content.entries.pop_back();
     }

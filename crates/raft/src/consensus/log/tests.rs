@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::handle::Replica;
 use corediscover_host::disk::simulated::SimulatedDisk;
 use corediscover_host::disk::{Disk as _, HostDisk};
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
@@ -20,16 +21,11 @@ use crate::consensus::feed::Feed;
 use crate::consensus::snapshot::SnapshotStore;
 use crate::consensus::state_machine::StateMachine;
 use crate::consensus::types::{Entry, LogId, Proposal, TypeConfig, Vote};
-use crate::handle::Replica;
 
 pub(super) const SMALL: u64 = 4096;
 
 fn settings(dir: &Path) -> LogSettings {
-    LogSettings {
-        first_bytes: SMALL,
-        max_bytes: 2 * SMALL,
-        ..LogSettings::in_folder(Arc::new(HostDisk), dir)
-    }
+    LogSettings { first_bytes: SMALL, max_bytes: 2 * SMALL, ..LogSettings::in_dir(Arc::new(HostDisk), dir) }
 }
 
 fn open(dir: &Path) -> Log {
@@ -59,7 +55,7 @@ struct InMemory;
 impl StoreBuilder<TypeConfig, Log, StateMachine, tempfile::TempDir> for OnDisk {
     async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::in_folder(&dir.path().join("snapshots")).unwrap();
+        let store = SnapshotStore::in_dir(&dir.path().join("snapshots")).unwrap();
         let machine =
             StateMachine::open(store, Arc::new(Replica::default()), Arc::new(Feed::default())).unwrap();
         let log = open(&dir.path().join("log"));

@@ -34,7 +34,7 @@ pub(super) struct Writer {
     queue: Arc<Queue>,
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Cancelled when the writer task, if there is one, has exited.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pumped: Option<tokio_util::sync::CancellationToken>,
 }
 
@@ -52,7 +52,7 @@ impl Writer {
                 wake = match core.round(wake) {
                     NextStep::End => return,
                     NextStep::Again => Wake::Work,
-                    NextStep::Wait(patience) => core.queue.wait(patience),
+                    NextStep::Wait(timeout) => core.queue.wait(timeout),
                     NextStep::Hold => {
                         core.queue.hold(ROOM_PAUSE);
                         Wake::Pause
@@ -64,13 +64,13 @@ impl Writer {
         Ok(Self {
             queue,
             thread: Mutex::new(Some(thread)),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             pumped: None,
         })
     }
 
     /// Creates a writer that the caller drives through the returned [`Pump`].
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) fn pumped(files: Files) -> (Self, Pump) {
         let queue = Arc::new(Queue::default());
         let ended = tokio_util::sync::CancellationToken::new();
@@ -79,7 +79,7 @@ impl Writer {
     }
 
     /// Waits until the writer task has exited.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) async fn ended(&self) {
         if let Some(ended) = &self.pumped {
             ended.cancelled().await;
@@ -128,12 +128,13 @@ impl Drop for Writer {
 }
 
 /// The writer as a task of a simulation.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub(in crate::consensus) struct Pump(WriterState, tokio_util::sync::CancellationToken);
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Pump {
     /// Runs one round and returns whether there may be more work. `idle` simulates a wait that timed out.
+    #[cfg(test)]
     pub(in crate::consensus) fn step(&mut self, idle: bool) -> bool {
         self.0.round(if idle { Wake::Pause } else { Wake::Work }) == NextStep::Again
     }
@@ -145,8 +146,8 @@ impl Pump {
             wake = match self.0.round(wake) {
                 NextStep::End => return self.1.cancel(),
                 NextStep::Again => Wake::Work,
-                NextStep::Wait(patience) => {
-                    let wake = self.0.queue.wait_as_task(patience).await;
+                NextStep::Wait(timeout) => {
+                    let wake = self.0.queue.wait_as_task(timeout).await;
                     tokio::time::sleep(delay()).await;
                     wake
                 }
@@ -211,7 +212,7 @@ impl WriterState {
         match self.files.commit(&self.group, self.committed) {
             Ok(()) => {
                 self.committed = None;
-                self.group.drain(..).for_each(|job| job.answer(Ok(())));
+                self.group.drain(..).for_each(|job| job.respond(Ok(())));
                 NextStep::Again
             }
             Err(error) if is_full(&error) => self.wait_for_room(&error),
@@ -229,11 +230,11 @@ impl WriterState {
             self.files.remove_left()?;
         }
         self.files.prepare_next(retry)?;
-        self.say(self.files.space());
+        self.publish_space(self.files.space());
         Ok(())
     }
 
-    fn say(&self, space: Space) {
+    fn publish_space(&self, space: Space) {
         if !self.queue.set_space(space.clone()) {
             return;
         }
@@ -260,11 +261,11 @@ impl WriterState {
             // them, so drop them.
             self.committed = None;
             self.files.skip_seal();
-            self.say(self.files.space());
+            self.publish_space(self.files.space());
             return NextStep::Again;
         }
         let space = Space { room: Room::Stuck, why: Some(error.to_string().into()) };
-        self.say(space);
+        self.publish_space(space);
         NextStep::Hold
     }
 
@@ -273,7 +274,7 @@ impl WriterState {
         let failure = Failure(error.kind(), format!("cannot write the log in {dir}: {error}").into());
         tracing::error!("{}", failure.1);
         self.group.extend(self.queue.fail(&failure));
-        self.group.drain(..).for_each(|job| job.answer(Err(failure.error())));
+        self.group.drain(..).for_each(|job| job.respond(Err(failure.error())));
         NextStep::End
     }
 }

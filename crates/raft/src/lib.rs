@@ -1,0 +1,30 @@
+//! Raft consensus among the servers, the replication of the catalog to clients, and RPC between agents.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`consensus`] | openraft with our own log storage (`log/`), snapshots, write forwarding, read index, and the replication stream for clients |
+//! | [`replica`] | the client side of that stream |
+//! | [`rpc`] | framed TCP on port 8300, which rejects other clusters. `handshake.rs` upgrades to TLS if agents have a key or certificates, and `encryption.rs` defines which credentials are required |
+//!
+//! This crate routes operator commands to the leader, but does not execute them. The agent supplies their handler.
+//!
+//! # Reads that are not stale
+//!
+//! `Consensus::barrier(mode)` fetches the leader's read index, with one request for all waiting reads, and then the
+//! read is served locally. The leader skips the quorum check while its lease is valid and its whole log is applied
+//! (`consensus/lease.rs`).
+//!
+//! # Design decisions
+//!
+//! - openraft is pinned to the pre-release 0.10.0-alpha.37. Version 0.9 waits for each log flush, and 0.10 pipelines
+//!   them.
+//! - The log storage is our own. It uses preallocated segments, and one write and one fdatasync for each batch of
+//!   entries.
+//! - openraft's restoring of leadership after a restart is turned off, and a restarted voter does not vote for one
+//!   lease period. Otherwise lease-based reads could miss writes.
+//! - The feature `testing` adds the hooks and injected faults of the agent's simulations. They must have no effect
+//!   outside a simulation, because Cargo also enables the feature in the binary that integration tests run.
+
+pub mod consensus;
+pub mod replica;
+pub mod rpc;
