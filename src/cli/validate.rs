@@ -48,7 +48,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let mut fragment = read_paths(&paths, dialect)?;
         fragment.assume_missing_addresses()?;
         let mut settings = Settings::check(fragment, &crate::host::name()?)?;
-        let warnings = block_on(async { settings.preflight() })?;
+        let warnings = block_on(async { corediscover_agent::preflight(&settings) })?;
         settings.warnings.extend(warnings);
         Ok(settings)
     };
