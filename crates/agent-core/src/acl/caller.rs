@@ -50,6 +50,7 @@ impl Caller {
     }
 
     /// The same caller, for repeating a check that the audit has already recorded.
+    #[must_use]
     pub fn without_auditor(&self) -> Self {
         Self { auditor: None, ..self.clone() }
     }

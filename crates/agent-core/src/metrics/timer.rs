@@ -22,7 +22,7 @@ pub struct Timer {
 }
 
 impl Timer {
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self { buckets: [const { AtomicU64::new(0) }; BUCKETS], nanoseconds: AtomicU64::new(0) }
     }
 

@@ -120,6 +120,7 @@ impl Listener {
     }
 
     /// Accepts connections only from these networks, if any are given.
+    #[must_use]
     pub fn restricted_to(self, allowed: Vec<Network>) -> Self {
         Self { allowed, ..self }
     }
