@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use corediscover::model::catalog::{Catalog, Command, TableCommand};
-use corediscover::model::protocol;
-use corediscover::model::scheduler::ScheduleCommand;
-use corediscover::model::scheduler::change::{Change, Submission};
-use corediscover::model::scheduler::liveness::Assessment;
-use corediscover::model::scheduler::planner::decide;
-use corediscover::model::scheduler::rows::{Phase, Presence, SignedUnit};
+use corediscover_catalog::state::{Catalog, Command, TableCommand};
+use corediscover_base::protocol;
+use corediscover_catalog::schedule::ScheduleCommand;
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_scheduler::model::liveness::Assessment;
+use corediscover_scheduler::model::planner::decide;
+use corediscover_catalog::schedule::rows::{Phase, Presence, SignedUnit};
 
 use super::table::{Better, Figure, Row};
 

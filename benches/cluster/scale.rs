@@ -54,7 +54,7 @@ impl Drop for Agents {
 }
 
 pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
-    corediscover::host::descriptors::raise_limit();
+    corediscover_host::descriptors::raise_limit();
     let mut rows = Vec::new();
     for size in SIZES {
         say(&format!("{size} agents …"));

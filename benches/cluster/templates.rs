@@ -48,7 +48,7 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     };
     let written = one(place, &cluster).await?.as_secs_f64() * 1e3;
     let mut rows = vec![row("change of a service → file written, client agent: median", "ms", written, 50.0)];
-    let files = corediscover::host::descriptors::raise_limit();
+    let files = corediscover_host::descriptors::raise_limit();
     if files < FILES_MIN {
         say(&format!(
             "1,000 templates not measured: {files} open files are allowed, {FILES_MIN} are needed (ulimit -n)"

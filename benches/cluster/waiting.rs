@@ -24,7 +24,7 @@ const FILES_MIN: u64 = 20_000;
 
 /// Opens one blocking query for each of the [`SERVICES`], each on its own connection.
 pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
-    let files = corediscover::host::descriptors::raise_limit();
+    let files = corediscover_host::descriptors::raise_limit();
     if files < FILES_MIN {
         say(&format!("not measured: {files} open files are allowed, {FILES_MIN} are needed (ulimit -n)"));
         return Ok(Vec::new());

@@ -1,11 +1,11 @@
 //! `corediscover address`: prints the address that this machine would advertise, and why.
 
 use serde_json::json;
+use corediscover_host::address;
+use corediscover_host::hint::{fault, self};
+use corediscover_base::address::{AddressSource, CandidateAddress, Verdict, choose, interface_name};
 
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, Usage};
-use crate::hint::{self, fault};
-use crate::host::address;
-use crate::model::address::{AddressSource, CandidateAddress, Verdict, choose, interface_name};
 
 /// Arguments of `address`.
 #[derive(clap::Args)]

@@ -5,20 +5,17 @@ use std::sync::Arc;
 
 use clap::ArgAction;
 use corediscover_doctor::installation::CONFIG_DIR_VARIABLE;
+use corediscover_config::{AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment, Settings, Source, parse_file, read_paths};
+use corediscover_agent::{Agent, Birth};
+use corediscover_host::hint::advise_if_none;
+use corediscover_host::{log, timers};
+use corediscover_base::duration;
+use corediscover_provision::model::in_force::VARIABLE;
 
 use super::arguments::path_or_nothing;
 use super::consul_flags::ConsulFlags;
 use super::wan_flags::WanFlags;
 use super::{EXIT_SUCCESS, Output, Usage, block_on, settings_file, signals};
-use crate::agent::config::{
-    AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment,
-    Settings, Source, parse_file, read_paths,
-};
-use crate::agent::{Agent, Birth};
-use crate::hint::advise_if_none;
-use crate::host::{log, timers};
-use crate::model::duration;
-use crate::model::provision::in_force::VARIABLE;
 
 /// Fallback hint for configuration errors that have no hint of their own.
 const CONFIGURATION_ADVICE: &str =
@@ -275,7 +272,7 @@ impl Args {
 
     /// Makes the process exit with its parent if `--end-with-parent` is set.
     pub(super) fn follow_parent(&self) -> anyhow::Result<()> {
-        if self.end_with_parent { crate::host::end_with_parent() } else { Ok(()) }
+        if self.end_with_parent { corediscover_host::end_with_parent() } else { Ok(()) }
     }
 
     /// Merges and validates the settings. In increasing order of precedence, the sources are configuration
@@ -303,7 +300,7 @@ impl Args {
             let of_machine = self.settings.as_deref().map(settings_file::for_agent).transpose()?;
             let merged = merged.merge(self.fragment()?).merge(of_machine.unwrap_or_default()).merge(decided);
             let dns_on_port_53 = ConsulImage::is_active() && merged.port_dns.is_none();
-            Ok(Settings { dns_on_port_53, ..Settings::check(merged, &crate::host::name()?)? })
+            Ok(Settings { dns_on_port_53, ..Settings::check(merged, &corediscover_host::name()?)? })
         };
         read().map_err(|error| advise_if_none(wan.explain(error), CONFIGURATION_ADVICE))
     }

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
+use corediscover_config::Fragment;
+use corediscover_bootstrap::version::Space;
+use corediscover_bootstrap::{Api, CLAIM_TTL, ClaimStore, Embedded, Etcd, Settings, Tls, User, keys};
+use corediscover_host::hint::fault;
+use corediscover_host::{address, bounded, log, machine_id, timers};
+use corediscover_base::address::{AddressSource, Choice, interface_name};
+use corediscover_election::store_bootstrap::BootstrapTimeouts;
+use corediscover_base::names::MachineId;
+use corediscover_provision::model::endpoint::{Endpoint, TlsError, TlsFiles, self};
+use corediscover_catalog::sync::servers::SERVERS_MAX;
+use corediscover_host::tasks::Tasks;
 
 use super::local_agent::{CheckedFlags, LocalAgent};
 use super::{EXIT_SUCCESS, Output, Usage, block_on, signals};
-use crate::agent::config::Fragment;
-use crate::bootstrap::version::Space;
-use crate::bootstrap::{self, Api, CLAIM_TTL, ClaimStore, Embedded, Etcd, Settings, Tls, User, keys};
-use crate::hint::fault;
-use crate::host::{address, bounded, log, machine_id, timers};
-use crate::model::address::{AddressSource, Choice, interface_name};
-use crate::model::election::birth::BootstrapTimeouts;
-use crate::model::names::MachineId;
-use crate::model::provision::endpoint::{self, Endpoint, TlsError, TlsFiles};
-use crate::model::sync::servers::SERVERS_MAX;
-use crate::tasks::Tasks;
 
 /// Flags for connecting to etcd.
 #[derive(Debug, Clone, clap::Args)]
@@ -189,7 +189,7 @@ pub(crate) fn run(args: Args, _output: &mut Output) -> anyhow::Result<u8> {
         let group = tasks.spawner().child();
         let (stop_agent, stop) = (group.stop_token(), tasks.stop_token());
         tasks.start("bootstrap", async move {
-            let ended = bootstrap::run(settings, store, Arc::new(runner), &group).await;
+            let ended = corediscover_bootstrap::run(settings, store, Arc::new(runner), &group).await;
             if ended.is_ok() {
                 // A signal or an operator stopped the agent, so the process exits successfully.
                 stop.cancel();

@@ -1,10 +1,11 @@
 //! `corediscover butane`: prints the Butane equivalent of the config that `corediscover ignition` generates.
 
+use corediscover_provision::model::butane::{Variant, butane};
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::format::Format;
+
 use super::Output;
 use super::spec_args::{SpecArgs, print};
-use crate::model::provision::butane::{Variant, butane};
-use crate::model::provision::draft::Draft;
-use crate::model::provision::format::Format;
 
 /// Arguments of `butane`.
 #[derive(clap::Args)]

@@ -135,11 +135,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 async fn services_of(
-    client: &crate::client::Client,
+    client: &corediscover_client::Client,
     node: &str,
     query: &[(&str, &str)],
-) -> Result<BTreeMap<String, Vec<String>>, crate::client::ClientError> {
-    let path = format!("/v1/catalog/node/{}", crate::client::escape(node));
+) -> Result<BTreeMap<String, Vec<String>>, corediscover_client::ClientError> {
+    let path = format!("/v1/catalog/node/{}", corediscover_base::url::escape(node));
     let row: Value = client.get_json(&path, query).await?;
     let mut services = BTreeMap::<String, Vec<String>>::new();
     for service in row["Services"].as_object().into_iter().flat_map(|map| map.values()) {

@@ -1,11 +1,12 @@
 //! `corediscover cloud-config`: prints user-data for new CoreOS machines.
 
+use corediscover_provision::model::cloud_config::{cloud_config, needs_discovery};
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::etcd::Url;
+use corediscover_provision::model::format::Format;
+
 use super::spec_args::{Request, SpecArgs};
 use super::{EXIT_SUCCESS, Output};
-use crate::model::provision::cloud_config::{cloud_config, needs_discovery};
-use crate::model::provision::draft::Draft;
-use crate::model::provision::etcd::Url;
-use crate::model::provision::format::Format;
 
 /// Arguments of `cloud-config`.
 #[derive(clap::Args)]

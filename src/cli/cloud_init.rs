@@ -1,10 +1,11 @@
 //! `corediscover cloud-init`: prints user-data for new Debian or Ubuntu machines.
 
+use corediscover_provision::model::cloud_init::cloud_init;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::format::Format;
+
 use super::Output;
 use super::spec_args::{SpecArgs, print};
-use crate::model::provision::cloud_init::cloud_init;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::format::Format;
 
 /// Arguments of `cloud-init`.
 #[derive(clap::Args)]

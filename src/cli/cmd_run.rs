@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::docker_bridge;
+use corediscover_provision::model::binary::parse_image;
+use corediscover_provision::model::docker_run::{DockerRun, NAME_DEFAULT, RunSpec, parse_expect};
+use corediscover_provision::model::spec::SERVERS_DEFAULT;
+
 use super::{EXIT_SUCCESS, Output, Usage, block_on};
-use crate::hint::{WithHint as _, fault};
-use crate::host::docker_bridge;
-use crate::model::provision::binary::parse_image;
-use crate::model::provision::docker_run::{DockerRun, NAME_DEFAULT, RunSpec, parse_expect};
-use crate::model::provision::spec::SERVERS_DEFAULT;
 
 const USAGE: &str = "corediscover cmd:run [OPTIONS] ADVERTISE[::JOIN[::client]] [DOCKER ARGUMENTS…]";
 
@@ -20,7 +21,7 @@ const BRIDGE_HINT: &str = "give the address with --bridge-ip, for example `--bri
 #[command(override_usage = USAGE)]
 pub(crate) struct Args {
     /// Image to run.
-    #[arg(long, value_name = "NAME", default_value = crate::model::provision::docker_run::IMAGE_DEFAULT, value_parser = parse_image)]
+    #[arg(long, value_name = "NAME", default_value = corediscover_provision::model::docker_run::IMAGE_DEFAULT, value_parser = parse_image)]
     image: String,
     /// Number of servers to wait for [default: $EXPECT, or 3].
     #[arg(long, value_name = "N")]
@@ -78,7 +79,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 /// Gets the bridge address from Docker, falling back to the kernel because Docker is rarely reachable from
 /// inside a container.
 async fn bridge_address() -> anyhow::Result<IpAddr> {
-    let docker_error = match crate::registrator::bridge_address().await {
+    let docker_error = match corediscover_registrator::bridge_address().await {
         Ok(Some(address)) => return Ok(address),
         Ok(None) => anyhow::anyhow!("Docker's default bridge has no address"),
         // The user selected this engine explicitly, so do not fall back.

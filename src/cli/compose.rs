@@ -1,10 +1,11 @@
 //! `corediscover compose`: prints a Compose file that runs the agent and the registrator as containers.
 
+use corediscover_provision::model::compose::compose;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::format::Format;
+
 use super::Output;
 use super::spec_args::{SpecArgs, print};
-use crate::model::provision::compose::compose;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::format::Format;
 
 /// Arguments of `compose`.
 #[derive(clap::Args)]

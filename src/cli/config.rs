@@ -3,13 +3,14 @@
 use anyhow::Context as _;
 use serde::Deserialize;
 use serde_json::Value;
+use corediscover_client::Reply;
+use corediscover_base::url::escape;
+use corediscover_catalog::encoding::go;
+use corediscover_base::hcl;
 
 use super::connection::{ConnectionArgs, explain};
 use super::output::listed;
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source};
-use crate::client::{Reply, escape};
-use crate::model::api::go;
-use crate::model::hcl;
 
 /// Prefix of the agent's error for a malformed entry.
 const NOT_DECODED: &str = "Request decoding failed: ";

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use clap::builder::{StringValueParser, TypedValueParser as _, ValueParser};
+use corediscover_client::{Address, Client, ClientError, Reply};
+use corediscover_host::hint::{HINT_PREFIX, WithHint as _, advise, split_answer};
+use corediscover_catalog::acl::MachineToken;
+use corediscover_base::secret::Secret;
 
 use super::arguments::path_or_nothing;
 use super::tls_options::TlsArgs;
 use super::{Output, block_on, token};
-use crate::client::{Address, Client, ClientError, Reply};
-use crate::hint::{HINT_PREFIX, WithHint as _, advise, split_answer};
-use crate::model::acl::{MachineToken, Secret};
 
 /// Default address of the agent.
 pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:8500";
@@ -75,7 +76,7 @@ impl ConnectionArgs {
         if let Some(name) = &self.datacenter
             && block_on(async { Ok(self.client()?.other_datacenters().await) })?.contains(name)
         {
-            return Err(crate::hint::fault(
+            return Err(corediscover_host::hint::fault(
                 "this command works only in the agent's own datacenter",
                 format!("omit -datacenter, or run the command on a machine of {name}"),
             ));
@@ -218,9 +219,9 @@ pub(super) fn explain_error(error: ClientError, what: &str) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use corediscover_client::Address;
 
     use super::ConnectionArgs;
-    use crate::client::Address;
 
     #[derive(clap::Parser)]
     struct Line {

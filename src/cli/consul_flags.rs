@@ -4,9 +4,9 @@
 //! a warning, so that command lines written for Consul still start an agent.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-
-use crate::agent::config::{KEYS, Support};
-use crate::hint::fault;
+use corediscover_config::KEYS;
+use corediscover_base::configuration::table::Support;
+use corediscover_host::hint::fault;
 
 /// Flags that take a value, with their configuration keys.
 const VALUES: &[(&str, &str)] = &[
@@ -94,9 +94,9 @@ impl FromArgMatches for ConsulFlags {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use corediscover_host::hint;
 
     use super::{ConsulFlags, KEYS, SWITCHES, Support, VALUES};
-    use crate::hint;
 
     #[derive(Parser)]
     struct Line {

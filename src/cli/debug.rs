@@ -12,16 +12,15 @@ use flate2::write::GzEncoder;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use corediscover_client::{Client, Parts, Reply};
+use corediscover_host::hint::{WithHint as _, causes};
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder, write_atomic};
+use corediscover_catalog::encoding::go;
+use corediscover_base::duration;
 
 use super::connection::{ConnectionArgs, explain};
-use super::monitor;
+use super::{monitor, EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use super::signals::ForwardedSignals;
-use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, Parts, Reply};
-use crate::hint::{WithHint as _, causes};
-use crate::host::files::{MODE_PRIVATE, create_private_folder, write_atomic};
-use crate::model::api::go;
-use crate::model::duration;
 
 /// Targets that are captured once, with their API paths.
 const ONCE: [(&str, &str); 3] =

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use corediscover_host::hint::WithHint as _;
+use corediscover_base::diff::unified;
+use corediscover_provision::model::format::Format;
+use corediscover_provision::model::{Spec, spec_file};
+
 use super::spec_args::read_spec_file;
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, Usage};
-use crate::hint::WithHint as _;
-use crate::model::provision::diff::unified;
-use crate::model::provision::format::Format;
-use crate::model::provision::{Spec, spec_file};
 
 /// Arguments of `diff`.
 #[derive(clap::Args)]
@@ -37,7 +38,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         paths.sort();
         paths.dedup();
         for path in paths {
-            let find = |files: &[crate::model::provision::format::OutputFile]| {
+            let find = |files: &[corediscover_provision::model::format::OutputFile]| {
                 files
                     .iter()
                     .find(|file| file.path == *path)

@@ -4,9 +4,10 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
+use corediscover_config::ConsulImage;
+use corediscover_host::hint::fault;
+
 use super::NAME;
-use crate::agent::config::ConsulImage;
-use crate::hint::fault;
 
 /// The entry point of Consul's image, which some Compose files name.
 const SCRIPT: &str = "docker-entrypoint.sh";

@@ -2,11 +2,11 @@
 
 use anyhow::Context as _;
 use serde::Deserialize;
+use corediscover_base::url::escape;
+use corediscover_base::regexp;
 
 use super::connection::{ConnectionArgs, accepted};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};
-use crate::client::escape;
-use crate::model::regexp;
 
 /// Arguments of `event`.
 #[derive(clap::Args)]

@@ -1,8 +1,10 @@
 //! `corediscover force-leave`: marks a failed member as having left.
 
+use corediscover_client::Reply;
+use corediscover_base::url::escape;
+
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on, usage_of};
-use crate::client::{Reply, escape};
 
 /// Arguments of `force-leave`.
 #[derive(clap::Args)]

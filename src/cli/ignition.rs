@@ -1,11 +1,12 @@
 //! `corediscover ignition`: prints user-data for new Flatcar or Fedora CoreOS machines.
 
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::format::Format;
+use corediscover_provision::model::ignition::{Version, ignition};
+use corediscover_provision::model::system::System;
+
 use super::spec_args::{Request, SpecArgs};
 use super::{EXIT_SUCCESS, Output};
-use crate::model::provision::draft::Draft;
-use crate::model::provision::format::Format;
-use crate::model::provision::ignition::{Version, ignition};
-use crate::model::provision::system::System;
 
 /// Arguments of `ignition`.
 #[derive(clap::Args)]

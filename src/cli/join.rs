@@ -1,9 +1,11 @@
 //! `corediscover join`: makes the agent join a cluster through other agents.
 
+use corediscover_client::ClientError;
+use corediscover_base::url::escape;
+use corediscover_host::hint::{HINT_PREFIX, split_answer};
+
 use super::connection::ConnectionArgs;
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};
-use crate::client::{ClientError, escape};
-use crate::hint::{HINT_PREFIX, split_answer};
 
 /// Arguments of `join`.
 #[derive(clap::Args)]
@@ -29,7 +31,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     for address in &args.addresses {
         let path = format!("/v1/agent/join/{}", escape(address));
         let response = block_on(async {
-            Ok(client.put(&path, query, "").await.and_then(crate::client::Reply::accepted))
+            Ok(client.put(&path, query, "").await.and_then(corediscover_client::Reply::accepted))
         })?;
         match response {
             Ok(_) => joined += 1,

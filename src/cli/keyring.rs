@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde::Deserialize;
+use corediscover_client::{KeyChange, Reply};
 
 use super::connection::{ConnectionArgs, accepted, explain};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source, usage_of};
-use crate::client::{KeyChange, Reply};
 
 /// Largest relay factor that Consul accepts.
 const RELAY_FACTOR_MAX: i64 = 5;

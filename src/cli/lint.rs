@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde_json::json;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_provision::model::lint::{Finding, Language, Severity, Source, original};
 
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::hint::{WithHint as _, fault};
-use crate::model::provision::lint::{Finding, Language, Severity, Source, original};
 
 /// Maximum input size in bytes. No provider accepts more than 64 KiB of user-data.
 const FILE_BYTES_MAX: usize = 256 << 10;

@@ -7,18 +7,19 @@ use async_trait::async_trait;
 use clap::Parser;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use corediscover_agent_core::acl::Acl;
+use corediscover_config::{Fragment, Settings, Source};
+use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
+use corediscover_agent::{Agent, Birth, KEY_RING_FILE};
+use corediscover_raft::rpc::probe;
+use corediscover_bootstrap::{AgentHandle, AgentRunner, AgentStatus};
+use corediscover_host::hint::fault;
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_election::{Plan, Role};
+use corediscover_base::names::ClusterId;
+use corediscover_host::tasks::StopRequest;
 
 use super::{agent, logging};
-use crate::agent::acl::Acl;
-use crate::agent::config::{Fragment, Settings, Source};
-use crate::agent::consensus::FOLDER as RAFT_DIRECTORY;
-use crate::agent::{Agent, Birth, KEY_RING_FILE, probe};
-use crate::bootstrap::{AgentHandle, AgentRunner, AgentStatus};
-use crate::hint::fault;
-use crate::model::acl::SecurityMode;
-use crate::model::election::{Plan, Role};
-use crate::model::names::ClusterId;
-use crate::tasks::StopRequest;
 
 /// Parser for the agent's flags, which follow `--`.
 #[derive(Parser)]
@@ -97,7 +98,7 @@ impl AgentRunner for LocalAgent {
         let there = dir.try_exists().with_context(|| format!("cannot access {}", dir.display()))?;
         // A server that was replaced has deliberately moved its Raft log aside. It still counts as having
         // Raft state, because it has not lost any data.
-        Ok(there || self.settings.data_dir.as_deref().map_or(Ok(false), crate::agent::was_server)?)
+        Ok(there || self.settings.data_dir.as_deref().map_or(Ok(false), corediscover_agent::was_server)?)
     }
 
     fn is_secure(&self) -> bool {

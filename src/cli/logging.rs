@@ -1,8 +1,7 @@
 //! Initialises logging for a command.
 
-use crate::host::log::{self, Outputs};
-
-pub(crate) use crate::host::log::Level;
+use corediscover_host::log::{Outputs, self};
+pub(crate) use corediscover_host::log::Level;
 
 /// Starts logging to standard error at `level` (`trace` to `error`).
 ///

@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::hint::fault;
+use corediscover_host::files::{MODE_PRIVATE, read_at_most, write_atomic};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::api::acl::LoginRequest;
+use corediscover_base::text;
 
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, ClientError, Reply};
-use crate::hint::fault;
-use crate::host::files::{MODE_PRIVATE, read_at_most, write_atomic};
-use crate::model::acl::Secret;
-use crate::model::api::acl::LoginRequest;
-use crate::model::text;
 
 const LOGIN_PATH: &str = "/v1/acl/login";
 /// The agent accepts no larger login.

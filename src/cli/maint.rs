@@ -1,12 +1,12 @@
 //! `corediscover maint`: puts a service or the whole node into maintenance mode. The messages match Consul's.
 
 use anyhow::Context as _;
+use corediscover_client::{Client, Reply};
+use corediscover_catalog::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 use super::connection::{ConnectionArgs, explain};
 use super::output::listed;
 use super::{EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, Reply};
-use crate::model::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 /// Arguments of `maint`; without any, it shows what is in maintenance.
 #[derive(clap::Args)]

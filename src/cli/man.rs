@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::CommandFactory as _;
 use clap_mangen::Man;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_base::version::VERSION;
 
 use super::{CommandLine, EXIT_SUCCESS, NAME, Output};
-use crate::hint::WithHint as _;
-use crate::host::files::{MODE_PUBLIC, write_atomic};
-use crate::model::version::VERSION;
 
 /// Arguments of `man`.
 #[derive(clap::Args)]

@@ -1,13 +1,13 @@
 //! `corediscover members`: lists the cluster's gossip members.
 
 use corediscover_doctor::status::status_text;
+use corediscover_client::Member;
+use corediscover_host::hint::HINT_PREFIX;
+use corediscover_base::regexp;
+use corediscover_base::version::own_version;
 
 use super::connection::{ConnectionArgs, explain, note_filtering};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};
-use crate::client::Member;
-use crate::hint::HINT_PREFIX;
-use crate::model::regexp;
-use crate::model::version::own_version;
 
 /// Exit code when no member matches, as in Consul.
 const EXIT_NONE: u8 = 2;

@@ -1,9 +1,9 @@
 //! Errors for Consul commands and flags that corediscover does not implement, each with a reason and an alternative.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use corediscover_host::hint::fault;
 
 use super::Usage;
-use crate::hint::fault;
 
 const NO_MESH: &str = "there is no service mesh";
 const NO_MESH_ADVICE: &str = "services discover each other through DNS, for example web.service.consul; \

@@ -88,10 +88,9 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS, EXIT_USAGE, Usage};
 use corediscover_host::runtime::block_on;
-use corediscover_host::signals;
-use corediscover_model::table;
+use corediscover_host::{signals, own_user};
+use corediscover_base::table;
 
-use crate::host::own_user;
 pub(crate) use output::Output;
 
 /// Name of the binary.

@@ -11,10 +11,10 @@ use std::sync::LazyLock;
 use anyhow::Context as _;
 use corediscover_host::console::Console;
 use corediscover_template::daemon::EXIT_FLAGS;
+use corediscover_host::hint;
 
 use super::table::visible;
 use super::{EXIT_FAILED, EXIT_USAGE};
-use crate::hint;
 
 /// Exit code when stdout is a closed pipe, as in `corediscover … | head`. Shells report the same code for a
 /// process killed by SIGPIPE.

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, answer, fault};
+use corediscover_host::{accounts, files, machine_tokens};
+use corediscover_catalog::acl::MachineToken;
+use corediscover_base::installation::{DATA_DIR, DATA_DIR_VARIABLE};
+use corediscover_provision::model::tokens::TOKENS;
 
 use super::arguments::path_or_nothing;
 use super::logging;
-use crate::hint::{WithHint as _, answer, fault};
-use crate::host::{accounts, files, machine_tokens};
-use crate::model::acl::MachineToken;
-use crate::model::installation::{DATA_DIR, DATA_DIR_VARIABLE};
-use crate::model::provision::tokens::TOKENS;
 
 /// The files are polled, because the data directory and the group `docker` can appear or be replaced at any time.
 const POLL_INTERVAL: Duration = Duration::from_millis(512);

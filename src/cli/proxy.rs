@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::sync::Notify;
+use corediscover_host::hint::WithHint as _;
+use corediscover_catalog::acl::MachineToken;
+use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_provision::model::spec::Domain;
+use corediscover_provision::model::SpecError;
+use corediscover_proxy::Settings;
+use corediscover_host::tasks::Tasks;
 
 use super::arguments::path_or_nothing;
 use super::connection::ConnectionArgs;
 use super::{EXIT_SUCCESS, block_on, logging, settings_file, signals};
-use crate::hint::WithHint as _;
-use crate::model;
-use crate::model::acl::MachineToken;
-use crate::model::provision::in_force::VARIABLE;
-use crate::model::provision::spec::{Domain, SpecError};
-use crate::proxy::{self, Settings};
-use crate::tasks::Tasks;
 
 /// Length of the random directory name. It is short because socket paths are limited in length.
 const NAME_DIGITS: usize = 8;
@@ -75,13 +75,13 @@ pub(crate) struct Args {
 
 pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
     if args.end_with_parent {
-        crate::host::end_with_parent()?;
+        corediscover_host::end_with_parent()?;
     }
     args.connection.http_addr = settings_file::at_agent(args.connection.http_addr, args.settings.as_deref())?;
     let client = args.connection.unit_client(MachineToken::Proxy)?;
     let options = args.connection.query().into_iter();
     let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let site = model::proxy::Settings {
+    let site = corediscover_proxy::model::Settings {
         certificate: args.certificate.as_deref().map(absolute).transpose()?,
         domains: args.domain.into_iter().flatten().collect(),
         only_tag: args.only_tag,
@@ -105,7 +105,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         let reread = Arc::new(Notify::new());
         let hangup = Arc::clone(&reread);
         let stop_request = signals::stop_request(move || hangup.notify_one())?;
-        tasks.start("proxy", proxy::run(settings, client, reread, tasks.spawner()));
+        tasks.start("proxy", corediscover_proxy::run(settings, client, reread, tasks.spawner()));
         tasks.run_until(stop_request).await
     });
     if is_temporary && let Err(error) = std::fs::remove_dir_all(&dir) {

@@ -10,15 +10,15 @@ use corediscover_doctor::status::REBOOT_LOCK;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use serde_json::Value;
 use tokio::time::sleep;
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::hint::causes;
+use corediscover_host::program;
+use corediscover_catalog::acl::MachineToken;
+use corediscover_provision::model::in_force::VARIABLE;
 
 use super::arguments::path_or_nothing;
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on, logging, settings_file};
-use crate::client::{Client, ClientError, Reply};
-use crate::hint::causes;
-use crate::host::{self, program};
-use crate::model::acl::MachineToken;
-use crate::model::provision::in_force::VARIABLE;
 
 /// FleetLock path that requests permission to reboot.
 const PRE_REBOOT: &str = "/v1/pre-reboot";
@@ -144,7 +144,7 @@ async fn send_request(client: &Client, path: &str) -> Result<(), ClientError> {
     let name = match client.agent_self().await {
         Ok(own) => own["Config"]["NodeName"].as_str().unwrap_or_default().to_owned(),
         // With ACLs, the reboot request itself needs no token, because the agent uses its own.
-        Err(error) if error.is_forbidden() => host::name().unwrap_or_default(),
+        Err(error) if error.is_forbidden() => corediscover_host::name().unwrap_or_default(),
         Err(error) => return Err(error),
     };
     client.fleet_lock(path, &name).await

@@ -2,11 +2,11 @@
 
 use anyhow::Context as _;
 use serde::Deserialize;
+use corediscover_host::hint::HINT_PREFIX;
+use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
 
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};
-use crate::hint::HINT_PREFIX;
-use crate::model::catalog::tables::coordinates::vivaldi::Coordinate;
 
 /// Arguments of `rtt`.
 #[derive(clap::Args)]

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_base::architecture::Architecture;
+use corediscover_provision::model::etcd::Url;
+use corediscover_provision::{Programs, Settings};
+use corediscover_host::tasks::Tasks;
 
 use super::spec_args::SpecArgs;
 use super::{EXIT_SUCCESS, Output, Usage, block_on, logging, signals};
-use crate::hint::{WithHint as _, fault};
-use crate::model::architecture::Architecture;
-use crate::model::provision::etcd::Url;
-use crate::provision_server::{self, Programs, Settings};
-use crate::tasks::Tasks;
 
 /// Arguments of `serve-provision`.
 #[derive(clap::Args)]
@@ -48,11 +48,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let settings = Settings { listen: args.listen, url: url.clone(), program, draft, explained };
     block_on(async {
         let stop_request = signals::stop_request(signals::ignore_hangup)?;
-        let bound = provision_server::bind_with(settings, programs).await?;
+        let bound = corediscover_provision::bind_with(settings, programs).await?;
         let address = bound.address()?;
         output.data(&format!("{}/\n", url.unwrap_or_else(|| format!("http://{address}"))))?;
         let tasks = Tasks::default();
-        tasks.start("provision server", provision_server::run(bound, tasks.stop_token()));
+        tasks.start("provision server", corediscover_provision::run(bound, tasks.stop_token()));
         tasks.run_until(stop_request).await
     })?;
     Ok(EXIT_SUCCESS)

@@ -4,14 +4,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde_json::{Map, Value, json};
+use corediscover_config::read_paths;
+use corediscover_client::Reply;
+use corediscover_base::url::escape;
+use corediscover_host::hint::fault;
+use corediscover_dns::model::is_host_address;
 
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on};
-use crate::agent::config::read_paths;
-use crate::client::{Reply, escape};
-use crate::hint::fault;
-use crate::model::dns::is_host_address;
 
 /// Arguments of `services`.
 #[derive(clap::Args)]

@@ -5,14 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::Context as _;
-
-use crate::agent::config::{AclFragment, Fragment};
-use crate::hint::WithHint as _;
-use crate::host::files::read_text;
-use crate::host::interfaces;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::in_force::{FILE, InForce};
-use crate::model::provision::{spec_file, wan};
+use corediscover_config::{AclFragment, Fragment};
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::files::read_text;
+use corediscover_host::interfaces;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::{FILE, InForce};
+use corediscover_provision::model::{spec_file, wan};
 
 /// Reads the file. Errors include file, line and column. If the path is empty, or is a standard path and
 /// does not exist, returns no settings, so that the flags apply.
@@ -67,8 +66,9 @@ pub(super) fn at_agent(given: String, file: Option<&Path>) -> anyhow::Result<Str
 mod tests {
     use std::path::Path;
 
+    use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+
     use super::{at_agent, for_agent};
-    use crate::host::files::{MODE_PUBLIC, write_atomic};
 
     #[test]
     fn file_overrides_only_the_settings_it_contains() {

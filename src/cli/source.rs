@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
 
+use corediscover_host::bounded;
+
 use super::as_in_go;
-use crate::host::bounded;
 
 /// Returns the content of the file or standard input that `text` refers to, or else `text` itself.
 pub(super) fn read(text: &str) -> Result<Vec<u8>, String> {

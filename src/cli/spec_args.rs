@@ -5,24 +5,26 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, advise, fault};
+use corediscover_host::files::{MODE_PUBLIC, self};
+use corediscover_base::names::Datacenter;
+use corediscover_provision::model::binary::Binary;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::endpoint::{Endpoint, MachineFile, TlsFiles};
+use corediscover_provision::model::etcd::{Etcd, Peer};
+use corediscover_provision::model::explain::explain;
+use corediscover_provision::model::format::{Format, OutputFile};
+use corediscover_provision::model::render::RenderError;
+use corediscover_base::address::AddressSource;
+use corediscover_provision::model::spec::{DnsPort, Domain, NodeSource, Servers};
+use corediscover_provision::model::system::Systemd;
+use corediscover_provision::model::wan::FIREWALL_HINT;
+use corediscover_provision::model::{Spec, SpecError, spec_file};
+use corediscover_catalog::schedule::signer::Signer;
 
 use super::spec_key::KeySource;
 use super::wan_args::WanArgs;
 use super::{EXIT_SUCCESS, Output, Usage};
-use crate::hint::{WithHint as _, advise, fault};
-use crate::host::files::{self, MODE_PUBLIC};
-use crate::model::names::Datacenter;
-use crate::model::provision::binary::Binary;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles};
-use crate::model::provision::explain::explain;
-use crate::model::provision::format::{Format, OutputFile};
-use crate::model::provision::render::RenderError;
-use crate::model::provision::spec::{AddressSource, DnsPort, Domain, NodeSource, Servers};
-use crate::model::provision::system::Systemd;
-use crate::model::provision::wan::FIREWALL_HINT;
-use crate::model::provision::{Spec, SpecError, spec_file};
-use crate::model::scheduler::signer::Signer;
 
 /// The settings that all machines of a cluster share, and options for the output.
 #[derive(clap::Args)]

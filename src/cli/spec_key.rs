@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use corediscover_host::key_file::{read, read_or_create};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_provision::model::format::Format;
+use corediscover_provision::model::spec::KEY_FILE;
 
 use super::Output;
-use crate::hint::{WithHint as _, fault};
-use crate::model::key_ring::ClusterKey;
-use crate::model::provision::format::Format;
-use crate::model::provision::spec::KEY_FILE;
 
 /// The name of the default key file.
 const DEFAULT_NAME: &str = "corediscover.key";

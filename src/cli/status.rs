@@ -3,10 +3,10 @@
 use corediscover_doctor::model::coverage::Reason;
 use corediscover_doctor::reason_of;
 use corediscover_doctor::status::read;
+use corediscover_host::hint::fault;
 
-use super::connection::{self, ConnectionArgs};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::hint::fault;
+use super::connection::{ConnectionArgs, self};
 
 /// Arguments of `status`.
 #[derive(clap::Args)]

@@ -5,15 +5,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_base::architecture::Architecture;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::format::Format;
+use corediscover_provision::model::sysext::{BINARY_FILE, Host, NAME, sysext_for};
+use corediscover_provision::Program;
 
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_SUCCESS, Output};
-use crate::hint::{WithHint as _, fault};
-use crate::model::architecture::Architecture;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::format::Format;
-use crate::model::provision::sysext::{BINARY_FILE, Host, NAME, sysext_for};
-use crate::provision_server::Program;
 
 /// File mode of executables.
 const MODE_PROGRAM: u32 = 0o755;

@@ -3,9 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
+use corediscover_host::tls::{Authority, CertificateRequest, Issued, new_authority};
+
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
-use crate::host::tls::{Authority, CertificateRequest, Issued, new_authority};
 
 /// Placeholder for the domain in the default names of the CA files.
 const DOMAIN_MARK: &str = "#DOMAIN#";

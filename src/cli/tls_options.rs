@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use corediscover_client::{Address, Client};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::tls::{Authorities, Identity, Trust, self};
+use corediscover_base::secret::Secret;
 
 use super::arguments::path_or_nothing;
 use super::registrator::go_bool;
-use crate::client::{Address, Client};
-use crate::hint::{WithHint as _, fault};
-use crate::host::tls::{self, Authorities, Identity, Trust};
-use crate::model::acl::Secret;
 
 /// Options for `https://` addresses.
 #[derive(clap::Args, Debug, Clone, Default)]

@@ -6,12 +6,13 @@ use std::sync::Once;
 
 use anyhow::Context as _;
 use rustix::process::geteuid;
+use corediscover_client::{Client, MachineTokenSource, read_token_file};
+use corediscover_host::sockets;
+use corediscover_catalog::acl::MachineToken;
+use corediscover_base::secret::Secret;
+use corediscover_base::installation::{DATA_DIR, DATA_DIR_VARIABLE};
 
 use super::Output;
-use crate::client::{Client, MachineTokenSource, read_token_file};
-use crate::host::sockets;
-use crate::model::acl::{MachineToken, Secret};
-use crate::model::installation::{DATA_DIR, DATA_DIR_VARIABLE};
 
 /// Returns the token from `file`, or else `text`, or else an empty token. As in Consul, the file takes
 /// precedence unless it is empty.

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
+use corediscover_client::Reply;
+use corediscover_host::hint::fault;
+use corediscover_base::duration;
 
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on};
-use crate::client::Reply;
-use crate::hint::fault;
-use crate::host;
-use crate::model::duration;
 
 const PATH: &str = "/v1/acl/token";
 /// The status with which an agent reports that ACLs are disabled.
@@ -54,7 +53,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let user = std::env::var("SUDO_USER").map(|user| format!(" by {user}")).unwrap_or_default();
     let ttl = duration::format(args.ttl);
     let mut body = json!({
-        "Description": format!("Web UI token, created{user} on {}", host::name()?),
+        "Description": format!("Web UI token, created{user} on {}", corediscover_host::name()?),
         "Policies": [{"Name": policy}],
         "ExpirationTTL": ttl,
     });

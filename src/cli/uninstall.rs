@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use corediscover_fleet::doctor::command_line::variable;
+use corediscover_doctor::model::command_line::variable;
 use corediscover_host::unit_files;
 use corediscover_provision::model::in_force::{InForce, VARIABLE};
 use corediscover_provision::model::units::AGENT;

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
+use corediscover_host::hint::fault;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::format::{Format, OutputFile};
+use corediscover_provision::model::units::{Manager, UnitFile, unit_files};
+use corediscover_provision::model::{proxy, reboot, scheduler, template, tokens};
+
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_SUCCESS, Output, Usage};
-use crate::hint::fault;
-use crate::model::provision::draft::Draft;
-use crate::model::provision::format::{Format, OutputFile};
-use crate::model::provision::units::{Manager, UnitFile, unit_files};
-use crate::model::provision::{proxy, reboot, scheduler, template, tokens};
 
 /// Arguments of `units`.
 #[derive(clap::Args)]

@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::etcd::Url;
+use corediscover_provision::model::format::Format;
+use corediscover_provision::model::vagrant::{BoxName, KEY_COPY, Machines, OwnBox, vagrant_with};
+
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_SUCCESS, Output, Usage, spec_key};
-use crate::hint::WithHint as _;
-use crate::host::files::{MODE_PRIVATE, write_atomic};
-use crate::model::provision::draft::Draft;
-use crate::model::provision::etcd::Url;
-use crate::model::provision::format::Format;
-use crate::model::provision::vagrant::{BoxName, KEY_COPY, Machines, OwnBox, vagrant_with};
 
 /// Arguments of `vagrant`.
 #[derive(clap::Args)]

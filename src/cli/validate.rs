@@ -3,9 +3,10 @@
 
 use std::path::PathBuf;
 
+use corediscover_config::{Dialect, Settings, read_paths};
+use corediscover_host::hint;
+
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::agent::config::{Dialect, Settings, read_paths};
-use crate::hint;
 
 /// The units pass the data directory as a flag, so their configuration directory is incomplete by itself.
 const DATA_DIR_HINT: &str = "`validate` does not see the flags in the agent's unit; if the unit sets the data \
@@ -47,7 +48,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let read = || -> anyhow::Result<Settings> {
         let mut fragment = read_paths(&paths, dialect)?;
         fragment.assume_missing_addresses()?;
-        let mut settings = Settings::check(fragment, &crate::host::name()?)?;
+        let mut settings = Settings::check(fragment, &corediscover_host::name()?)?;
         let warnings = block_on(async { corediscover_agent::preflight(&settings) })?;
         settings.warnings.extend(warnings);
         Ok(settings)

@@ -1,7 +1,8 @@
 //! `corediscover version`: prints the version, in Consul's format when invoked as `consul`.
 
+use corediscover_base::version::{CONSUL_VERSION, REVISION, VERSION};
+
 use super::{EXIT_SUCCESS, Output};
-use crate::model::version::{CONSUL_VERSION, REVISION, VERSION};
 
 /// Arguments of `version`.
 #[derive(clap::Args)]

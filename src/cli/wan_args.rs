@@ -1,8 +1,8 @@
 //! The options for federation that the provisioning commands and `fleet up` share.
 
-use crate::model::names::Datacenter;
-use crate::model::provision::spec::AddressSource;
-use crate::model::provision::wan::{Wan, WanPeer};
+use corediscover_base::names::Datacenter;
+use corediscover_base::address::AddressSource;
+use corediscover_provision::model::wan::{Wan, WanPeer};
 
 #[derive(clap::Args, Clone)]
 pub(super) struct WanArgs {

@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use corediscover_config::{Dialect, Fragment, parse_file};
+use corediscover_host::hint::{causes, fault};
+use corediscover_provision::model::wan::{CLOSED_VARIABLE, VARIABLE, Wan};
 
 use super::arguments::path_or_nothing;
 use super::settings_file;
-use crate::agent::config::{Dialect, Fragment, parse_file};
-use crate::hint::{causes, fault};
-use crate::model::provision::wan::{CLOSED_VARIABLE, VARIABLE, Wan};
 
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(super) struct WanFlags {
@@ -120,9 +120,9 @@ impl WanFlags {
 mod tests {
     use clap::Parser;
     use serde_json::{Value, json};
+    use corediscover_provision::model::spec_file;
 
     use super::WanFlags;
-    use crate::model::provision::spec_file;
 
     #[derive(Parser)]
     struct Line {

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
+use corediscover_agent::watches::{INDEX_VARIABLE, Post, input};
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::hint::{HINT_PREFIX, causes};
+use corediscover_host::handler::{GRACE, Handler, Line, self};
+use corediscover_catalog::encoding::go;
+use corediscover_catalog::watch::{Answer, Change, Follower, Parameters, Watch, WatchError};
 
 use super::connection::{ConnectionArgs, explain};
 use super::signals::ForwardedSignals;
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::agent::watches::{INDEX_VARIABLE, Post, input};
-use crate::client::{Client, ClientError, Reply};
-use crate::hint::{HINT_PREFIX, causes};
-use crate::host::handler::{self, GRACE, Handler, Line};
-use crate::model::api::go;
-use crate::model::watch::{Answer, Change, Follower, Parameters, Watch, WatchError};
 
 /// Prefix of error messages, as in Consul.
 const FAILED: &str = "Error querying Consul agent";

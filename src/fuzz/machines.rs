@@ -3,17 +3,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_agent_core::codec;
+use corediscover_bootstrap::etcd_v2::view_of_answer;
+use corediscover_bootstrap::keys::{Pair, view_of};
+use corediscover_bootstrap::version::Version;
+use corediscover_election::store_bootstrap::BootstrapTimeouts;
+use corediscover_election::gossip_bootstrap::GossipEvent;
+use corediscover_election::{Birth, BirthRecord, Event, GossipBirth, Incarnation, LocalState, Machine, SeenServer, View};
+use corediscover_gossip::{Config, DATAGRAM_BYTES_MAX, Input, Output, Swim, Tags};
+
 use super::take_part;
-use crate::agent::rpc;
-use crate::bootstrap::etcd_v2::view_of_answer;
-use crate::bootstrap::keys::{Pair, view_of};
-use crate::bootstrap::version::Version;
-use crate::model::election::birth::BootstrapTimeouts;
-use crate::model::election::gossip_birth::GossipEvent;
-use crate::model::election::{
-    Birth, BirthRecord, Event, GossipBirth, Incarnation, LocalState, Machine, SeenServer, View,
-};
-use crate::model::membership::{Config, DATAGRAM_BYTES_MAX, Input, Output, Swim, Tags};
 
 /// A sequence of gossip inputs; the first byte of each part selects its kind.
 pub(super) fn gossip(bytes: &[u8]) {
@@ -99,7 +98,7 @@ pub(super) fn etcd_v2(bytes: &[u8]) {
         if let Ok(Some(view)) = view_of_answer("/p", status, body) {
             see(&view, LocalState::default());
         }
-        crate::bootstrap::etcd_v2::fuzz_event(status, body);
+        corediscover_bootstrap::etcd_v2::fuzz_event(status, body);
         if let Ok(version) = Version::read(body) {
             assert!(!version.to_string().is_empty());
         }
@@ -122,7 +121,7 @@ pub(super) fn gossip_bootstrap(bytes: &[u8]) {
     let mut rest = bytes;
     for number in 0.. {
         let Some(part) = take_part(&mut rest) else { break };
-        let event = match (rpc::decode(part), rpc::decode(part)) {
+        let event = match (codec::decode(part), codec::decode(part)) {
             (Ok(request), _) => GossipEvent::Request { number, request },
             (_, Ok(reply)) => GossipEvent::Reply { from: Incarnation::from_random(2), reply },
             _ => GossipEvent::Seen(seen.clone()),

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use crate::agent::{consensus, rpc};
-use crate::model::dns::wire::encode_query;
-use crate::model::dns::{Name, RecordType};
-use crate::model::election::certificate::{Certificate, bind, form, freeze};
-use crate::model::election::{BirthRequest, Claim, ClaimDetails, ClusterTag, Incarnation};
-use crate::model::membership::{Config, Input, Output, Swim, Tags};
-use crate::model::names::ClusterId;
-use crate::model::provision::cloud_config::cloud_config;
-use crate::model::provision::spec::Spec;
-use crate::model::provision::units::{Manager, unit_files};
+use corediscover_raft::{consensus, rpc};
+use corediscover_agent_core::codec;
+use corediscover_base::dns::wire::encode_query;
+use corediscover_base::dns::{Name, RecordType};
+use corediscover_election::{Certificate, BirthRequest, Claim, ClaimDetails, ClusterTag, Incarnation};
+use corediscover_election::certificate::{bind, form, freeze};
+use corediscover_gossip::{Config, Input, Output, Swim, Tags};
+use corediscover_base::names::ClusterId;
+use corediscover_provision::model::cloud_config::cloud_config;
+use corediscover_provision::model::Spec;
+use corediscover_provision::model::units::{Manager, unit_files};
 
 /// The seeds of a target with their file names.
 pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
@@ -70,8 +71,8 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         ]),
         "gossip" => gossip(),
         "gossip_birth" => bootstrap_messages(),
-        "gossip_encrypted" => crate::model::membership::fuzz::encrypted_seeds(),
-        "gossip_format_2" => crate::model::membership::fuzz::format_2_seeds(),
+        "gossip_encrypted" => corediscover_gossip::fuzz::encrypted_seeds(),
+        "gossip_format_2" => corediscover_gossip::fuzz::format_2_seeds(),
         "http_body" => texts(&[
             r#"{"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "web", "Tags": ["a"], "Port": 80,
                 "Meta": {"k": "v"}, "Weights": {"Passing": 1, "Warning": 2}}, "Check": {"Name": "c", "Status": "passing"}}"#,
@@ -98,12 +99,12 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         "proxy" => proxies(),
         "rpc_frames" => rpc::fuzz::seeds(),
         "rpc_greetings" => rpc::fuzz::greeting_seeds(),
-        "wan_messages" => crate::agent::federation::fuzz::seeds(),
+        "wan_messages" => corediscover_agent::federation::fuzz::seeds(),
         "rpc_messages" => consensus::fuzz::message_seeds(),
         "snapshot" => consensus::fuzz::snapshot_seeds(),
-        "consul_snapshot" => crate::model::snapshot_file::fuzz_consul_seeds(),
-        "snapshot_file" => crate::model::snapshot_file::fuzz_seeds(),
-        "template" => crate::model::template::fuzz::seeds(),
+        "consul_snapshot" => corediscover_snapshot::snapshot_file::fuzz_consul_seeds(),
+        "snapshot_file" => corediscover_snapshot::snapshot_file::fuzz_seeds(),
+        "template" => corediscover_template::model::fuzz::seeds(),
         "template_config" => texts(&[
             "consul { address = \"10.0.0.1:8500\" retry { attempts = 3 backoff = \"1s\" } }\nwait = \"5s:10s\"\ntemplate { contents = \"{{ key \\\"x\\\" }}\" destination = \"c\" perms = 0600 exec { command = [\"a\", \"-x\"] timeout = \"5s\" } }\n",
             r#"{"kill_signal": "SIGTERM", "template": [{"source": "a", "destination": "b", "wait": {"min": "1s"}, "check_command": "a %s"}]}"#,
@@ -256,7 +257,7 @@ fn bootstrap_messages() -> Vec<Vec<u8>> {
     };
     let settle = BirthRequest::Settle { certificate: certificate.clone(), to: to.clone() };
     let withdraw = BirthRequest::Withdraw { certificate, to };
-    let encoded = [&accept, &settle, &withdraw].map(|request| rpc::encode(request).unwrap());
+    let encoded = [&accept, &settle, &withdraw].map(|request| codec::encode(request).unwrap());
     vec![parts(&encoded[..1]), parts(&encoded), parts([&b""[..], &encoded[1], b"", &encoded[2]])]
 }
 

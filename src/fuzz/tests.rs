@@ -84,7 +84,7 @@ fn the_stored_seeds_are_up_to_date() {
             drop(fs::remove_dir_all(&dir));
             fs::create_dir_all(&dir).unwrap();
             for (file, bytes) in &wanted {
-                crate::host::files::write_atomic(&dir.join(file), bytes, 0o644).unwrap();
+                corediscover_host::files::write_atomic(&dir.join(file), bytes, 0o644).unwrap();
             }
         }
         let mut wanted = wanted;

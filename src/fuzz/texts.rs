@@ -3,31 +3,32 @@
 
 use std::hint::black_box;
 
-use crate::agent::config::{Dialect, parse_file};
-use crate::model::acl::templates::TEMPLATES;
-use crate::model::acl::{Access, DefaultPolicy, Permissions, Resource, rules};
-use crate::model::address::{self, AddressSource, Flags, InterfaceAddress, template, variables};
-use crate::model::api::{
-    acl, agent, catalog, config_entry, decode_check, decode_service, go, json, session, syntax, txn,
-};
-use crate::model::catalog::{Catalog, Command, Reply};
-use crate::model::dns::Name;
-use crate::model::fleet::certificate::Certificate;
-use crate::model::fleet::examination::{Clock, together};
-use crate::model::fleet::formation::{Facts, RequestedSettings, architecture_of, plan};
-use crate::model::fleet::known_hosts::{KnownHosts, kind_of, new_line};
-use crate::model::fleet::offers::Offers;
-use crate::model::fleet::requirements::{Requirements, glob};
-use crate::model::fleet::signature::signer_of;
-use crate::model::fleet::{key_file, machines, ssh_config, survey};
-use crate::model::hcl;
-use crate::model::protocol;
-use crate::model::provision::lint::{self, Language};
-use crate::model::provision::spec_file;
-use crate::model::remote_exec::{Announcement, Job};
-use crate::model::resolved::docker;
-use crate::model::scheduler::{signer, validation};
-use crate::model::watch::{Answer, Follower, Parameters, Watch};
+use corediscover_config::{Dialect, parse_file};
+use corediscover_catalog::acl::templates::TEMPLATES;
+use corediscover_catalog::acl::{Access, DefaultPolicy, Permissions, Resource, rules};
+use corediscover_base::{hcl, protocol};
+use corediscover_base::address::{AddressSource, Flags, InterfaceAddress, template, variables, self};
+use corediscover_catalog::api::{acl, agent, catalog, config_entry, decode_check, decode_service, session, txn};
+use corediscover_catalog::encoding::{go, json, syntax};
+use corediscover_catalog::state::{Catalog, Command, Reply};
+use corediscover_base::dns::Name;
+use corediscover_ssh::model::certificate::Certificate;
+use corediscover_fleet::model::examination::{Clock, together};
+use corediscover_fleet::model::formation::{Facts, RequestedSettings, architecture_of, plan};
+use corediscover_ssh::model::known_hosts::{KnownHosts, kind_of, new_line};
+use corediscover_ssh::model::offers::Offers;
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_base::glob::glob;
+use corediscover_scheduler::signature::signer_of;
+use corediscover_ssh::model::{key_file, machines, ssh_config};
+use corediscover_fleet::model::survey;
+use corediscover_provision::model::spec_file;
+use corediscover_provision::model::lint::{Language, self};
+use corediscover_catalog::remote_exec::{Announcement, Job};
+use corediscover_resolver::model::docker;
+use corediscover_catalog::schedule::{signer, validation};
+use corediscover_scheduler::model::warnings;
+use corediscover_catalog::watch::{Answer, Follower, Parameters, Watch};
 
 /// A body of `PUT /v1/…`, parsed as each kind of request. Accepted requests are stored in a catalog and read back.
 pub(super) fn http_body(bytes: &[u8]) {
@@ -263,7 +264,7 @@ pub(super) fn fleet(bytes: &[u8]) {
     black_box(ssh_config::options(&lines, &context).lines().count());
     drop(Requirements::read("web@1.service", text));
     drop(validation::parse_unit("web@1.service", text));
-    drop(validation::warnings(text));
+    drop(warnings::warnings(text));
     drop(signer::parse_file(text));
     black_box(signer_of(text, ""));
     if let Some((pattern, name)) = text.split_once('\n') {

@@ -1,6 +1,6 @@
 //! Machines provisioned by the real Ignition binary before their first boot, without etcd.
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::ignition::apply;
 use crate::machines::{Machine, Network};

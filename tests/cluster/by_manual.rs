@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::ignition::apply;
 use crate::machines::{Machine, Network, TIMEOUT};

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 
 use crate::fleet::INSTALLED;
 use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};

@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::docker::docker;
 use crate::shell::Shells;

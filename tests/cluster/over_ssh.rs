@@ -40,7 +40,7 @@ fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
     let lost = machines.pop().unwrap();
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("key");
-    corediscover::host::files::write_atomic(&key, &vagrant_key(), 0o600).unwrap();
+    corediscover_host::files::write_atomic(&key, &vagrant_key(), 0o600).unwrap();
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
     let binary = binary();
     let site = Site {

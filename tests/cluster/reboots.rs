@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 use serde_json::Value;
 
 use crate::machines::{Machine, Network, TIMEOUT};

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use corediscover::model::protocol::CURRENT;
+use corediscover_base::protocol::CURRENT;
 use serde_json::{Value, json};
 
 use crate::acl::{MANAGEMENT, ask, manage};

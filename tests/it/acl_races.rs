@@ -22,7 +22,7 @@ fn cluster(rules: &str) -> (Machine, Machine) {
         r#"acl { enabled = true, default_policy = "deny" }"#,
     ];
     let client = Machine::agent("c1", &flags).started();
-    let current = format!("={}", corediscover::model::protocol::CURRENT);
+    let current = format!("={}", corediscover_base::protocol::CURRENT);
     let is_raise =
         |line: &str| line.contains("raised the cluster's protocol version") && line.contains(&current);
     eventually(TIMEOUT, "the cluster uses the current protocol version", || {

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use corediscover::model::acl::ANONYMOUS;
+use corediscover_catalog::acl::ANONYMOUS;
 use serde_json::{Value, json};
 
 use crate::acl::{MANAGEMENT, ask, instances, manage};
@@ -35,7 +35,7 @@ fn cluster(servers: usize) -> Vec<Machine> {
         }
         machines.push(machine.started());
     }
-    let current = format!("={}", corediscover::model::protocol::CURRENT);
+    let current = format!("={}", corediscover_base::protocol::CURRENT);
     let is_raise =
         |line: &str| line.contains("raised the cluster's protocol version") && line.contains(&current);
     eventually(TIMEOUT, "the cluster uses the current protocol version", || {

@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use corediscover::host::files::write_atomic;
-use corediscover::host::tls::{self, Identity, Requirements, SharedServerConfig};
+use corediscover_host::files::write_atomic;
+use corediscover_host::tls::{Identity, Requirements, SharedServerConfig, self};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use hyper::header::HeaderValue;

@@ -1,11 +1,11 @@
 //! Tests the cache of `.ci/run` (`tests/cache.sh`) with Cargo and a small package.
 
-use std::fs::{self, File};
+use std::fs::{File, self};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 use crate::support::decode_output;
 

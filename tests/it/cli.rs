@@ -304,7 +304,7 @@ fn kv_commands_print_consuls_messages() {
     // Values can come from a file or from standard input, and may be binary.
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("value");
-    corediscover::host::files::write_atomic(&file, &[0, 1, 255], 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, &[0, 1, 255], 0o600).unwrap();
     assert_prints(
         &machine,
         &["kv", "put", "file", &format!("@{}", file.display())],

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 use nix::sys::signal::Signal;
 
 use crate::support::machine::{Machine, TIMEOUT, formed};

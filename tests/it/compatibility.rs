@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corediscover::agent::config::{Dialect, Fragment, KEYS, Settings, Support, parse_file};
+use corediscover_config::{Dialect, Fragment, KEYS, Settings, parse_file};
+use corediscover_base::configuration::table::Support;
 use corediscover::agent::http::routes;
-use corediscover::registrator::{RegistryUri, RegistryUriError};
+use corediscover_registrator::{RegistryUri, RegistryUriError};
 use serde_json::json;
 
 use crate::cli::{commands, help};

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
-use corediscover::model::version::CONSUL_VERSION;
+use corediscover_base::version::CONSUL_VERSION;
 use regex::Regex;
+use Difference::{Effect, Stderr, Stdout};
 
 use crate::support::machine::{Machine, exchange, formed};
 use crate::support::{TIMEOUT, binary, decode_output, eventually, loopback};
-use Difference::{Effect, Stderr, Stdout};
 
 /// How a command's behaviour differs from the recording.
 #[derive(Debug, Clone, Copy)]

@@ -1,6 +1,6 @@
 //! Tests details of Consul 1.21's API that its clients rely on and that the recorded responses do not cover.
 
-use corediscover::model::version::CONSUL_VERSION;
+use corediscover_base::version::CONSUL_VERSION;
 use serde_json::{Value, json};
 
 use crate::acl::ask;

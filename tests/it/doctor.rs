@@ -6,13 +6,14 @@ use std::os::unix::net::UnixListener;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
-use corediscover::model::address::{self as machine, Flags, InterfaceAddress};
-use corediscover::model::doctor::address::{Advertise, Facts, judge};
-use corediscover::model::fleet::formation;
-use corediscover::model::provision::Spec;
-use corediscover::model::provision::etcd::Etcd;
-use corediscover::model::provision::units::{AGENT, Place, unit_files_at};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_base::address as machine;
+use corediscover_base::address::{Flags, InterfaceAddress};
+use corediscover_doctor::model::address::{Advertise, Facts, judge};
+use corediscover_fleet::model::formation;
+use corediscover_provision::model::Spec;
+use corediscover_provision::model::etcd::Etcd;
+use corediscover_provision::model::units::{AGENT, Place, unit_files_at};
 use serde_json::Value;
 
 use crate::support::{corediscover, soak};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use corediscover::host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
 use serde_json::Value;
 
 use crate::support::corediscover;

@@ -1,6 +1,6 @@
 //! Tests that names and values from the cluster cannot control the terminal that lists them.
 
-use corediscover::client::escape;
+use corediscover_base::url::escape;
 use serde_json::json;
 
 use crate::support::eventually;

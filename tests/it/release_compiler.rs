@@ -4,7 +4,7 @@
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 
 use crate::support::{bare_command, decode_output};
 

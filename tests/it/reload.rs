@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use nix::sys::signal::Signal;
 
 use crate::support::etcd::Etcd;

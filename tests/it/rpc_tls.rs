@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::{Value, json};
 
 use crate::support::machine::{Machine, TIMEOUT, formed};

@@ -34,7 +34,7 @@ fn registers_services_from_flags_and_files() {
     let file = machine.home().join("db.hcl");
     let definition =
         b"services {\n name = \"db\"\n port = 5432\n check { ttl = \"1h\" }\n}\nservices { id = \"\" name = \"cache\" }\n";
-    corediscover::host::files::write_atomic(&file, definition, 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, definition, 0o600).unwrap();
     let file = file.to_str().unwrap();
     let (code, text, errors) = machine.command(&["services", "register", file]);
     let registered = "Registered service: db\nRegistered service: cache\n";

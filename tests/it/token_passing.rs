@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::net::TcpListener;
 use std::os::unix::fs::chown;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
 use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::{Running, decode_output, eventually, loopback, shell};

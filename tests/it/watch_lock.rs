@@ -264,7 +264,7 @@ fn configured_watches_run_their_handlers_and_are_updated_on_reload() {
     let configure = |key: &str| {
         let script = format!("echo $CONSUL_INDEX $(cat) >> '{}'", log.display());
         let text = serde_json::json!({ "watches": [{ "type": "key", "key": key, "handler": script }] });
-        corediscover::host::files::write_atomic(&file, text.to_string().as_bytes(), 0o600).unwrap();
+        corediscover_host::files::write_atomic(&file, text.to_string().as_bytes(), 0o600).unwrap();
     };
     configure("a");
     let machine = machine(&["-config-file", file.to_str().unwrap()]);
@@ -285,7 +285,7 @@ fn configured_watches_run_their_handlers_and_are_updated_on_reload() {
 /// Writes an executable script to the machine's home directory.
 fn write_script(machine: &Machine, name: &str, text: &str) {
     let path = machine.home().join(name);
-    corediscover::host::files::write_atomic(&path, text.as_bytes(), 0o700).unwrap();
+    corediscover_host::files::write_atomic(&path, text.as_bytes(), 0o700).unwrap();
 }
 
 #[test]

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use corediscover::model::catalog::{Command, Deregistration};
+use corediscover_catalog::state::{Command, Deregistration};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use super::operation::Token;
-use crate::http::{self, Connection};
+use crate::http::{Connection, self};
 use crate::lookup::{Transport, lookup};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

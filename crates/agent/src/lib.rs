@@ -43,7 +43,6 @@
 mod data_dir;
 pub mod federation;
 mod formation;
-pub mod http;
 mod keys;
 pub mod login;
 pub mod membership;
@@ -61,16 +60,14 @@ use std::sync::Arc;
 
 use corediscover_agent_core::acl::Acl;
 use corediscover_agent_core::handle::{ClusterKeys, Leaving};
-pub use corediscover_config::PEERS_FILE;
 use corediscover_config::{Settings, Source};
 use corediscover_host::disk::{FileLock, HostDisk};
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::tasks::{StopRequest, Tasks};
 use corediscover_local::local::LocalState;
-use corediscover_model::election::Certificate;
-use corediscover_model::key_ring::KeyRing;
-use corediscover_model::names::ClusterId;
-pub use corediscover_raft::rpc::probe;
+use corediscover_election::Certificate;
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::names::ClusterId;
 use tokio::sync::watch;
 
 pub use self::formation::bootstrap::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
@@ -222,8 +219,8 @@ mod tests {
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
+    use corediscover_config::{Dialect, Fragment, parse_file};
 
-    use super::config::{Dialect, Fragment, parse_file};
     use super::{Agent, Birth, Settings, Source};
 
     /// Generous timeout, reached only if the test hangs.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use corediscover_agent_core::protection::{Inspector, LoadedFiles};
 use corediscover_config::{HttpAddress, Settings};
 use corediscover_host::tls::TlsFiles;
-use corediscover_model::protection::{Listener, Service};
+use corediscover_base::protection::{Listener, Service};
 use corediscover_raft::rpc::Encryption;
 
 use crate::sockets::Sockets;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use corediscover_model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_catalog::acl::{DefaultPolicy, DownPolicy, Tokens, self};
+use corediscover_base::secret::Secret;
+use corediscover_base::configuration::item::{Converted, Item};
 
 const DEFAULT_POLICIES: [(&str, DefaultPolicy); 2] =
     [("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)];
@@ -168,7 +169,8 @@ fn default_policy_warning(secure: bool, default_policy: Option<DefaultPolicy>) -
 mod tests {
     use std::time::Duration;
 
-    use corediscover_model::acl::{self, DefaultPolicy, DownPolicy, Secret, Tokens};
+    use corediscover_catalog::acl::{DefaultPolicy, DownPolicy, Tokens, self};
+    use corediscover_base::secret::Secret;
 
     use crate::{Dialect, Fragment, Settings, parse_file};
 

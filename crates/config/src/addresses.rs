@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use corediscover_agent_core::join_address::join_warning;
 use corediscover_host::hint::{causes, fault};
-use corediscover_model::address::{AddressSource, template};
+use corediscover_base::address::{AddressSource, template};
 
 use crate::fragment::Fragment;
 use crate::machine::{HttpAddress, Machine};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_host::hint::WithHint as _;
-use corediscover_model::catalog::Autopilot;
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_catalog::state::Autopilot;
+use corediscover_base::configuration::item::{Converted, Item};
 
 /// The autopilot keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -90,7 +90,7 @@ fn count(key: &str, number: Option<i64>, default: u64) -> anyhow::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::catalog::Autopilot;
+    use corediscover_catalog::state::Autopilot;
 
     use crate::{Dialect, parse_file};
 

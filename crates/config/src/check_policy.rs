@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use corediscover_host::hint::fault;
-use corediscover_model::health::OUTPUT_BYTES_MAX;
+use corediscover_catalog::health::OUTPUT_BYTES_MAX;
 
 use crate::fragment::Fragment;
 

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use corediscover_model::acl::DefaultPolicy;
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::names::is_uuid;
+use corediscover_catalog::acl::DefaultPolicy;
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::names::is_uuid;
 
 const LEAF_TTL_RANGE: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_hours(8760);
 

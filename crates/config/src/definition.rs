@@ -6,15 +6,15 @@
 use std::fmt::Display;
 
 use corediscover_host::hint::WithHint as _;
-use corediscover_model::api::check_definition::CHECK;
-use corediscover_model::api::fields::Table;
-use corediscover_model::api::mesh::{CONNECT, LOCALITY, NO_SIDECARS, PROXY, UPSTREAM};
-use corediscover_model::api::ports::NAMED_PORT;
-use corediscover_model::api::service_definition::{ADDRESS, SERVICE, WEIGHTS};
-use corediscover_model::api::{ApiError, decode_check, decode_service};
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::duration;
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_catalog::api::check_definition::CHECK;
+use corediscover_catalog::encoding::fields::Table;
+use corediscover_catalog::api::mesh::{CONNECT, LOCALITY, NO_SIDECARS, PROXY, UPSTREAM};
+use corediscover_catalog::api::ports::NAMED_PORT;
+use corediscover_catalog::api::service_definition::{ADDRESS, SERVICE, WEIGHTS};
+use corediscover_catalog::api::{ApiError, decode_check, decode_service};
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::duration;
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use serde_json::{Map, Value};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

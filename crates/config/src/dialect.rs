@@ -4,9 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use corediscover_host::hint::WithHint as _;
-use corediscover_model::configuration::json::{self, Repeated};
-use corediscover_model::hcl;
-use corediscover_model::lines::Lines;
+use corediscover_base::configuration::json::{Repeated, self};
+use corediscover_base::hcl;
+use corediscover_base::lines::Lines;
 use serde_json::{Map, Value};
 
 /// The format of a configuration file.

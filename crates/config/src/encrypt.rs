@@ -8,8 +8,8 @@ use std::str::FromStr;
 use anyhow::Context as _;
 use corediscover_host::bounded;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::key_ring::{ClusterKey, WrongKey};
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::cluster_key::{ClusterKey, WrongKey};
 
 const ADVICE: &str = "generate a key with `corediscover keygen`";
 /// Mode bits that let other users read a file.

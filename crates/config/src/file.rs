@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::bail;
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::configuration::table::Support;
 
-use crate::definition::{self, Definition};
+use crate::definition::{Definition, self};
 use crate::dialect::Dialect;
 use crate::fragment::{Fragment, Protection};
-use crate::keys::{self, Row, Support};
+use crate::keys::{Row, self};
 use crate::watch::WatchDefinition;
 
 /// Unsupported keys that warrant a warning when set to `false`. With `allow_stale = false`, Consul sends

@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
 
 use crate::wan::WanFragment;
-use crate::{
-    AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment,
-    TelemetryFragment, TlsFragment, WatchDefinition,
-};
+use crate::{AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment, TelemetryFragment, TlsFragment, WatchDefinition};
 
 /// A security key in the configuration that release 0.1 ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]

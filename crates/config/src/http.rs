@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::unix_socket::Rights;
-use corediscover_model::address::networks::Network;
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::address::networks::Network;
+use corediscover_base::configuration::item::{Converted, Item};
 
 /// Upper limit of `txn_max_req_len`. A transaction is one Raft log entry, and this leaves room for the largest KV
 /// value in base64.

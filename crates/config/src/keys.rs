@@ -4,9 +4,8 @@
 //! row itself, such as `ports`, has a row for each of its keys.
 
 use Support::{NoEffect, NotSupported, Works};
-pub(crate) use corediscover_model::configuration::table::Row;
-pub use corediscover_model::configuration::table::Support;
-use corediscover_model::configuration::table::{self, Keys};
+pub(crate) use corediscover_base::configuration::table::Row;
+use corediscover_base::configuration::table::{Support, Keys, self};
 
 const NO_GATEWAYS: &str = "there are no mesh gateways; join the servers with retry_join_wan";
 const NO_CLOUD: &str = "list the addresses in `retry_join`";

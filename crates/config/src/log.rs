@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::log::{Facility, FileSettings, Outputs};
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
 
 /// Consul's default for `log_rotate_duration`.
 const AGE_MAX: Duration = Duration::from_hours(24);

@@ -7,10 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail};
 use corediscover_host::address;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_model::address::{
-    AddressSource, Choice, Facts, Refusal, choose, choose_default, choose_public_v6, is_container_interface,
-    template,
-};
+use corediscover_base::address::{AddressSource, Choice, Facts, Refusal, choose, choose_default, choose_public_v6, is_container_interface, template};
 
 /// Where the HTTP API listens.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use corediscover_host::files;
-use corediscover_model::installation::TEMPLATES_FOLDER;
+use corediscover_base::installation::TEMPLATES_FOLDER;
 
 use crate::dialect::Dialect;
 use crate::file::parse_file;

@@ -1,7 +1,7 @@
 //! Rejects settings that contradict `-secure`.
 
 use corediscover_host::hint::fault;
-use corediscover_model::acl::DownPolicy;
+use corediscover_catalog::acl::DownPolicy;
 
 use crate::Fragment;
 

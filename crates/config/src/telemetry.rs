@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corediscover_agent_core::telemetry::Settings;
 use corediscover_host::hint::fault;
-use corediscover_model::configuration::item::{Converted, Item};
+use corediscover_base::configuration::item::{Converted, Item};
 
 /// The telemetry keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use corediscover_host::hint::fault;
 use corediscover_host::tls::cipher_suite;
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::names::Datacenter;
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::names::Datacenter;
 use rustls::CipherSuite;
 
 use crate::Connect;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use corediscover_agent_core::join_address::join_warning;
 use corediscover_host::hint::{causes, fault};
-use corediscover_model::address::networks::Network;
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::federation::PORT;
-use corediscover_model::names::Datacenter;
+use corediscover_base::address::networks::Network;
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_catalog::federation::PORT;
+use corediscover_base::names::Datacenter;
 
 use crate::machine::{advertise_address, bind_address};
 

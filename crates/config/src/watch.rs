@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corediscover_host::handler::Line;
-use corediscover_model::acl::Secret;
-use corediscover_model::configuration::item::{Converted, Item};
-use corediscover_model::watch::{Parameters, Watch};
+use corediscover_base::secret::Secret;
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_catalog::watch::{Parameters, Watch};
 
 /// Default timeout of an HTTP handler (Consul's default).
 const POST_TIME_MAX: Duration = Duration::from_secs(10);

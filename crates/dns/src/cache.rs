@@ -5,9 +5,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use corediscover_model::dns::wire::{HEADER_BYTES, Query};
-use corediscover_model::dns::{RecursorQuery, Target, Transport};
+use corediscover_base::dns::wire::{HEADER_BYTES, Query};
+use corediscover_base::dns::RecursorQuery;
 
+use crate::model::{Target, Transport};
 use crate::responder::{Dependency, Responder};
 
 /// Number of cached variants per answer, each with its records in a different order.

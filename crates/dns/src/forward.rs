@@ -4,11 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_model::dns::Transport;
-use corediscover_model::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, question_end};
+use corediscover_base::dns::wire::{HEADER_BYTES, MESSAGE_BYTES_MAX, question_end};
 use rand::seq::SliceRandom as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
+
+use crate::model::Transport;
 
 /// The order in which recursors are tried (`recursor_strategy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use corediscover_model::catalog::{Catalog, Command, NodeRegistration, Registration, Service};
-use corediscover_model::dns::wire::{Head, encode_query, parse_query};
-use corediscover_model::dns::{
-    Name, Policy, Question, Rcode, RecordType, Transport, View, Zones, answer, bytes_max, fit,
-};
+use corediscover_catalog::state::{Catalog, Command, NodeRegistration, Registration, Service};
+use corediscover_base::dns::wire::{Head, encode_query, parse_query};
+use corediscover_base::dns::{Name, Rcode, RecordType};
 use hickory_proto::op::Message;
 
+use crate::model::{Policy, Question, Transport, View, Zones, answer, bytes_max, fit};
 use crate::unusual::{DecodedRequest, error_reply, read, with_records_of};
 
 /// A few nodes with one service each, with all kinds of addresses.

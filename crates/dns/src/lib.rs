@@ -5,11 +5,12 @@
 //!
 //! A query for the agent's own zone never waits for the network (invariant I5 in `ARCHITECTURE.md`), except
 //! to resolve a CNAME to an external name, and for the first query of a name in another datacenter.
-//! `model` computes the answers; the other modules provide the sockets, caches, limits and recursion.
+//! [`model`] computes the answers, and [`explain`] traces why a name does or does not resolve, from the container to DNS.
+//! Both are pure. The other modules provide the sockets, caches, limits and recursion.
 //!
 //! # The path of a query
 //!
-//! UDP thread → `model::wire` → the cached answer if the service's index is unchanged, otherwise
+//! UDP thread → `corediscover_base::dns::wire` → the cached answer if the service's index is unchanged, otherwise
 //! `model::answer(&catalog, …)`. TCP queries and unusual requests reach the same `answer`. Large services and reverse
 //! lookups keep the result of their search, and apply only the changes to it (`searches.rs`). Names in other
 //! datacenters are followed with blocking lookups (`remote.rs`).
@@ -22,9 +23,11 @@
 mod backlog;
 mod bind;
 mod cache;
+pub mod explain;
 mod forward;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+pub mod model;
 mod remote;
 mod reply_to;
 mod responder;
@@ -46,9 +49,10 @@ use anyhow::Context as _;
 use corediscover_agent_core::handle::AgentHandle;
 use corediscover_host::interfaces;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::dns::{Name, Policy, Zones};
+use corediscover_base::dns::Name;
 use tokio::sync::mpsc;
 
+use crate::model::{Policy, Zones};
 pub use self::bind::{Bound, bind};
 pub use self::forward::Strategy;
 use self::responder::Responder;

@@ -10,13 +10,14 @@ use corediscover_agent_core::federation::messages::{Call, Lookup, Reply, Subject
 use corediscover_agent_core::handle::AgentHandle;
 use corediscover_agent_core::telemetry::DNS_STALE;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::catalog::NodeRow;
-use corediscover_model::dns::Target;
-use corediscover_model::federation::RemoteRows;
+use corediscover_catalog::state::NodeRow;
+use corediscover_catalog::federation::RemoteRows;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+use crate::model::Target;
 
 /// Maximum number of followed names for each datacenter.
 const NAMES_MAX: usize = 512;

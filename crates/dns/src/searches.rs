@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use corediscover_model::dns::{AddressIndex, Candidates, Question};
 use parking_lot::Mutex;
+
+use crate::model::{AddressIndex, Candidates, Question};
 
 /// Maximum number of questions with kept candidates. The one that was unused for longest makes room.
 const REQUESTS_MAX: usize = 128;

@@ -6,10 +6,11 @@ use std::time::Instant;
 
 use corediscover_agent_core::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
 use corediscover_host::tasks::Spawner;
-use corediscover_model::dns::wire::{encode_query, parse_query};
-use corediscover_model::dns::{Name, Rcode, RecordType, RecursorQuery, Transport, bytes_max};
+use corediscover_base::dns::wire::{encode_query, parse_query};
+use corediscover_base::dns::{Name, Rcode, RecordType, RecursorQuery};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use crate::model::{Transport, bytes_max};
 use crate::Counters;
 use crate::forward::Forwarder;
 use crate::remote::RemoteName;

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::dns::Transport;
 use futures_util::StreamExt as _;
 use hickory_proto::op::SerialMessage;
 use hickory_server::net::DnsStreamHandle as _;
@@ -22,6 +21,7 @@ use hickory_server::server::TimeoutStream;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
+use crate::model::Transport;
 use crate::Counters;
 use crate::slow::SlowPath;
 

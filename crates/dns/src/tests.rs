@@ -12,22 +12,16 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use corediscover_agent_core::acl::{Acl, Setup};
-use corediscover_agent_core::handle::{
-    AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance,
-    Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
-};
+use corediscover_agent_core::handle::{AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance, Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead};
 use corediscover_host::runtime;
 use corediscover_host::tasks::Tasks;
-use corediscover_model::acl::{self, DefaultPolicy};
-use corediscover_model::catalog::tables::prepared_queries::PreparedQueryCommand;
-use corediscover_model::catalog::{
-    Catalog, Check, Command, NodeRegistration, Registration, Reply, ServerAnswer, Service, Status,
-    TableCommand,
-};
-use corediscover_model::dns::wire::encode_query;
-use corediscover_model::dns::{Name, RecordType};
-use corediscover_model::membership::{MemberList, OtherCluster};
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_catalog::acl::{DefaultPolicy, self};
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
+use corediscover_catalog::state::{Catalog, Check, Command, NodeRegistration, Registration, Reply, ServerAnswer, Service, Status, TableCommand};
+use corediscover_base::dns::wire::encode_query;
+use corediscover_base::dns::{Name, RecordType};
+use corediscover_gossip::{MemberList, OtherCluster};
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use hickory_proto::op::{Message, MessageType, OpCode, Query as HickoryQuery, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name as HickoryName, RData, Record as HickoryRecord, RecordType as HickoryType};
@@ -350,8 +344,8 @@ async fn prepared_query_near_ip_sorts_the_clients_node_first() {
     server.apply(&Command::Protocol { number: 2 });
     for (id, name, near) in [(1, "near", "_ip"), (2, "any", "")] {
         let body = serde_json::json!({"Name": name, "Service": {"Service": "web", "Near": near}});
-        let mut query = corediscover_model::api::prepared_query::decode(&body).unwrap();
-        query.id = corediscover_model::names::uuid_text(id);
+        let mut query = corediscover_catalog::api::prepared_query::decode(&body).unwrap();
+        query.id = corediscover_base::names::uuid_text(id);
         let create = PreparedQueryCommand::Create(Box::new(query));
         server.apply(&Command::Table(TableCommand::PreparedQueries(create)));
     }
@@ -800,13 +794,13 @@ async fn hickory_can_decode_our_answers() {
     };
     server.apply(&Command::Register(Box::new(Registration { node, ..Registration::default() })));
     let catalog = server.agent.replica.snapshot();
-    let zones = corediscover_model::dns::Zones {
+    let zones = crate::model::Zones {
         primary: "consul".parse().unwrap(),
         alternative: None,
         datacenter: "dc1".to_owned(),
     };
-    let policy = corediscover_model::dns::Policy::default();
-    let view = corediscover_model::dns::View {
+    let policy = crate::model::Policy::default();
+    let view = crate::model::View {
         catalog: &catalog,
         zones: &zones,
         policy: &policy,
@@ -823,10 +817,10 @@ async fn hickory_can_decode_our_answers() {
         [RecordType::A, RecordType::SRV, RecordType::ANY, RecordType::SOA, RecordType::NS, RecordType::PTR];
     for (name, kind) in names.into_iter().flat_map(|name| kinds.map(|kind| (name, kind))) {
         let name: Name = name.parse().unwrap();
-        let question = corediscover_model::dns::Question::parse(&name, kind, &zones);
-        let answer = corediscover_model::dns::answer(&view, &question);
-        let edns = Some(corediscover_model::dns::wire::Edns { size: 4096, options: Vec::new() });
-        let head = corediscover_model::dns::wire::Head {
+        let question = crate::model::Question::parse(&name, kind, &zones);
+        let answer = crate::model::answer(&view, &question);
+        let edns = Some(corediscover_base::dns::wire::Edns { size: 4096, options: Vec::new() });
+        let head = corediscover_base::dns::wire::Head {
             id: 77,
             recursion_desired: true,
             recursion_available: false,
@@ -835,7 +829,7 @@ async fn hickory_can_decode_our_answers() {
             edns,
         };
         for compress in [false, true] {
-            let bytes = corediscover_model::dns::wire::encode(&answer, &head, compress);
+            let bytes = corediscover_base::dns::wire::encode(&answer, &head, compress);
             let message = Message::from_vec(&bytes).unwrap();
             assert_eq!(message.metadata.id, 77);
             assert_eq!(message.queries[0].name().to_string(), name.to_string());

@@ -5,8 +5,8 @@
 
 use std::net::SocketAddr;
 
-use corediscover_model::dns::wire::{Edns, HEADER_BYTES, Head, question_end};
-use corediscover_model::dns::{Name, Rcode, RecordType, Transport};
+use corediscover_base::dns::wire::{Edns, HEADER_BYTES, Head, question_end};
+use corediscover_base::dns::{Name, Rcode, RecordType};
 use hickory_proto::op::{Edns as HickoryEdns, Message, OpCode, ResponseCode};
 use hickory_proto::rr::DNSClass;
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
@@ -14,6 +14,8 @@ use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 use hickory_server::net::xfer::Protocol;
 use hickory_server::server::Request;
 use hickory_server::zone_handler::MessageResponseBuilder;
+
+use crate::model::Transport;
 
 /// Maximum number of records from a recursor that are added for a client without EDNS (Consul's limit).
 const ADDED_RECORDS_MAX: usize = 5;
@@ -177,8 +179,8 @@ fn largest_fitting(
 mod tests {
     use std::net::Ipv4Addr;
 
-    use corediscover_model::dns::RecordType;
-    use corediscover_model::dns::wire::encode_query;
+    use corediscover_base::dns::RecordType;
+    use corediscover_base::dns::wire::encode_query;
     use hickory_proto::op::Message;
     use hickory_proto::rr::rdata::A;
     use hickory_proto::rr::{Name, RData, Record};

@@ -1,6 +1,6 @@
 //! Passes the collected facts to each check.
 
-use corediscover_agent::config::ConsulImage;
+use corediscover_config::ConsulImage;
 use corediscover_base::address::AddressSource;
 use corediscover_base::key_ring::PlainText;
 use corediscover_provision::model::units::AGENT;
@@ -12,8 +12,8 @@ use crate::installation::Installation;
 use crate::model::coverage::{Inputs, Reason};
 use crate::model::diagnosis::Diagnosis;
 use crate::model::docker::Engine;
-use crate::model::{Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, files, identity, keys, open_docker, ports, resolver, scheduler, security, tokens, units};
-use crate::model::exposure::{OpenPort, self};
+use crate::model::{Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, files, identity, keys, open_docker, ports, resolver, scheduler, security, tokens, units, exposure};
+use crate::model::exposure::OpenPort;
 
 /// The name of the check that all settings could be read.
 const SETTINGS: &str = "settings";

@@ -1,9 +1,9 @@
 //! Fuzz target for `corediscover::fuzz`: parses arbitrary bytes as a query string.
 
-use corediscover_model::testing::filter_text;
+use corediscover_catalog::fuzz::filter_text;
+use corediscover_agent_core::handle::Identity;
 
-use crate::handle::Identity;
-use crate::http::message::request::{Query, Request, decode};
+use crate::message::request::{Query, Request, decode};
 
 /// Parses a query string and all options in it.
 pub fn query(bytes: &[u8]) {

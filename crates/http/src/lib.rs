@@ -73,14 +73,14 @@ mod tests;
 mod transport;
 mod ui;
 
-pub use self::message::request::{BlockingLimits, Waits};
+pub use self::message::request::{BlockingLimits};
 pub use self::route::{Permission, Route};
 pub use self::router::routes;
 pub use self::settings::Settings;
 pub use self::settings::access::Access;
 pub use self::settings::headers::ResponseHeaders;
 pub use self::settings::limits::Limits;
-pub use self::transport::in_process::{InProcessApi, Inside, InsideReply};
+pub use self::transport::in_process::{InProcessApi, InsideReply};
 pub use self::transport::listeners::{Address, AddressError, Listeners, bind};
 pub use self::transport::server::{run, start, start_with};
 pub use self::ui::UiAccess;

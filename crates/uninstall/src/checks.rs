@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use corediscover_agent::PEERS_FILE;
-use corediscover_agent::consensus::FOLDER as RAFT_DIRECTORY;
+use corediscover_config::PEERS_FILE;
+use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
 use corediscover_client::{Address, Client};
 use corediscover_doctor::status;
 use corediscover_doctor::model::cluster::Disagreement;
@@ -17,7 +17,8 @@ use corediscover_election::INCARNATION_FILE;
 use corediscover_provision::model::units::AGENT;
 
 use crate::installation::{DATA, data_dir, node_name, systemctl};
-use crate::leave::{ExplainError, self};
+use crate::leave::ExplainError;
+use crate::leave;
 use crate::options::UninstallOptions;
 
 /// An agent that can leave its cluster.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_agent::consensus::FOLDER as RAFT_DIRECTORY;
+use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
 use corediscover_client::Client;
 use corediscover_fleet::cluster_key::KEY_FILE;
 use corediscover_base::shell::quote;

@@ -1,12 +1,12 @@
 //! `corediscover acl audit`: lists the requests to one agent that security mode `on` would refuse or filter.
 
 use serde_json::Value;
+use corediscover_catalog::acl::audit::{AuditReport, AuditedRequest};
 
 use super::Agent;
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::table::lay_out;
 use crate::cli::{EXIT_SUCCESS, Output};
-use crate::model::acl::audit::{AuditReport, AuditedRequest};
 
 const PATH: &str = "/v1/agent/audit";
 

@@ -4,17 +4,17 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
+use corediscover_base::url::escape;
+use corediscover_host::hint::WithHint as _;
+use corediscover_catalog::acl::jwt::JwtConfig;
+use corediscover_catalog::api::acl::AuthMethodRow;
+use corediscover_base::text;
 
 use super::rows::{Pretty, labelled};
 use super::{Agent, CommonArgs};
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::table::visible;
 use crate::cli::{EXIT_SUCCESS, Output, source};
-use crate::client::escape;
-use crate::hint::WithHint as _;
-use crate::model::acl::login::JwtConfig;
-use crate::model::api::acl::AuthMethodRow;
-use crate::model::text;
 
 /// Arguments of `acl auth-method`.
 #[derive(clap::Args)]

@@ -2,14 +2,14 @@
 
 use anyhow::{anyhow, bail};
 use clap::builder::NonEmptyStringValueParser;
+use corediscover_base::url::escape;
+use corediscover_catalog::api::acl::BindingRuleRow;
 
 use super::rows::{Pretty, labelled};
 use super::{Agent, CommonArgs, ID_LENGTH, whole_id};
 use crate::cli::arguments::pair;
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output};
-use crate::client::escape;
-use crate::model::api::acl::BindingRuleRow;
 
 const LIST_PATH: &str = "/v1/acl/binding-rules";
 

@@ -1,12 +1,13 @@
 //! `acl explain`: shows why a token has or lacks a permission.
 
+use corediscover_base::url::escape;
+use corediscover_catalog::acl::ANONYMOUS;
+use corediscover_catalog::api::acl::{Explanation, RuleRow, parse_permission};
+
 use super::rows::Token;
 use super::{Agent, Format, Selector};
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::client::escape;
-use crate::model::acl::ANONYMOUS;
-use crate::model::api::acl::{Explanation, RuleRow, parse_permission};
 
 /// Arguments of `acl explain`.
 #[derive(clap::Args)]

@@ -1,11 +1,11 @@
 //! Operations shared by `acl policy`, `acl role` and `acl token`: find, read, list and delete.
 
 use serde::de::DeserializeOwned;
+use corediscover_base::url::escape;
 
 use super::rows::{Grants, Link, Policy, Role, Token};
 use super::{Agent, ID_LENGTH, Selector, failed, whole_id};
 use crate::cli::{EXIT_SUCCESS, Output, usage_of};
-use crate::client::escape;
 
 const NO_SELECTOR: &str = "Must specify either the -id or -name parameters";
 

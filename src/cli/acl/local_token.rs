@@ -2,11 +2,12 @@
 
 use std::io::ErrorKind;
 
+use corediscover_host::hint::fault;
+use corediscover_host::machine_tokens;
+use corediscover_catalog::acl::MachineToken;
+use corediscover_base::installation::DATA_DIR_VARIABLE;
+
 use crate::cli::{EXIT_SUCCESS, Output, token};
-use crate::hint::fault;
-use crate::host::machine_tokens;
-use crate::model::acl::MachineToken;
-use crate::model::installation::DATA_DIR_VARIABLE;
 
 pub(super) fn run(output: &mut Output) -> anyhow::Result<u8> {
     let data_dir = token::data_dir().ok_or_else(|| {

@@ -16,13 +16,14 @@ mod token;
 use clap::ValueEnum;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use corediscover_client::{Client, ClientError, Query, Reply};
+use corediscover_base::url::escape;
+use corediscover_catalog::acl::rules;
+use corediscover_catalog::encoding::go;
 
 use self::rows::{Pretty, Token};
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source};
-use crate::client::{Client, ClientError, Query, Reply, escape};
-use crate::model::acl::rules;
-use crate::model::api::go;
 
 /// Length of a full ID; anything shorter is a prefix.
 const ID_LENGTH: usize = 36;

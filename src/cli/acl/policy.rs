@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use corediscover_host::hint::HINT_PREFIX;
+use corediscover_catalog::acl::rules;
+
 use super::kind::{path, refuse_no_name};
 use super::rows::{Policy, PolicySummary};
 use super::{Agent, CommonArgs, Selector, failed};
 use crate::cli::connection::ConnectionArgs;
 use crate::cli::{Output, source};
-use crate::hint::HINT_PREFIX;
-use crate::model::acl::rules;
 
 /// Arguments of `acl policy`.
 #[derive(clap::Args)]

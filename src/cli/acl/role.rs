@@ -1,12 +1,13 @@
 //! `acl role`: creates, reads, updates, deletes and lists ACL roles.
 
+use corediscover_base::url::escape;
+
 use super::grants::GrantArgs;
 use super::kind::{path, refuse_no_name};
 use super::rows::Role;
 use super::{Agent, CommonArgs, Selector, failed};
 use crate::cli::Output;
 use crate::cli::connection::{ConnectionArgs, explain};
-use crate::client::escape;
 
 /// HTTP status for a role that does not exist.
 const NOT_FOUND: u16 = 404;

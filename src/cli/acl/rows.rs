@@ -4,9 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use corediscover_client::null_is_default;
 
 use crate::cli::table::visible;
-use crate::client::null_is_default;
 
 /// Human-readable output of an ACL object.
 pub(super) trait Pretty: Serialize {
@@ -196,8 +196,8 @@ impl Pretty for Vec<Token> {
     }
 }
 
-impl From<crate::model::catalog::tables::acl::Policy> for Policy {
-    fn from(policy: crate::model::catalog::tables::acl::Policy) -> Self {
+impl From<corediscover_catalog::state::tables::acl::Policy> for Policy {
+    fn from(policy: corediscover_catalog::state::tables::acl::Policy) -> Self {
         Self {
             id: policy.id,
             name: policy.name,
@@ -345,9 +345,9 @@ fn text(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use corediscover_catalog::encoding::go;
 
     use super::{Policy, Pretty as _, Role, Token};
-    use crate::model::api::go;
 
     #[test]
     fn output_matches_consul_format() {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use corediscover_base::url::escape;
+use corediscover_catalog::api::acl::preview;
 
 use super::grants::variable;
 use super::rows::{Policy, Pretty};
 use super::{Agent, CommonArgs, failed};
 use crate::cli::Output;
-use crate::client::escape;
-use crate::model::api::acl::preview;
 
 /// Arguments of `acl templated-policy`.
 #[derive(clap::Args)]

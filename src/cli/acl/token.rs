@@ -1,12 +1,13 @@
 //! `acl token`: creates, reads, updates, clones, deletes and lists ACL tokens.
 
+use corediscover_catalog::acl::ANONYMOUS;
+
 use super::grants::{AppendArgs, GrantArgs, MergeArgs, RoleArgs};
 use super::kind::path;
 use super::rows::Token;
 use super::{Agent, CommonArgs, Selector};
 use crate::cli::Output;
 use crate::cli::connection::ConnectionArgs;
-use crate::model::acl::ANONYMOUS;
 
 /// The descriptions that corediscover and Consul give to a cluster's first management token.
 const FIRST_TOKEN_DESCRIPTIONS: [&str; 3] =

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use corediscover_doctor::access::{AgentAccess, EtcdAccess, EtcdFiles};
 use rustix::process::geteuid;
+use corediscover_bootstrap::{Etcd, Tls, User};
+use corediscover_client::{Address, Client, MachineTokenSource};
+use corediscover_catalog::acl::MachineToken;
+use corediscover_base::secret::Secret;
+use corediscover_base::installation::DATA_DIR_VARIABLE;
 
-use crate::bootstrap::{Etcd, Tls, User};
 use crate::cli::bootstrap::{EtcdArgs, etcd};
 use crate::cli::tls_options::TlsArgs;
 use crate::cli::token;
-use crate::client::{Address, Client, MachineTokenSource};
-use crate::model::acl::{MachineToken, Secret};
-use crate::model::installation::DATA_DIR_VARIABLE;
 
 /// The user's certificates and token for the agent.
 pub(super) struct Credentials {

@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 
 use clap::Parser as _;
 use corediscover_doctor::installation::AgentCommand;
+use corediscover_config::Fragment;
 
 use super::access;
-use crate::agent::config::Fragment;
 use crate::cli::local_agent::CheckedFlags;
 use crate::cli::{Command, CommandLine, arguments};
 

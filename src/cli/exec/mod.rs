@@ -1,6 +1,6 @@
 //! `corediscover exec`: runs a command on all nodes that allow remote execution, and prints their output.
 //!
-//! The job, its announcement event and the responses use Consul's formats ([`crate::model::remote_exec`]).
+//! The job, its announcement event and the responses use Consul's formats ([`corediscover_catalog::remote_exec`]).
 //! The messages also match Consul's.
 
 mod responses;
@@ -11,16 +11,16 @@ use anyhow::bail;
 use corediscover_lock::{Keys, Session};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
+use corediscover_client::{ClientError, Reply};
+use corediscover_host::handler::GRACE;
+use corediscover_base::duration;
+use corediscover_catalog::remote_exec::{Announcement, EVENT, Job, PREFIX};
 
 use self::responses::Responses;
 use super::connection::{ConnectionArgs, explain};
 use super::event::Filters;
 use super::signals::ForwardedSignals;
 use super::{EXIT_FAILED, Output, block_on, source, usage_of};
-use crate::client::{ClientError, Reply};
-use crate::host::handler::GRACE;
-use crate::model::duration;
-use crate::model::remote_exec::{Announcement, EVENT, Job, PREFIX};
 
 /// Name of the session, as Consul shows it.
 const SESSION: &str = "Remote Exec";

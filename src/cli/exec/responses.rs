@@ -7,12 +7,12 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use corediscover_lock::Keys;
 use tokio::time::{Instant, timeout_at};
+use corediscover_client::Reply;
+use corediscover_host::hint::HINT_PREFIX;
+use corediscover_catalog::remote_exec::{Announcement, Answer};
 
 use crate::cli::connection::explain;
 use crate::cli::{EXIT_SUCCESS, Output};
-use crate::client::Reply;
-use crate::hint::HINT_PREFIX;
-use crate::model::remote_exec::{Announcement, Answer};
 
 /// Exit code when a command failed or did not finish, as in Consul.
 const EXIT_COMMAND_FAILED: u8 = 2;

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Parser as _;
+use corediscover_client::{Address, Client};
+use corediscover_host::{docker_socket, interfaces, sockets};
+use corediscover_dns::explain::{Explanation, Kind};
+use corediscover_dns::explain::containers::{Machine, self};
+use corediscover_registrator::{Consul, DockerEngine, RegistryUri, SOCKET_DEFAULT, Settings, survey, with_units};
 
 use crate::cli::{Command, CommandLine, arguments, registrator as command};
-use crate::client::{Address, Client};
-use crate::host::{docker_socket, interfaces, sockets};
-use crate::model::explain::containers::{self, Machine};
-use crate::model::explain::{Explanation, Kind};
-use crate::registrator::{Consul, DockerEngine, RegistryUri, SOCKET_DEFAULT, Settings, survey, with_units};
 
 /// Total timeout for all requests to Docker and the agent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -7,14 +7,15 @@ mod units;
 use std::collections::BTreeMap;
 
 use corediscover_doctor::status::instances::EXPLAIN_PATH;
+use corediscover_client::{Client, ClientError};
+use corediscover_base::url::escape;
+use corediscover_host::hint::{advise, causes};
+use corediscover_dns::explain::{Explanation, Kind, Link, State, Step};
+use corediscover_fleet::model::schedule::whole_name;
+use corediscover_catalog::schedule::overview::{Overview, UnitView};
 
-use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, ClientError, escape};
-use crate::hint::{advise, causes};
-use crate::model::explain::{Explanation, Kind, Link, State, Step};
-use crate::model::fleet::schedule::whole_name;
-use crate::model::scheduler::overview::{Overview, UnitView};
+use super::connection::{ConnectionArgs, READ_INSTANCES, note_filtering, self};
 
 /// Hint for a name that is not registered.
 const ELSEWHERE: &str =
@@ -75,7 +76,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     };
     let related =
         connection::explain(related, "could not read the scheduler's units").unwrap_or_else(|error| {
-            output.note(&crate::hint::answer(&error));
+            output.note(&corediscover_host::hint::answer(&error));
             Overview::default()
         });
     // A name such as `web@1`, or that of a unit without services, is not meant to be in DNS.

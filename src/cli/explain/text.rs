@@ -2,9 +2,9 @@
 //! escaped.
 
 use corediscover_doctor::status::instances::title;
+use corediscover_dns::explain::{Explanation, Link, State};
 
 use crate::cli::table::visible;
-use crate::model::explain::{Explanation, Link, State};
 
 /// Maximum number of lines of check output that are shown.
 const OUTPUT_LINES_MAX: usize = 5;
@@ -54,8 +54,9 @@ fn link(link: &Link) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_dns::explain::{Chain, Explanation, Kind, Link, Lookup, Step, Suggestion};
+
     use super::text;
-    use crate::model::explain::{Chain, Explanation, Kind, Link, Lookup, Step, Suggestion};
 
     #[test]
     fn healthy_instances_take_one_line_and_control_characters_are_escaped() {

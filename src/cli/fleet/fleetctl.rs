@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
+use corediscover_host::hint::fault;
+
 use crate::cli::arguments::path_or_nothing;
 use crate::cli::registrator::go_bool;
 use crate::cli::tls_options::TlsArgs;
 use crate::cli::{Output, Usage};
-use crate::hint::fault;
 
 pub(super) const TUNNEL_VARIABLE: &str = "FLEETCTL_TUNNEL";
 

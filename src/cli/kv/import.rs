@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use serde::{Deserialize, Deserializer};
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_base::text;
 
 use super::decode_base64;
 use crate::cli::snapshot;
 use crate::cli::table::visible;
-use crate::hint::{WithHint as _, fault};
-use crate::model::text;
 
 const SHAPE: &str = "expected JSON as printed by `kv export`: [{\"key\": \"conf/port\", \"flags\": 0, \"value\": \"ODA=\"}]; \
                      use @FILE to read a file";

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::{WithHint as _, answer, fault};
+use corediscover_migrate::Cluster;
+use corediscover_resolver::has_address;
 
 use crate::cli::Output;
-use crate::hint::{WithHint as _, answer, fault};
-use crate::migrate::Cluster;
-use crate::resolved::has_address;
 
 /// DNS applies a token that has just been copied after a short delay.
 const ATTEMPTS: usize = 4;

@@ -1,14 +1,15 @@
 //! `migrate --hold`, and the warnings about what a machine loses when it moves.
 
+use corediscover_host::hint::causes;
+use corediscover_migrate::model::{HOLD_MAX, Side};
+use corediscover_migrate::{Cluster, Migration};
+
 use super::{dns, report};
 use crate::cli::table::visible;
 use crate::cli::{EXIT_SUCCESS, Output};
-use crate::hint::causes;
-use crate::migrate::model::{HOLD_MAX, Side};
-use crate::migrate::{self, Cluster, Migration};
 
 pub(super) async fn run(migration: &Migration, machine: &str, output: &mut Output) -> anyhow::Result<u8> {
-    let destination = migrate::hold(&migration.consul, &migration.ours, machine).await?;
+    let destination = corediscover_migrate::hold(&migration.consul, &migration.ours, machine).await?;
     let leaves_consul = matches!(destination, Side::New);
     let source = if leaves_consul { &migration.consul } else { &migration.ours };
     let has_no_sessions = check_sessions(source, machine, output).await;

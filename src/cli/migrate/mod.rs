@@ -8,15 +8,15 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use corediscover_client::ClientError;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_migrate::model::{Options, Problem, Side, Step};
+use corediscover_migrate::{Cluster, Comparison, Migration, StateFile};
+use corediscover_base::count::counted;
 
 use super::connection::ConnectionArgs;
 use super::tls_options::TlsArgs;
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, logging, token};
-use crate::client::ClientError;
-use crate::hint::{WithHint as _, fault};
-use crate::migrate::model::{Options, Problem, Side, Step};
-use crate::migrate::{self, Cluster, Comparison, Migration, StateFile};
-use crate::model::count::counted;
 
 /// How often a copy catches up with writes that Consul has received meanwhile.
 const ROUNDS_MAX: usize = 3;
@@ -171,7 +171,7 @@ async fn follow(
         "Following Consul. If you interrupt this command, the mirrored nodes stay, but are not updated.",
     );
     let _level = logging::start("info")?;
-    let problems = migrate::follow(migration, state, problems, left_out).await;
+    let problems = corediscover_migrate::follow(migration, state, problems, left_out).await;
     output.data(&report::problems(&problems))?;
     output.data("All machines have moved, and the new cluster has no mirrored nodes.\n")?;
     Ok(if problems.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED })
@@ -209,7 +209,7 @@ async fn finish(migration: &Migration, output: &mut Output) -> anyhow::Result<u8
     for cluster in [&migration.consul, &migration.ours] {
         let (side, address) = (cluster.side, cluster.client.address());
         let is_down = |error: &ClientError| error.is_unreachable() && !error.is_about_tls();
-        match migrate::remove_copies(cluster).await {
+        match corediscover_migrate::remove_copies(cluster).await {
             Ok(count) => {
                 output.data(&format!("Removed {} from {side}.\n", counted(count, "mirrored node")))?;
             }

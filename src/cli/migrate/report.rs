@@ -1,9 +1,10 @@
 //! Formats the reports of `migrate`, and the list of what a Consul snapshot leaves out.
 
+use corediscover_migrate::Comparison;
+use corediscover_migrate::model::{Counts, Plan, Problem};
+use corediscover_snapshot::import::Report;
+
 use crate::cli::table::{lay_out, visible};
-use crate::migrate::Comparison;
-use crate::migrate::model::{Counts, Plan, Problem};
-use crate::model::import::Report;
 
 /// Maximum number of names that are listed for one reason, unless the user has to check each of them.
 pub(in crate::cli) const NAMES_MAX: usize = 20;

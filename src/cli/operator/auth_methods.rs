@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-
-use crate::client::{Client, ClientError, Query, escape};
-use crate::model::api::acl::{AuthMethodRow, BindingRuleRow};
+use corediscover_client::{Client, ClientError, Query};
+use corediscover_base::url::escape;
+use corediscover_catalog::api::acl::{AuthMethodRow, BindingRuleRow};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ExportedMethod {

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use serde_json::Value;
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_catalog::encoding::go;
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, ClientError, Reply};
-use crate::model::api::go;
 
 const PATH: &str = "/v1/operator/autopilot/configuration";
 

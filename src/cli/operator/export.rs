@@ -6,16 +6,17 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use corediscover_client::{Client, ClientError, Query};
+use corediscover_base::url::escape;
+use corediscover_host::hint::{HINT_PREFIX, fault, split_answer};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::versioned::Format;
+use corediscover_catalog::state::SERF_HEALTH;
+use corediscover_base::count::counted;
 
-use super::auth_methods::{self, ExportedMethod};
+use super::auth_methods::{ExportedMethod, self};
 use crate::cli::connection::{ConnectionArgs, TOKEN_ADVICE, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, ClientError, Query, escape};
-use crate::hint::{HINT_PREFIX, fault, split_answer};
-use crate::host::files::{MODE_PRIVATE, write_atomic};
-use crate::host::versioned::Format;
-use crate::model::catalog::SERF_HEALTH;
-use crate::model::count::counted;
 
 /// The format of the file.
 pub(super) const FORMAT: Format = Format::new(1);
@@ -155,9 +156,9 @@ fn only(object: &Value, fields: &[&str]) -> Value {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use corediscover_catalog::api::catalog::decode_register;
 
     use super::exported_node;
-    use crate::model::api::catalog::decode_register;
 
     #[test]
     fn a_check_is_imported_with_its_definition() {

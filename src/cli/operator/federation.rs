@@ -1,12 +1,12 @@
 //! `operator federation`: shows the datacenters, and opens or closes the WAN port of all servers.
 
 use corediscover_doctor::status::datacenters::{describe, table};
+use corediscover_client::Reply;
+use corediscover_catalog::federation::{PATH, Report};
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::output::Output;
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, block_on};
-use crate::client::Reply;
-use crate::model::federation::{PATH, Report};
 
 /// Arguments of `operator federation`.
 #[derive(clap::Args)]

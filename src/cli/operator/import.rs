@@ -6,14 +6,14 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
+use corediscover_client::Reply;
+use corediscover_base::count::counted;
 
 use super::auth_methods;
 use super::export::{ExportFile, FORMAT};
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::table::visible;
 use crate::cli::{EXIT_SUCCESS, Output, block_on, snapshot};
-use crate::client::Reply;
-use crate::model::count::counted;
 
 /// Arguments of `operator import`.
 #[derive(clap::Args)]
@@ -30,7 +30,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = &args.file;
     let bytes =
-        crate::host::bounded::read_bulk(path).with_context(|| format!("cannot read {}", path.display()))?;
+        corediscover_host::bounded::read_bulk(path).with_context(|| format!("cannot read {}", path.display()))?;
     snapshot::reject_as_export(&bytes)?;
     let exported: ExportFile = FORMAT
         .decode(&bytes)

@@ -1,12 +1,12 @@
 //! `operator raft`: lists and changes the Raft peers, with Consul's output format.
 
 use serde_json::Value;
+use corediscover_client::{Client, Reply};
+use corediscover_host::hint::HINT_PREFIX;
 
 use super::servers;
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};
-use crate::client::{Client, Reply};
-use crate::hint::HINT_PREFIX;
 
 /// Arguments of `operator raft`; without a subcommand it lists the servers.
 #[derive(clap::Args)]

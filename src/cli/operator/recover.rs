@@ -1,11 +1,12 @@
 //! `operator recover`: forms a new cluster from one surviving machine after a majority of the servers is
 //! permanently lost.
 
+use corediscover_client::{ClientError, Reply};
+use corediscover_host::hint::{advise, fault};
+use corediscover_gossip::{ROLE_SERVER, TAG_ROLE};
+
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, Usage, block_on};
-use crate::client::{ClientError, Reply};
-use crate::hint::{advise, fault};
-use crate::model::membership::{ROLE_SERVER, TAG_ROLE};
 
 /// Tokens are stored only on servers, so a client needs another way to authorize the recovery.
 const WITHOUT_SERVERS: &str = "if a server is left, run this there. In a secured cluster, run it with sudo and without a \

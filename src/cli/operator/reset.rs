@@ -4,12 +4,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use crate::agent::membership::PORT;
-use crate::agent::{NextKey, reset_data};
+use corediscover_agent::membership::PORT;
+use corediscover_agent::{NextKey, reset_data};
+use corediscover_host::hint::fault;
+use corediscover_gossip::other_cluster::NO_KEY;
+use corediscover_base::cluster_key::ClusterKey;
+
 use crate::cli::{EXIT_SUCCESS, Output, source};
-use crate::hint::fault;
-use crate::model::doctor::other_cluster::NO_KEY;
-use crate::model::key_ring::ClusterKey;
 
 /// Arguments of `operator reset`.
 #[derive(clap::Args)]

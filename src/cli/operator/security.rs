@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::{Instant, sleep};
+use corediscover_client::{Client, Reply};
+use corediscover_host::hint::fault;
+use corediscover_catalog::acl::{Level, SECURITY_PATH, SecurityMode, SecurityStatus};
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, Reply};
-use crate::hint::fault;
-use crate::model::acl::{Level, SECURITY_PATH, SecurityMode, SecurityStatus};
 
 /// How long the agent may take to apply a new mode and to register its tokens.
 const APPLY_TIMEOUT: Duration = Duration::from_mins(1);

@@ -2,10 +2,10 @@
 
 use corediscover_doctor::status::servers::lines;
 use serde_json::Value;
+use corediscover_client::{Client, ClientError, Reply};
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, ClientError, Reply};
 
 /// Arguments of `operator servers`; without a subcommand it prints the current state.
 #[derive(clap::Args)]

@@ -10,17 +10,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_host::hint::WithHint as _;
+use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_registration::address::bare_address;
+use corediscover_registration::confinement::Trust;
+use corediscover_registration::naming::split_tags;
+use corediscover_registration::{Compat, Drain};
+use corediscover_registrator::{Deregister, RegistryUri, Settings};
+use corediscover_host::tasks::Tasks;
 
 use super::arguments::path_or_nothing;
 use super::{EXIT_SUCCESS, Output, Usage, settings_file, signals};
-use crate::hint::WithHint as _;
-use crate::model::provision::in_force::VARIABLE;
-use crate::model::registration::address::bare_address;
-use crate::model::registration::confinement::Trust;
-use crate::model::registration::naming::split_tags;
-use crate::model::registration::{Compat, Drain};
-use crate::registrator::{self, Deregister, RegistryUri, Settings};
-use crate::tasks::Tasks;
 use registry::{EtcdFlags, OpenRegistry};
 
 /// The form of the command line, shown in usage errors.
@@ -105,7 +105,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         return Ok(EXIT_SUCCESS);
     }
     if args.end_with_parent {
-        crate::host::end_with_parent()?;
+        corediscover_host::end_with_parent()?;
     }
     let mut uri = registry_uri(args)?;
     if let Some(path) = &args.settings {
@@ -121,10 +121,10 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     tracing::info!("Using {adapter}");
     super::block_on(async move {
-        let engine = registrator::engine_with_units(std::env::var("DOCKER_HOST").ok()).await?;
+        let engine = corediscover_registrator::engine_with_units(std::env::var("DOCKER_HOST").ok()).await?;
         let tasks = Tasks::default();
         let spawner = tasks.spawner();
-        tasks.start("registrator", registrator::run(settings, engine, registry, spawner));
+        tasks.start("registrator", corediscover_registrator::run(settings, engine, registry, spawner));
         let stop_request = signals::stop_request(signals::ignore_hangup)?;
         tasks.run_until(stop_request).await
     })?;

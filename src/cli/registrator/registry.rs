@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use corediscover_bootstrap::{CLAIM_TTL, Etcd, PlainKeys};
+use corediscover_client::{Address, Client};
+use corediscover_host::hint::fault;
+use corediscover_catalog::acl::MachineToken;
+use corediscover_registration::Layout;
+use corediscover_registrator::{Consul, ConsulKeys, KeyRegistry, KeyStore, Registry, RegistryUri};
 
-use crate::bootstrap::{CLAIM_TTL, Etcd, PlainKeys};
 use crate::cli::bootstrap::{EtcdApi, EtcdArgs, EtcdUrl, read_tls};
 use crate::cli::tls_options::TlsArgs;
 use crate::cli::token;
-use crate::client::{Address, Client};
-use crate::hint::fault;
-use crate::model::acl::MachineToken;
-use crate::model::registration::Layout;
-use crate::registrator::{Consul, ConsulKeys, KeyRegistry, KeyStore, Registry, RegistryUri};
 
 /// Hint for an invalid combination of etcd TLS flags.
 const TLS_ADVICE: &str = "give -etcd-ca, and -etcd-cert and -etcd-key together or not at all";

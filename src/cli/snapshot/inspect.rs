@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use corediscover_catalog::state::tables::acl::AclAuthMethods;
+use corediscover_catalog::state::{Catalog, KvQuery, KvRows, ServerQuery};
+use corediscover_snapshot::import::{LeftOut, Report};
+use corediscover_catalog::schedule::Schedule;
+use corediscover_snapshot::snapshot_file::{Meta, SnapshotFile, self};
 
 use super::{only, open};
 use crate::cli::migrate::report::left_out;
 use crate::cli::output::listed;
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::model::catalog::tables::acl::AclAuthMethods;
-use crate::model::catalog::{Catalog, KvQuery, KvRows, ServerQuery};
-use crate::model::import::{LeftOut, Report};
-use crate::model::scheduler::Schedule;
-use crate::model::snapshot_file::{self, Meta, SnapshotFile};
 
 /// Widths of the name and count columns.
 const WIDTHS: [usize; 2] = [26, 11];

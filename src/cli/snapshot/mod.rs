@@ -9,13 +9,13 @@ mod units;
 use std::path::Path;
 
 use bytes::Bytes;
+use corediscover_host::hint::fault;
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_snapshot::snapshot_file::{SnapshotFileError, self};
 
 use self::file_name::NamePart;
 use super::connection::{ConnectionArgs, accepted};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, as_in_go, block_on};
-use crate::hint::fault;
-use crate::host::files::{MODE_PRIVATE, write_atomic};
-use crate::model::snapshot_file::{self, SnapshotFileError};
 
 /// Arguments of `snapshot`.
 #[derive(clap::Args)]
@@ -126,7 +126,7 @@ fn only(files: &[String]) -> Result<&str, String> {
 }
 
 fn open(path: &str) -> Result<Bytes, String> {
-    crate::host::bounded::read_bulk(path)
+    corediscover_host::bounded::read_bulk(path)
         .map(Bytes::from)
         .map_err(|error| format!("Error opening snapshot file: open {path}: {}", as_in_go(&error)))
 }

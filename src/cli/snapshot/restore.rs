@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use corediscover_client::{Client, Query, Reply};
+use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
+use corediscover_host::platform::{HostPlatform, Platform as _};
+use corediscover_catalog::acl::ANONYMOUS;
+use corediscover_catalog::state::Catalog;
+use corediscover_catalog::state::tables::acl::{AclMachines, AclTokens, Token};
+use corediscover_catalog::schedule::Schedule;
+use corediscover_scheduler::model::restore;
+use corediscover_snapshot::snapshot_file;
 
 use super::{Outcome, advice_for, only, open, units};
 use crate::cli::connection::{ConnectionArgs, accepted};
 use crate::cli::migrate::report::{NAMES_MAX, left_out, list};
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use crate::client::{Client, Query, Reply};
-use crate::hint::{HINT_PREFIX, WithHint as _};
-use crate::host::platform::{HostPlatform, Platform as _};
-use crate::model::acl::ANONYMOUS;
-use crate::model::catalog::Catalog;
-use crate::model::catalog::tables::acl::{AclMachines, AclTokens, Token};
-use crate::model::scheduler::Schedule;
-use crate::model::snapshot_file;
 
 /// Arguments of `snapshot restore`.
 #[derive(clap::Args)]
@@ -118,13 +119,13 @@ async fn restore(args: &Args, bytes: Bytes, output: &mut Output) -> anyhow::Resu
         }
     };
     warn_about_tokens(&before, &saved, output);
-    if snapshot_file::units::are_restored_into(&before.schedule) {
+    if restore::are_restored_into(&before.schedule) {
         let names = saved.schedule.units.keys().map(String::as_str);
         let restored = list("note: the restore has brought back these units:", names, NAMES_MAX);
         if !restored.is_empty() {
             output.note(restored.trim_end());
         }
-        let at_risk = snapshot_file::units::without_their_data(&before.schedule, &saved.schedule);
+        let at_risk = restore::without_their_data(&before.schedule, &saved.schedule);
         for (name, reason) in &at_risk {
             output.note(&format!(
                 "warning: {name} was restored, and may start on an empty volume: {reason}; stop it with `corediscover fleet unload`"

@@ -1,15 +1,15 @@
 //! Reports and submits the units that a restore skips in a cluster that has units of its own.
 
 use anyhow::Context as _;
+use corediscover_client::{Client, Reply};
+use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
+use corediscover_base::count::counted;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::{CHANGES_PATH, Schedule};
+use corediscover_scheduler::model::restore::UnitRestore;
 
 use crate::cli::table::visible;
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
-use crate::client::{Client, Reply};
-use crate::hint::{HINT_PREFIX, WithHint as _};
-use crate::model::count::counted;
-use crate::model::scheduler::change::Change;
-use crate::model::scheduler::{CHANGES_PATH, Schedule};
-use crate::model::snapshot_file::units::UnitRestore;
 
 pub(super) fn report_skipped(current: &Schedule, saved: &Schedule, output: &mut Output) {
     let plan = UnitRestore::new(current, saved);

@@ -7,11 +7,11 @@ use std::path::PathBuf;
 
 use corediscover_client::Client;
 use corediscover_host::hint::{WithHint as _, fault, report};
-use corediscover_model::acl::MachineToken;
-use corediscover_model::version::{CONSUL_TEMPLATE_VERSION, REVISION};
+use corediscover_catalog::acl::MachineToken;
+use corediscover_base::version::{CONSUL_TEMPLATE_VERSION, REVISION};
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_template::config::{AgentConnection, AgentTls};
-use corediscover_template::daemon::{self, DaemonOptions, Failure};
+use corediscover_template::daemon::{DaemonOptions, Failure, self};
 
 pub(crate) use self::flags::Args;
 use super::tls_options::TlsArgs;

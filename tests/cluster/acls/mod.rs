@@ -5,7 +5,7 @@ mod while_running;
 
 use std::process::Command;
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 
 use crate::machines::Machine;
 use crate::over_ssh::vagrant_key;

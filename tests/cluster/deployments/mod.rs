@@ -10,7 +10,7 @@ mod signatures;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
 use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use corediscover::host::files::MODE_PUBLIC;
+use corediscover_host::files::MODE_PUBLIC;
 
 use super::{breakages, expect_finding, lay, provision, run_fix, sh, until_healthy};
 use crate::machines::{Machine, Network};

@@ -61,7 +61,7 @@ pub(super) fn skewed(machine: &Machine) {
 pub(super) fn unsynchronised(machine: &Machine) {
     let root = tempfile::tempdir().unwrap();
     let source = root.path().join("kernel.c");
-    corediscover::host::files::write_atomic(&source, KERNEL.as_bytes(), 0o644).unwrap();
+    corediscover_host::files::write_atomic(&source, KERNEL.as_bytes(), 0o644).unwrap();
     let library = root.path().join("kernel.so");
     let made =
         Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status().unwrap();

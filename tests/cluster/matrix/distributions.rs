@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
 use super::host::Host;

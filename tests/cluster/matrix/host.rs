@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 
 use crate::machines::{Machine, TIMEOUT};
 use crate::wait::eventually;

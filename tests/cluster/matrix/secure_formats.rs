@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use corediscover::host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
 
 use super::host::Host;
 use super::job::start_container;

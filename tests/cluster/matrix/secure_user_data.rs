@@ -1,6 +1,6 @@
 //! Boots machines with the output of `cloud-init --secure`, and an etcd without authentication.
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
 use super::host::Host;
 use super::job::{start_container, uninstall, until_formed};

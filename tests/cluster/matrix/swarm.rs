@@ -1,6 +1,6 @@
 //! Registers the tasks of a Docker Swarm with one manager and one worker, and runs the main job on it.
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
 use super::host::Host;
 use super::job::main_job;

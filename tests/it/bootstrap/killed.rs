@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use corediscover::bootstrap::version::Space;
+use corediscover_bootstrap::version::Space;
 use serde_json::Value;
 
 use super::PREFIX;

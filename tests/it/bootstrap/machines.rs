@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use corediscover::bootstrap::version::Space;
-use corediscover::bootstrap::{self, AgentHandle, AgentRunner, AgentStatus, Api, ClaimStore, Settings};
-use corediscover::model::election::birth::BootstrapTimeouts;
-use corediscover::model::election::{Plan, Role};
-use corediscover::model::names::ClusterId;
-use corediscover::tasks::Tasks;
+use corediscover_bootstrap::version::Space;
+use corediscover_bootstrap::{AgentHandle, AgentRunner, AgentStatus, Api, ClaimStore, Settings};
+use corediscover_election::store_bootstrap::BootstrapTimeouts;
+use corediscover_election::{Plan, Role};
+use corediscover_base::names::ClusterId;
+use corediscover_host::tasks::Tasks;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -29,12 +29,12 @@ impl World {
         Self { etcd, space }
     }
 
-    pub(super) fn store(&self, ttl: Duration) -> bootstrap::Etcd {
+    pub(super) fn store(&self, ttl: Duration) -> corediscover_bootstrap::Etcd {
         self.store_at(PREFIX, ttl)
     }
 
-    pub(super) fn store_at(&self, prefix: &str, ttl: Duration) -> bootstrap::Etcd {
-        bootstrap::Etcd::new(vec![self.etcd.url()], prefix, None, ttl, Api::Only(self.space)).unwrap()
+    pub(super) fn store_at(&self, prefix: &str, ttl: Duration) -> corediscover_bootstrap::Etcd {
+        corediscover_bootstrap::Etcd::new(vec![self.etcd.url()], prefix, None, ttl, Api::Only(self.space)).unwrap()
     }
 
     pub(super) fn pairs(&self, prefix: &str) -> Vec<(String, String)> {
@@ -131,7 +131,7 @@ impl Machine {
         let (spawner, stop) = (tasks.spawner(), tasks.stop_token());
         let task = async move {
             let stopped = spawner.stop_token();
-            let ended = bootstrap::run(settings, Arc::new(store), runner, &spawner).await;
+            let ended = corediscover_bootstrap::run(settings, Arc::new(store), runner, &spawner).await;
             stopped.cancel();
             tasks.run_until(std::future::ready(())).await.and(ended)
         };

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use corediscover::bootstrap::version::Space;
-use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _};
-use corediscover::hint;
+use corediscover_bootstrap::version::Space;
+use corediscover_bootstrap::{Api, CLAIM_TTL, ClaimStore as _};
+use corediscover_host::hint;
 
 use super::machines::Machine;
 use super::{PREFIX, details};
@@ -14,9 +14,9 @@ use crate::support::soak;
 /// Time limit for bootstrapping while one member is down. With all members up it takes a quarter of a second.
 const BOOTSTRAP_MAX: Duration = Duration::from_secs(2);
 
-fn store(members: &[Etcd], prefix: &str, space: Space) -> bootstrap::Etcd {
+fn store(members: &[Etcd], prefix: &str, space: Space) -> corediscover_bootstrap::Etcd {
     let urls = members.iter().map(Etcd::url).collect();
-    bootstrap::Etcd::new(urls, prefix, None, CLAIM_TTL, Api::Only(space)).unwrap()
+    corediscover_bootstrap::Etcd::new(urls, prefix, None, CLAIM_TTL, Api::Only(space)).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

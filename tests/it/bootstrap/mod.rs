@@ -14,9 +14,9 @@ mod v2;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use corediscover::bootstrap::version::Space;
-use corediscover::bootstrap::{self, ClaimStore as _, Embedded, EtcdV3};
-use corediscover::model::election::{Plan, Role};
+use corediscover_bootstrap::version::Space;
+use corediscover_bootstrap::{ClaimStore as _, Embedded, EtcdV3};
+use corediscover_election::{Plan, Role};
 
 use self::machines::{Machine, World, is_formed, may_initialise, until};
 use self::suite::{LONG_TTL, SHORT_TTL, check_store, details, since_start};
@@ -30,7 +30,7 @@ const PREFIX: &str = "/consul.io/bootstrap";
 macro_rules! by_both_apis {
     ($($name:ident)*) => {$(
         mod $name {
-            use corediscover::bootstrap::version::Space;
+            use corediscover_bootstrap::version::Space;
 
             #[tokio::test(flavor = "multi_thread")]
             async fn v2() {
@@ -144,7 +144,7 @@ async fn seven_concurrent_machines_always_choose_three_initial_servers(world: Wo
 async fn exactly_three_of_seven_may_initialise_until_the_cluster_forms(world: World) {
     let dir = tempfile::tempdir().unwrap();
     let machines: Vec<Machine> = (1..=7)
-        .map(|number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), false))
+        .map(|number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), false))
         .collect();
     until(&world, "three machines are bound", |pairs| {
         pairs.iter().any(|(key, value)| {
@@ -174,7 +174,7 @@ async fn exactly_three_of_seven_may_initialise_until_the_cluster_forms(world: Wo
 async fn machines_need_etcd_to_bootstrap_but_not_to_restart(mut world: World) {
     world.etcd.kill();
     let dir = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     assert!(
         machines.iter().all(|machine| machine.seen.borrow().plans.is_empty()),
@@ -192,7 +192,7 @@ async fn machines_need_etcd_to_bootstrap_but_not_to_restart(mut world: World) {
     for machine in machines {
         machine.stop().await;
     }
-    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     for machine in &mut machines {
         let plan = machine.plan().await;
@@ -255,7 +255,7 @@ async fn claim_is_recreated_after_its_lease_expires(mut world: World) {
 
 async fn wiped_etcd_keys_are_restored_and_a_new_machine_joins(world: World) {
     let dir = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
     until(&world, "the certificate is marked as formed", is_formed).await;
@@ -280,9 +280,9 @@ async fn cloned_machine_id_is_rejected_with_both_boot_ids(world: World) {
     let mut foreign = details(7);
     "another-boot".clone_into(&mut foreign.boot_id);
     assert!(other.put_claim(&"m1".parse().unwrap(), "10.0.0.99", &foreign, None).await.unwrap());
-    let machine = Machine::start(1, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let machine = Machine::start(1, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let error = tokio::time::timeout(DEADLINE, machine.task).await.expect("m1 exits").unwrap().unwrap_err();
-    let report = corediscover::hint::report(&error);
+    let report = corediscover_host::hint::report(&error);
     let own_boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     assert!(report.contains("another-boot") && report.contains(own_boot.trim()), "{report}");
     assert!(report.contains("hint: "), "{report}");
@@ -290,7 +290,7 @@ async fn cloned_machine_id_is_rejected_with_both_boot_ids(world: World) {
 
 async fn a_machine_that_lost_its_disk_joins_and_never_initialises(world: World) {
     let dir = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, dir.path(), world.store(bootstrap::CLAIM_TTL), true);
+    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
     until(&world, "the certificate is marked as formed", is_formed).await;

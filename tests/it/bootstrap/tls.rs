@@ -1,8 +1,8 @@
 //! Tests against an etcd that requires client certificates, through both APIs.
 
-use corediscover::bootstrap::version::Space;
-use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, Tls};
-use corediscover::hint;
+use corediscover_bootstrap::version::Space;
+use corediscover_bootstrap::{Api, CLAIM_TTL, ClaimStore as _, Tls};
+use corediscover_host::hint;
 
 use super::{PREFIX, details};
 use crate::support::etcd::{Etcd, tls_file};
@@ -15,8 +15,8 @@ fn tls(authority: &str, with_identity: bool) -> Tls {
     Tls { authority: read(authority), identity }
 }
 
-fn open(etcd: &Etcd, tls: Tls, api: Api) -> bootstrap::Etcd {
-    bootstrap::Etcd::new(vec![etcd.url()], PREFIX, Some(tls), CLAIM_TTL, api).unwrap()
+fn open(etcd: &Etcd, tls: Tls, api: Api) -> corediscover_bootstrap::Etcd {
+    corediscover_bootstrap::Etcd::new(vec![etcd.url()], PREFIX, Some(tls), CLAIM_TTL, api).unwrap()
 }
 
 #[tokio::test]

@@ -1,19 +1,18 @@
 //! Tests that a cluster is never bootstrapped in both of the separate key spaces of etcd's v2 and v3 APIs.
 
-use corediscover::bootstrap::version::Space;
-use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, EtcdV2, EtcdV3};
-use corediscover::hint;
-use corediscover::model::election::Role;
-use corediscover::model::election::certificate::{Certificate, bind, form, freeze};
-use corediscover::model::election::{Claim, Incarnation};
-use corediscover::model::names::ClusterId;
+use corediscover_bootstrap::version::Space;
+use corediscover_bootstrap::{Api, CLAIM_TTL, ClaimStore as _, EtcdV2, EtcdV3};
+use corediscover_host::hint;
+use corediscover_election::{Role, Certificate, Claim, Incarnation};
+use corediscover_election::certificate::{bind, form, freeze};
+use corediscover_base::names::ClusterId;
 
 use super::{DEADLINE, Machine, PREFIX, details};
 use crate::support::etcd::Etcd;
 use crate::support::eventually;
 
-fn open(etcd: &Etcd, api: Api) -> bootstrap::Etcd {
-    bootstrap::Etcd::new(vec![etcd.url()], PREFIX, None, CLAIM_TTL, api).unwrap()
+fn open(etcd: &Etcd, api: Api) -> corediscover_bootstrap::Etcd {
+    corediscover_bootstrap::Etcd::new(vec![etcd.url()], PREFIX, None, CLAIM_TTL, api).unwrap()
 }
 
 /// Returns a single-machine certificate that is not in any store.
@@ -80,7 +79,7 @@ async fn keys_in_the_other_space_do_not_affect_a_formed_cluster() {
 }
 
 /// Performs a machine's bootstrap steps, reading only its own key space. Returns whether they succeeded.
-async fn try_bootstrap(store: &bootstrap::Etcd, number: u128) -> bool {
+async fn try_bootstrap(store: &corediscover_bootstrap::Etcd, number: u128) -> bool {
     let id = format!("m{number}").parse().unwrap();
     let tried = async {
         store.put_claim(&id, &format!("10.0.0.{number}"), &details(number), None).await?;
@@ -99,7 +98,7 @@ async fn machines_with_different_apis_never_form_two_clusters() {
     let etcd = Etcd::start_with_v2();
     for round in 0..100 {
         let prefix = format!("/round/{round}");
-        let open = |api| bootstrap::Etcd::new(vec![etcd.url()], &prefix, None, CLAIM_TTL, api).unwrap();
+        let open = |api| corediscover_bootstrap::Etcd::new(vec![etcd.url()], &prefix, None, CLAIM_TTL, api).unwrap();
         let stores = (open(Api::Only(Space::V2)), open(Api::Only(Space::V3)));
         let (v2, v3) = tokio::join!(try_bootstrap(&stores.0, 2), try_bootstrap(&stores.1, 3));
         assert!(!(v2 && v3), "two clusters in round {round}");

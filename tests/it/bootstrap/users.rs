@@ -1,8 +1,8 @@
 //! Tests against an etcd with authentication enabled.
 
-use corediscover::bootstrap::version::Space;
-use corediscover::bootstrap::{self, Api, CLAIM_TTL, ClaimStore as _, User};
-use corediscover::hint;
+use corediscover_bootstrap::version::Space;
+use corediscover_bootstrap::{Api, CLAIM_TTL, ClaimStore as _, User};
+use corediscover_host::hint;
 
 use super::{PREFIX, details};
 use crate::support::etcd::Etcd;
@@ -28,9 +28,9 @@ pub(super) fn with_users() -> Etcd {
     etcd
 }
 
-fn open(etcd: &Etcd, user: Option<(&str, &str)>) -> bootstrap::Etcd {
+fn open(etcd: &Etcd, user: Option<(&str, &str)>) -> corediscover_bootstrap::Etcd {
     let user = user.map(|(name, password)| User { name: name.to_owned(), password: password.to_owned() });
-    bootstrap::Etcd::new_as(user, &[etcd.url()], PREFIX, None, CLAIM_TTL, Api::Only(Space::V3)).unwrap()
+    corediscover_bootstrap::Etcd::new_as(user, &[etcd.url()], PREFIX, None, CLAIM_TTL, Api::Only(Space::V3)).unwrap()
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ fn the_command_reads_the_user_from_a_file_or_from_the_url() {
     let etcd = with_users();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("etcd-user");
-    corediscover::host::files::write_atomic(&file, b"cd:a:b\n", 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, b"cd:a:b\n", 0o600).unwrap();
     let mut machine = Machine::bootstrap("one", &etcd.url(), 1);
     machine.insert_flags(&["--etcd-user-file", file.to_str().unwrap()]);
     let machine = machine.started();

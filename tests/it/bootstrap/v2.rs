@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use corediscover::bootstrap::{self, Api, ClaimStore as _, EtcdV2};
-use corediscover::hint;
+use corediscover_bootstrap::{Api, ClaimStore as _, EtcdV2};
+use corediscover_host::hint;
 
 use super::{DEADLINE, LONG_TTL, PREFIX, SHORT_TTL, check_store, details};
 use crate::support::etcd::Etcd;
@@ -164,8 +164,8 @@ async fn an_etcd_without_the_v2_api_is_reported_with_a_hint() {
 async fn using_etcd_2_through_v3_is_rejected_with_a_hint() {
     let etcd = Etcd::start_with_v2();
     let proxy = Proxy::start_as(etcd.socket(), "2.3.8");
-    let v3 = Api::Only(bootstrap::version::Space::V3);
-    let store = bootstrap::Etcd::new(vec![proxy.url()], PREFIX, None, Duration::from_mins(1), v3).unwrap();
+    let v3 = Api::Only(corediscover_bootstrap::version::Space::V3);
+    let store = corediscover_bootstrap::Etcd::new(vec![proxy.url()], PREFIX, None, Duration::from_mins(1), v3).unwrap();
     assert_reports(
         &store.snapshot().await.unwrap_err(),
         &["etcd 2.3.8", "no v3 API", "hint: ", "--etcd-api v2"],

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use corediscover::model::version::CONSUL_VERSION;
+use corediscover_base::version::CONSUL_VERSION;
 use regex::{Captures, Regex};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;

@@ -1,11 +1,11 @@
 //! Tests the rules that `doctor` prints for each firewall.
 
-use corediscover::model::doctor::cluster::{self, Disagreement};
-use corediscover::model::doctor::gossip_port::CutOff;
-use corediscover::model::doctor::open_docker;
-use corediscover::model::doctor::resolver::{self, Answer, ContainerLookup};
-use corediscover::model::resolved::firewall::Firewall;
-use corediscover::model::sync::Blocked;
+use corediscover_doctor::model::open_docker;
+use corediscover_doctor::model::cluster::{Disagreement, self};
+use corediscover_doctor::model::gossip_port::CutOff;
+use corediscover_doctor::model::resolver::{Answer, ContainerLookup, self};
+use corediscover_resolver::model::firewall::Firewall;
+use corediscover_catalog::sync::Blocked;
 
 use super::{assert_fixes_run, names, on_m1, view_with};
 

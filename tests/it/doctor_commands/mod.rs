@@ -10,18 +10,17 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use corediscover::model::doctor::cluster::{AgentUnavailable, AgentView, Disagreement};
-use corediscover::model::doctor::gossip_port::{CutOff, LocalMachine};
-use corediscover::model::doctor::other_cluster::Place;
-use corediscover::model::doctor::resolver::{Answer, ContainerLookup};
-use corediscover::model::doctor::{
-    Check, Finding, Report, clock, cluster, docker, etcd, files, identity, keys, ports, resolver, units,
-};
-use corediscover::model::election::{Certificate, View};
-use corediscover::model::membership::OtherCluster;
-use corediscover::model::names::ClusterId;
-use corediscover::model::resolved::firewall::Firewall;
-use corediscover::model::sync::Blocked;
+use corediscover_doctor::model::cluster::{AgentUnavailable, AgentView, Disagreement, self};
+use corediscover_doctor::model::gossip_port::{CutOff, LocalMachine};
+use corediscover_gossip::other_cluster::Place;
+use corediscover_doctor::model::resolver::{Answer, ContainerLookup, self};
+use corediscover_doctor::model::{Check, Finding, Report, clock, docker, etcd, files, identity, keys, ports, units};
+use corediscover_base::host_facts::{Socket, Entry, Purpose, Holder, Protocol, Listener};
+use corediscover_election::{Certificate, View};
+use corediscover_gossip::OtherCluster;
+use corediscover_base::names::ClusterId;
+use corediscover_resolver::model::firewall::Firewall;
+use corediscover_catalog::sync::Blocked;
 
 /// A name with characters that a shell would split, execute or treat as a comment.
 const NAME: &str = "a b;$(reboot) # it's";
@@ -102,8 +101,8 @@ fn docker_facts() -> docker::Facts {
     }
 }
 
-fn socket(mode: u32) -> docker::Socket {
-    docker::Socket { path: format!("/{NAME}"), mode, group: "docker".to_owned(), podman: false }
+fn socket(mode: u32) -> Socket {
+    Socket { path: format!("/{NAME}"), mode, group: "docker".to_owned(), podman: false }
 }
 
 /// Facts for a machine on which all names resolve, but which lacks the resolver unit.
@@ -135,13 +134,13 @@ fn names() -> resolver::Facts {
 #[test]
 fn fixes_pass_special_characters_to_programs_unchanged() {
     let file =
-        files::Entry { path: format!("/{NAME}"), purpose: files::Purpose::State, mode: 0o602, folder: false };
+        Entry { path: format!("/{NAME}"), purpose: Purpose::State, mode: 0o602, folder: false };
     let address = [127, 0, 0, 1].into();
     let unit = Some(r"dev-disk\x2dby.service".to_owned());
-    let holder = ports::Holder { pid: 1, name: "other".to_owned(), program: None, unit };
-    let protocol = ports::Protocol::Tcp;
+    let holder = Holder { pid: 1, name: "other".to_owned(), program: None, unit };
+    let protocol = Protocol::Tcp;
     let needed = ports::RequiredPort { what: "HTTP", protocol, address, port: 8500 };
-    let listener = ports::Listener { protocol, address, port: 8500, holder: Some(holder) };
+    let listener = Listener { protocol, address, port: 8500, holder: Some(holder) };
     let stranger = keys::Facts {
         view: Ok(View { strangers: vec![ID.parse().unwrap()], ..View::default() }),
         members: Ok(Vec::new()),

@@ -3,11 +3,12 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
-use corediscover::model::address::{Facts as Addresses, Flags, InterfaceAddress};
-use corediscover::model::doctor::missing_units::UnitSettings;
-use corediscover::model::doctor::resolver::Answer;
-use corediscover::model::doctor::{Check, address, docker, ports, resolver, units};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_base::address::{Facts as Addresses, Flags, InterfaceAddress};
+use corediscover_doctor::model::missing_units::UnitSettings;
+use corediscover_doctor::model::resolver::{Answer, self};
+use corediscover_doctor::model::{Check, address, docker, ports, units};
+use corediscover_base::host_facts::{Socket, Protocol, Holder, Listener};
 
 use super::{AGENT, assert_fixes_run, docker_facts, names, printed, run, socket, stubs, systemctl};
 
@@ -41,7 +42,7 @@ fn fixes_write_the_expected_configuration_files() {
          systemctl <restart> <corediscover-resolved.service>\n",
     );
 
-    let podman = docker::Socket { podman: true, ..socket(0o660) };
+    let podman = Socket { podman: true, ..socket(0o660) };
     assert_fix_writes(
         docker::judge(&docker::Facts { socket: Some(podman), has_group: false, ..docker_facts() }),
         ("group", ""),
@@ -78,10 +79,10 @@ fn fixes_write_the_expected_configuration_files() {
 #[test]
 fn fixes_for_missing_units_and_container_ports_run() {
     let silent = Answer::Silent("no answer".to_owned());
-    let (protocol, address, port) = (ports::Protocol::Tcp, [127, 0, 0, 1].into(), 8500);
-    let proxy = ports::Holder { pid: 1, name: "docker-proxy".to_owned(), program: None, unit: None };
+    let (protocol, address, port) = (Protocol::Tcp, [127, 0, 0, 1].into(), 8500);
+    let proxy = Holder { pid: 1, name: "docker-proxy".to_owned(), program: None, unit: None };
     let needed = ports::RequiredPort { what: "HTTP", protocol, address, port };
-    let listener = ports::Listener { protocol, address, port, holder: Some(proxy) };
+    let listener = Listener { protocol, address, port, holder: Some(proxy) };
     let known = UnitSettings {
         program: "corediscover".to_owned(),
         domain: "consul".to_owned(),

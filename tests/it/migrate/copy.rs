@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use corediscover::client::Client;
-use corediscover::migrate::model::{Options, Side};
-use corediscover::migrate::{Cluster, Migration, StateFile};
+use corediscover_client::Client;
+use corediscover_migrate::model::{Options, Side};
+use corediscover_migrate::{Cluster, Migration, StateFile};
 
 use super::{MANAGEMENT, SNAPSHOT, WEB, assert_contains, assert_has_recorded_data, read, run, server};
 use crate::manual::lines;

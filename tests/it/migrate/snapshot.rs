@@ -1,6 +1,6 @@
 //! `snapshot inspect` and `snapshot restore` with a snapshot of Consul.
 
-use corediscover::model::snapshot_file::{self, Meta};
+use corediscover_snapshot::snapshot_file::{Meta, self};
 
 use super::{SNAPSHOT, assert_contains, assert_has_recorded_data, run, server, write};
 use crate::manual::lines;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 use super::tools::put;
 use super::{EM_AARCH64, EM_X86_64, elf, succeeded};

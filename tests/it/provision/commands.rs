@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
-use corediscover::model::provision::units::packaged_unit_files;
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_provision::model::units::packaged_unit_files;
 
 use super::{expect_file, repository, succeeded};
 use crate::support::corediscover;

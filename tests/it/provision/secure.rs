@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use corediscover::model::url::escape;
+use corediscover_base::url::escape;
 
 use super::succeeded;
 use crate::support::{decode_output, ignition, shell};

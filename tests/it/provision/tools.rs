@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 /// Only Debian's own Python can import the modules of Debian's cloud-init.
 pub(super) const PYTHON: &str = "/usr/bin/python3";

@@ -1,9 +1,9 @@
 //! Tests the WAN settings in the commands that generate user-data and units.
 
-use corediscover::model::provision::format::Format;
-use corediscover::model::provision::in_force::flag_in_unit;
-use corediscover::model::provision::spec_file::{print, read};
-use corediscover::model::provision::wan::{CLOSED_VARIABLE, WanPeer};
+use corediscover_provision::model::format::Format;
+use corediscover_provision::model::in_force::flag_in_unit;
+use corediscover_provision::model::spec_file::{print, read};
+use corediscover_provision::model::wan::{CLOSED_VARIABLE, WanPeer};
 
 use super::succeeded;
 use crate::support::{decode_output, shell};

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::json;
 
 use super::peers::instance;

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 use serde_json::json;
 
 use super::peers::instance;

@@ -3,11 +3,9 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use corediscover::model::registration::facts::HealthStatus;
-use corediscover::model::registration::naming::wanted;
-use corediscover::model::registration::{
-    Binding, DesiredService, Drain, Facts, Health, NetworkMode, Port, Rules, State,
-};
+use corediscover_base::container::facts::{HealthStatus, Binding, Facts, Health, NetworkMode, Port, State};
+use corediscover_registration::naming::wanted;
+use corediscover_registration::{DesiredService, Drain, Rules};
 
 #[test]
 fn registrations_match_the_transcripts() {
@@ -16,7 +14,7 @@ fn registrations_match_the_transcripts() {
     let found: Vec<String> = text.split("\n\n").map(replay).collect();
     let found = found.join("\n\n") + "\n";
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        corediscover::host::files::write_atomic(&path, found.as_bytes(), 0o644).unwrap();
+        corediscover_host::files::write_atomic(&path, found.as_bytes(), 0o644).unwrap();
         return;
     }
     assert!(text.matches("\n\n").count() > 30);

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use corediscover::client::Client;
-use corediscover::model::acl::Secret;
-use corediscover::model::registration::{Binding, Facts, State};
-use corediscover::registrator::{Consul, DockerEngine, Engine, FakeEngine, Settings};
-use corediscover::tasks::Tasks;
+use corediscover_client::Client;
+use corediscover_base::secret::Secret;
+use corediscover_base::container::facts::{Binding, Facts, State};
+use corediscover_registrator::{Consul, DockerEngine, Engine, FakeEngine, Settings};
+use corediscover_host::tasks::Tasks;
 
 use super::agent::Agent;
 use crate::support::docker::{Container, IMAGE, IMAGE_NAME, unique_name};
@@ -121,7 +121,7 @@ fn run_lifecycle(machine: &mut dyn Machine) {
         tokio::runtime::Runtime::new().unwrap().block_on(async move {
             let settings = Settings { retry_attempts: Some(0), ..Settings::default() };
             let registry = Arc::new(Consul::new(client));
-            tasks.start("registrator", corediscover::registrator::run(settings, engine, registry, spawner));
+            tasks.start("registrator", corediscover_registrator::run(settings, engine, registry, spawner));
             tasks.run_until(std::future::pending::<()>()).await
         })
     });

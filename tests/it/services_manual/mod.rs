@@ -5,7 +5,7 @@ mod system;
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use tokio::runtime::Runtime;
 
 use crate::checks::http2_server;

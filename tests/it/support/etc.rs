@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 /// The host name that the process sees.
 pub(crate) const HOST_NAME: &str = "this-machine";

@@ -4,7 +4,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use serde_json::Value;
 
 use crate::support::machine::request;

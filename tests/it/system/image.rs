@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use corediscover::host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -232,7 +232,7 @@ fn common_mistakes_in_compose_files_get_a_hint() {
 
 #[test]
 fn cmd_run_prints_the_command_that_starts_the_image() {
-    let bridge = corediscover::host::docker_bridge::address().unwrap().unwrap();
+    let bridge = corediscover_host::docker_bridge::address().unwrap().unwrap();
     let (code, line, errors) = run(&[], &["cmd:run", "10.0.0.1", "-d"]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     let published =

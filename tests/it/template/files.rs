@@ -117,7 +117,7 @@ fn diff_shows_line_endings_and_bytes_that_are_not_utf8() {
         (b"a\n", "a", b"-a\n+a\n\\ No newline at end of file\n"),
         (b"\xe4\n", "{{ \"\\xf6\" }}\n", b"-\xe4\n+\xf6\n"),
     ] {
-        corediscover::host::files::write_atomic(&fixture.path("out"), old, 0o644).unwrap();
+        corediscover_host::files::write_atomic(&fixture.path("out"), old, 0o644).unwrap();
         fixture.write("in.ctmpl", new);
         let output = fixture.command(&["-once", "-diff", "-template", "in.ctmpl:out"]).output().unwrap();
         assert_eq!(output.stdout, [b"--- out\n+++ out (new)\n@@ -1,1 +1,1 @@\n", lines].concat(), "{new:?}");

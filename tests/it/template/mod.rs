@@ -46,7 +46,7 @@ impl Fixture {
     }
 
     fn write(&self, name: &str, text: &str) {
-        corediscover::host::files::write_atomic(&self.path(name), text.as_bytes(), 0o644).unwrap();
+        corediscover_host::files::write_atomic(&self.path(name), text.as_bytes(), 0o644).unwrap();
     }
 
     /// Reads a file. Returns `None` if it cannot be read.

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use corediscover_model::acl::{ANONYMOUS, Access, Identity, Permissions, Resource, Secret};
-use corediscover_model::catalog::{Catalog, Command, Extent, Visible};
+use corediscover_catalog::acl::{ANONYMOUS, Access, Identity, Permissions, Resource};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::{Catalog, Command, Extent, Visible};
 
 use super::audit::Auditor;
 use super::known::ResolvedToken;

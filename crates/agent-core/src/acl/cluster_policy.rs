@@ -8,10 +8,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_host::runtime;
-use corediscover_model::acl::{Announcement, Enforcement, SecurityMode, TAG_ACL_POLICY, TAG_SECURE};
-use corediscover_model::catalog::Listed as _;
-use corediscover_model::catalog::tables::acl::{AclEnforcement, AclSecurity};
-use corediscover_model::membership::{MemberList, MemberStatus};
+use corediscover_catalog::acl::{Announcement, Enforcement, SecurityMode, TAG_ACL_POLICY, TAG_SECURE};
+use corediscover_catalog::state::Listed as _;
+use corediscover_catalog::state::tables::acl::{AclEnforcement, AclSecurity};
+use corediscover_gossip::{MemberList, MemberStatus};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use corediscover_model::acl::SecurityMode;
-use corediscover_model::catalog::{Catalog, Visible};
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_catalog::state::{Catalog, Visible};
 
 use super::known::FilteredViews;
 use crate::cluster::Replica;
@@ -20,9 +20,6 @@ pub struct DnsFilter {
     current: ArcSwap<VersionedScope>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::DnsFilter as DnsSight;
 
 struct VersionedScope {
     /// Incremented on every change.
@@ -70,9 +67,6 @@ pub struct DnsView {
     pub by_token: BTreeMap<String, Arc<Catalog>>,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::DnsView as Seen;
 
 impl DnsView {
     /// An unfiltered view.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use corediscover_model::acl::{Identity, ResolveToken, Secret, SecretHash};
+use corediscover_catalog::acl::{Identity, ResolveToken};
+use corediscover_base::secret::{Secret, SecretHash};
 use futures_util::future::BoxFuture;
 
 use super::known::ResolvedToken;

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::files::{
-    MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, write_atomic,
-};
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, write_atomic};
 use corediscover_host::versioned::{Format, VersionedError};
-use corediscover_model::acl::{Identity, MachineToken};
-use corediscover_model::catalog::tables::acl::MachineSecrets;
+use corediscover_catalog::acl::{Identity, MachineToken};
+use corediscover_catalog::state::tables::acl::MachineSecrets;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "machine-tokens.json";

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use corediscover_host::{agent_user, runtime};
-use corediscover_model::acl::{Identity, MachineToken, SecurityMode, TokenGroup};
-use corediscover_model::catalog::tables::acl::{AclMachineCommand, AclQuery, MachineSecrets, TokenIds};
-use corediscover_model::catalog::{Command, Reply, ServerQuery, TableCommand, key_of};
-use corediscover_model::names::uuid_text;
-use corediscover_model::pace;
+use corediscover_catalog::acl::{Identity, MachineToken, SecurityMode};
+use corediscover_base::secret::TokenGroup;
+use corediscover_catalog::state::tables::acl::{AclMachineCommand, AclQuery, MachineSecrets, TokenIds};
+use corediscover_catalog::state::{Command, Reply, ServerQuery, TableCommand, key_of};
+use corediscover_base::names::uuid_text;
+use corediscover_base::pace;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;

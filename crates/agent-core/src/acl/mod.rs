@@ -31,8 +31,9 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use corediscover_host::runtime;
-use corediscover_model::acl::{Enforcement, Level, Secret, Settings};
-use corediscover_model::catalog::tables::acl::{AclEnforcement, AclSecurity};
+use corediscover_catalog::acl::{Enforcement, Level, Settings};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclEnforcement, AclSecurity};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -40,7 +41,7 @@ use self::audit::AuditLog;
 pub use self::audit::{Auditor, Peer, RequestSource};
 pub use self::caller::{Caller, Denied};
 use self::cluster_policy::State;
-pub use self::dns::{DnsFilter, DnsSight, DnsView, Seen};
+pub use self::dns::{DnsFilter, DnsView};
 pub use self::federated::{PrimaryDatacenter, or_anonymous};
 use self::known::{Cache, ResolvedToken};
 pub use self::machine_tokens::MachineTokenTask;

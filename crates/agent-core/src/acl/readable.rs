@@ -8,8 +8,8 @@ use std::hash::{BuildHasher as _, Hash as _, Hasher as _, RandomState};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use corediscover_model::acl::{Access, Kind, Permissions};
-use corediscover_model::catalog::{Catalog, Selection, TableName, Visible};
+use corediscover_catalog::acl::{Access, Kind, Permissions};
+use corediscover_catalog::state::{Catalog, Selection, TableName, Visible};
 use parking_lot::Mutex;
 
 use super::TableRows;

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_model::acl::{
-    Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, ResolveToken, Rules, Secret, SecretHash,
-};
-use corediscover_model::catalog::tables::acl::{AclTokens, Authorization};
-use corediscover_model::catalog::{ServerAnswer, ServerQuery, ServerRows};
+use corediscover_catalog::acl::{Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, ResolveToken, Rules};
+use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::state::tables::acl::{AclTokens, Authorization};
+use corediscover_catalog::state::{ServerAnswer, ServerQuery, ServerRows};
 use tokio::time::timeout;
 
 use super::Inner;

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
 use corediscover_host::versioned::Format;
-use corediscover_model::acl::{Identity, Secret, SecretHash};
+use corediscover_catalog::acl::Identity;
+use corediscover_base::secret::{Secret, SecretHash};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use corediscover_model::acl::{Access, Permissions, Resource};
-use corediscover_model::catalog::tables::config_entries::{ConfigEntries, needed_to_read};
-use corediscover_model::catalog::tables::coordinates::Coordinates;
-use corediscover_model::catalog::tables::prepared_queries::PreparedQueries;
-use corediscover_model::catalog::tables::sessions::{Session, Sessions};
-use corediscover_model::catalog::{Catalog, TableName};
+use corediscover_catalog::acl::{Access, Permissions, Resource};
+use corediscover_catalog::state::tables::config_entries::{ConfigEntries, needed_to_read};
+use corediscover_catalog::state::tables::coordinates::Coordinates;
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
+use corediscover_catalog::state::tables::sessions::{Session, Sessions};
+use corediscover_catalog::state::{Catalog, TableName};
 
 /// The rows that a request names in its path.
 #[derive(Debug, Hash)]

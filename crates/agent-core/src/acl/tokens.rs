@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::acl::{Secret, Tokens};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::Tokens;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 

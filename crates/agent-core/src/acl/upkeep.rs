@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::runtime;
-use corediscover_model::acl::{ANONYMOUS, Identity, Permissions, Secret, SecretHash, SecurityMode};
-use corediscover_model::catalog::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
-use corediscover_model::catalog::tables::prepared_queries::PreparedQueries;
-use corediscover_model::catalog::{Listed as _, ServerQuery};
-use corediscover_model::sync::plan_acl;
+use corediscover_catalog::acl::{ANONYMOUS, Identity, Permissions, SecurityMode};
+use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::state::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
+use corediscover_catalog::state::{Listed as _, ServerQuery};
+use corediscover_catalog::sync::plan_acl;
 use futures_util::future::select_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use corediscover_model::acl::Secret;
-use corediscover_model::acl::login::{Bindings, LoginError};
-use corediscover_model::catalog::tables::cluster_ca::{SignedCertificate, SigningRequest};
-use corediscover_model::catalog::tables::sessions::Session;
-use corediscover_model::scheduler::messages::{Heartbeat, Plan};
-use corediscover_model::sync::servers::{MembershipStatus, Report};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::login::Bindings;
+use corediscover_catalog::acl::jwt::LoginError;
+use corediscover_catalog::state::tables::cluster_ca::{SignedCertificate, SigningRequest};
+use corediscover_catalog::state::tables::sessions::Session;
+use corediscover_catalog::schedule::messages::{Heartbeat, Plan};
+use corediscover_catalog::sync::servers::{MembershipStatus, Report};
 use serde::{Deserialize, Serialize};
 
 use super::{NoLeader, ProposeError};
@@ -84,9 +85,6 @@ pub enum ServerSelector {
     Address(String),
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::ServerSelector as Which;
 
 /// The leader's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +130,3 @@ pub trait AutopilotHandle: Send + Sync {
     async fn raise_protocol(&self, number: u32) -> Result<(), ProposeError>;
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::AutopilotHandle as Steward;

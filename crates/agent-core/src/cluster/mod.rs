@@ -6,7 +6,7 @@ mod autopilot;
 mod consensus;
 mod replica;
 
-pub use self::autopilot::{AutopilotHandle, Order, OrderError, OrderReply, ServerSelector, Steward, Which};
+pub use self::autopilot::{AutopilotHandle, Order, OrderError, OrderReply, ServerSelector};
 pub use self::consensus::{
     Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError,
     ReadMode, ServerRead,

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use corediscover_model::acl::TokenGroup;
-use corediscover_model::catalog::{Awaited, Catalog, Changes, TableName};
+use corediscover_base::secret::TokenGroup;
+use corediscover_catalog::state::{Awaited, Catalog, Changes, TableName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -318,8 +318,8 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use corediscover_model::catalog::{Catalog, Command, Condition, KvQuery, KvWrite};
-    use corediscover_model::names::ClusterId;
+    use corediscover_catalog::state::{Catalog, Command, Condition, KvQuery, KvWrite};
+    use corediscover_base::names::ClusterId;
 
     use super::{Replica, Topic, blocking};
 

@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_model::acl::{Identity, ResolveToken, Secret, SecretHash};
-use corediscover_model::catalog::tables::acl::{AclDelta, AclRow, RowId};
-use corediscover_model::catalog::tables::cluster_ca::Intermediate;
-use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
-use corediscover_model::catalog::tables::prepared_queries::ServiceQuery;
-use corediscover_model::federation::{Problem, Record, RemoteRows, ReplicationStatus, Report};
+use corediscover_catalog::acl::{Identity, ResolveToken};
+use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::state::tables::acl::{AclDelta, AclRow, RowId};
+use corediscover_catalog::state::tables::cluster_ca::Intermediate;
+use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
+use corediscover_catalog::state::tables::prepared_queries::ServiceQuery;
+use corediscover_catalog::federation::{Problem, RemoteRows, ReplicationStatus, Report};
+use corediscover_catalog::state::tables::datacenters::Record;
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of a forwarded request's body. It leaves room for the rest of the RPC message.

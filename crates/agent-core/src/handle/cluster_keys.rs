@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use corediscover_model::key_ring::KeyRing;
+use corediscover_base::key_ring::KeyRing;
 use tokio::sync::watch;
 
 /// This agent's current keyring and whether it is enforced.
@@ -67,7 +67,8 @@ impl ClusterKeys {
 mod tests {
     use std::sync::Arc;
 
-    use corediscover_model::key_ring::{ClusterKey, KeyRing};
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::KeyRing;
 
     use super::{ClusterKeys, Keys};
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use corediscover_model::history::Change;
+use corediscover_catalog::history::Change;
 use tokio::sync::watch;
 
 /// Maximum number of changes kept. Each takes a few hundred bytes.
@@ -41,7 +41,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::history::Change;
+    use corediscover_catalog::history::Change;
 
     use super::{History, KEPT_MAX};
 

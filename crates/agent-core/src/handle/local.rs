@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use corediscover_model::catalog::{Check, Service, Status};
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_catalog::state::{Check, Service, Status};
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 
 use super::{LocalChange, LocalChangeError};
 use crate::acl::Caller;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::catalog::{Check, Service, Status};
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::state::{Check, Service, Status};
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 
 use super::{LocalError, Maintenance};
 use crate::acl::{Caller, Denied};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use corediscover_model::membership::{Locked, MemberList, OtherCluster, UserEvent};
+use corediscover_gossip::{Locked, MemberList, OtherCluster, UserEvent};
 
 use super::{RoundTrips, UserEvents};
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::Status;
-use corediscover_model::health::CheckDefinition;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::CheckDefinition;
 use futures_util::future::BoxFuture;
 use imbl::OrdMap;
 use tokio::sync::watch;

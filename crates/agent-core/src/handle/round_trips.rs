@@ -1,6 +1,6 @@
 //! Round-trip times to other members, for the components that estimate network distance.
 
-use corediscover_model::membership::{Note, RoundTrip};
+use corediscover_gossip::{Note, RoundTrip};
 use tokio::sync::{broadcast, watch};
 
 /// Number of measurements buffered for a slow subscriber. There is one every few seconds.

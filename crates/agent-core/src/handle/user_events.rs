@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use corediscover_model::membership::UserEvent;
+use corediscover_gossip::UserEvent;
 use tokio::sync::watch;
 
 /// Maximum number of events kept, as in Consul.
@@ -59,7 +59,7 @@ impl UserEvents {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::membership::UserEvent;
+    use corediscover_gossip::UserEvent;
 
     use super::{KEPT_MAX, UserEvents};
 

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use corediscover_model::catalog::{Command, TableCommand};
+use corediscover_catalog::state::{Command, TableCommand};
 use parking_lot::Mutex;
 
 use super::timer::Timer;

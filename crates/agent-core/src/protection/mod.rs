@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use corediscover_host::tls::TlsFiles;
-use corediscover_model::protection::{Certificates, Listener, Protection, Service, Validity};
+use corediscover_base::protection::{Certificates, Listener, Protection, Service, Validity};
 
 pub use self::rejections::Rejections;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corediscover_model::protection::Rejection;
+use corediscover_base::protection::Rejection;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -93,7 +93,7 @@ impl Metrics {
             counters: counters.collect(),
             samples: samples.collect(),
         };
-        corediscover_model::api::go::compact(&report)
+        corediscover_catalog::encoding::go::compact(&report)
     }
 }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use corediscover_agent_core::federation::messages::{Call, Outcome};
 use corediscover_agent_core::federation::{DatacenterAccess, FailedOver, Failure};
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::acl::RowId;
-use corediscover_model::catalog::tables::datacenters::Datacenters;
-use corediscover_model::catalog::tables::prepared_queries::ServiceQuery;
-use corediscover_model::federation::{Problem, ReplicationStatus, Report};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::RowId;
+use corediscover_catalog::state::tables::datacenters::Datacenters;
+use corediscover_catalog::state::tables::prepared_queries::ServiceQuery;
+use corediscover_catalog::federation::{Problem, ReplicationStatus, Report};
 use futures_util::future::BoxFuture;
 
 use super::WanFederation;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corediscover_agent_core::federation::Failure;
-use corediscover_model::acl::SecretHash;
+use corediscover_base::secret::SecretHash;
 use parking_lot::Mutex;
 
 /// A message takes one permit, and one more for each this many bytes.

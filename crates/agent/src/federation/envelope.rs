@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, Outcome};
-use corediscover_raft::rpc::{Connection, Method, RemoteError, RpcError, decode, encode};
+use corediscover_raft::rpc::{Connection, Method, RpcError, decode, encode};
+use corediscover_agent_core::codec::RemoteError;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

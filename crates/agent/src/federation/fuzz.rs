@@ -1,11 +1,11 @@
 //! The fuzz target for messages between datacenters.
 
 use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
-use corediscover_model::catalog::tables::acl::{AclReplication, ReplicationCommand};
-use corediscover_model::catalog::tables::datacenters::Datacenters;
-use corediscover_model::catalog::{Catalog, Command, TableCommand};
-use corediscover_model::federation::translate_json;
-use corediscover_model::protocol;
+use corediscover_catalog::state::tables::acl::{AclReplication, ReplicationCommand};
+use corediscover_catalog::state::tables::datacenters::Datacenters;
+use corediscover_catalog::state::{Catalog, Command, TableCommand};
+use corediscover_catalog::federation::translate_json;
+use corediscover_base::protocol;
 use corediscover_raft::rpc::{decode, encode};
 
 use super::envelope::Envelope;

@@ -9,10 +9,11 @@ use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, LocalCall, Outcome, Reply};
 use corediscover_agent_core::handle::ReadMode;
 use corediscover_agent_core::telemetry::{RPC_CROSS_DC, RPC_CROSS_DC_FAILED};
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::acl::{AclMachines, AclReplication, AclTokens};
-use corediscover_model::federation::Record;
-use corediscover_raft::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclMachines, AclReplication, AclTokens};
+use corediscover_catalog::state::tables::datacenters::Record;
+use corediscover_raft::rpc::{Answer, Handler, Hello, Request, decode, encode};
+use corediscover_agent_core::codec::RemoteError;
 use futures_util::future::BoxFuture;
 
 use super::Inner;

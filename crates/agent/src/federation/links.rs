@@ -14,10 +14,10 @@ use corediscover_agent_core::federation::messages::{Call, Outcome, Pong, Reply};
 use corediscover_agent_core::handle::Topic;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers::next_tick;
-use corediscover_model::catalog::Listed as _;
-use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
-use corediscover_model::catalog::tables::datacenters::Datacenters;
-use corediscover_model::sync::servers::ServerMember;
+use corediscover_catalog::state::Listed as _;
+use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
+use corediscover_catalog::state::tables::datacenters::Datacenters;
+use corediscover_catalog::sync::servers::ServerMember;
 use corediscover_raft::rpc::Connection;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

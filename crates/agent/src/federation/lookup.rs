@@ -11,13 +11,11 @@ use corediscover_agent_core::federation::messages::{Call, Lookup, Outcome, Reply
 use corediscover_agent_core::federation::{FailedOver, Failure};
 use corediscover_agent_core::handle::{AgentHandle, Topic};
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::prepared_queries::{
-    PreparedQueries, PreparedQuery, ServiceQuery, Source,
-};
-use corediscover_model::catalog::{Catalog, Instance, Selection, Status, key_of};
-use corediscover_model::federation::{RemoteRow, RemoteRows};
-use corediscover_model::limits::Repeats;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery, ServiceQuery, Source};
+use corediscover_catalog::state::{Catalog, Instance, Selection, Status, key_of};
+use corediscover_catalog::federation::{RemoteRow, RemoteRows};
+use corediscover_catalog::limits::Repeats;
 use corediscover_raft::rpc::encode;
 use tokio::time::{Instant, sleep, sleep_until};
 

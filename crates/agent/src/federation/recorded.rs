@@ -1,10 +1,10 @@
 //! Tests that the messages and commands of federation keep their format.
 
 use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::acl::{AclReplication, AclRow, AclTokens, Token};
-use corediscover_model::catalog::tables::datacenters::Datacenters;
-use corediscover_model::catalog::{Catalog, Command};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclReplication, AclRow, AclTokens, Token};
+use corediscover_catalog::state::tables::datacenters::Datacenters;
+use corediscover_catalog::state::{Catalog, Command};
 use corediscover_raft::rpc::fixtures::recorded_by;
 use corediscover_raft::rpc::{decode, encode};
 

@@ -9,13 +9,11 @@ use corediscover_agent_core::federation::messages::{ApiRequest, Call, LocalCall,
 use corediscover_agent_core::handle::{AgentHandle, NoLeader, ReadMode, Topic, blocking};
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::acl::{
-    AclReplication, AclRow, AclTokens, ReplicationCommand, RowId,
-};
-use corediscover_model::catalog::tables::datacenters::Datacenters;
-use corediscover_model::catalog::{self, Catalog, Command, Listed as _, TableCommand, key_of};
-use corediscover_model::federation::{Problem, ReplicationStatus};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclReplication, AclRow, AclTokens, ReplicationCommand, RowId};
+use corediscover_catalog::state::tables::datacenters::Datacenters;
+use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand, key_of, self};
+use corediscover_catalog::federation::{Problem, ReplicationStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -130,7 +128,7 @@ impl Replicator {
         }
     }
 
-    async fn propose(&self, command: ReplicationCommand) -> Result<catalog::Reply, Failure> {
+    async fn propose(&self, command: ReplicationCommand) -> Result<state::Reply, Failure> {
         self.inner
             .consensus
             .propose(Command::Table(TableCommand::AclReplication(command)))
@@ -302,7 +300,7 @@ impl Replicator {
                     index: is_done.then_some(source.index),
                     if_index,
                 };
-                if self.propose(command).await? != catalog::Reply::Bool(true) {
+                if self.propose(command).await? != state::Reply::Bool(true) {
                     return Err(Failure::other("a restore or another server has interrupted the copy"));
                 }
                 self.inner.consensus.barrier(ReadMode::Default).await.map_err(Failure::other)?;

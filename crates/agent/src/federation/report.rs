@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{LocalCall, Reply};
-use corediscover_model::catalog::tables::datacenters::{Datacenters, Mode};
-use corediscover_model::federation::{DatacenterView, Problem, Report, ServerView, WanServer};
-use corediscover_model::membership::MemberStatus;
+use corediscover_catalog::state::tables::datacenters::{Datacenters, Mode, WanServer};
+use corediscover_catalog::federation::{DatacenterView, Problem, Report, ServerView};
+use corediscover_gossip::MemberStatus;
 use tokio::time::timeout;
 
 use super::joining::CHECK_THE_PORT;

@@ -14,23 +14,23 @@ use corediscover_agent_core::join_address::rpc_address;
 use corediscover_config::Settings;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::election::{Certificate, Incarnation, SeenServer};
-use corediscover_model::membership::Tags;
-use corediscover_model::sync::servers::ServerSettings;
-use corediscover_raft::consensus::{self, Peer, Server};
+use corediscover_election::{Certificate, Incarnation, SeenServer};
+use corediscover_gossip::Tags;
+use corediscover_catalog::sync::servers::ServerSettings;
 use corediscover_raft::rpc;
+use corediscover_raft::consensus::{Peer, Server, self};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::bootstrap::{self, Decided};
 use super::copied_disk;
-use super::members::{self, AnnouncedRole, ClusterInfo, PromotionTags, TagSource};
+use super::bootstrap::{Decided, self};
+use super::members::{AnnouncedRole, ClusterInfo, PromotionTags, TagSource, self};
 use crate::keys::key_store::KeyStore;
 use crate::keys::{plain_text, rpc_certificates};
-use crate::membership::{self, BoundGossip, Gossip};
-use crate::role::{self, Machine, Part, Relay, Roles, Running, RunningServer, disk};
-use crate::tasks::leader;
 use crate::{AgentState, Birth, data_dir};
+use crate::membership::{BoundGossip, Gossip, self};
+use crate::role::{Machine, Part, Relay, Roles, Running, RunningServer, disk, self};
+use crate::tasks::leader;
 
 /// An agent that has read its role from disk but has not started any task yet.
 pub(crate) struct ClusterNode {
@@ -297,7 +297,7 @@ impl ClusterNode {
             advertise: SocketAddr::new(settings.advertise, bound.address().port()),
             tags: checked(tags.tags(part, &ClusterInfo::default()))?,
             seed: u64::try_from(self.site.platform.random_bits() >> 64).unwrap_or_default(),
-            config: corediscover_model::membership::Config::default(),
+            config: corediscover_gossip::Config::default(),
         };
         Gossip::start(bound, gossip_settings, &self.spawner)
     }

@@ -12,17 +12,13 @@ use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::{Format, VersionedError};
-use corediscover_model::acl::{Announcement, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
-use corediscover_model::catalog::Catalog;
-use corediscover_model::membership::{TAG_BOUND, TAG_KEYS, TAG_ORIGIN, Tags};
-use corediscover_model::names::ClusterId;
-use corediscover_model::sync::servers::{
-    Obstacle, ROLE_CLIENT, ROLE_SERVER, ServerSettings, TAG_CLUSTER, TAG_DATACENTER, TAG_EPOCH, TAG_EXPECT,
-    TAG_NODE_ID, TAG_NOMINATION, TAG_OBSTACLE, TAG_RAFT_ID, TAG_ROLE, TAG_RPC_PORT, TAG_SERVER_SETTINGS,
-    TAG_SPARE,
-};
-use corediscover_model::version::{CONSUL_VERSION, REVISION};
-use corediscover_model::{pace, protocol};
+use corediscover_catalog::acl::{Announcement, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
+use corediscover_catalog::state::Catalog;
+use corediscover_gossip::{TAG_BOUND, TAG_KEYS, TAG_ORIGIN, Tags, ROLE_SERVER, TAG_CLUSTER, TAG_EPOCH, TAG_NODE_ID, TAG_ROLE};
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::sync::servers::{Obstacle, ROLE_CLIENT, ServerSettings, TAG_DATACENTER, TAG_EXPECT, TAG_NOMINATION, TAG_OBSTACLE, TAG_RAFT_ID, TAG_RPC_PORT, TAG_SERVER_SETTINGS, TAG_SPARE};
+use corediscover_base::version::{CONSUL_VERSION, REVISION};
+use corediscover_base::{pace, protocol};
 use corediscover_raft::rpc::ServerTls;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

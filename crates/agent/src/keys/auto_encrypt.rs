@@ -10,13 +10,12 @@ use corediscover_config::{Connect, Settings};
 use corediscover_host::hint::fault;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::tls::cluster_ca::{new_key, renewal_delay};
-use corediscover_model::acl::{Access, Resource, Secret};
-use corediscover_model::catalog::Listed as _;
-use corediscover_model::catalog::tables::cluster_ca::{
-    ClusterCa, SignedCertificate, SigningRequest, Subject,
-};
-use corediscover_model::membership::MemberStatus;
-use corediscover_model::sync::servers::ServerMember;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::Listed as _;
+use corediscover_catalog::state::tables::cluster_ca::{ClusterCa, SignedCertificate, SigningRequest, Subject};
+use corediscover_gossip::MemberStatus;
+use corediscover_catalog::sync::servers::ServerMember;
 use corediscover_raft::rpc::enrollment::{Enrollment, Issuer, enroll};
 use corediscover_raft::rpc::{Encryption, Identity};
 use futures_util::future::BoxFuture;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use corediscover_config::Settings;
-use corediscover_host::tls::{self, Authorities, AutoTls, Identity, Requirements, SharedServerConfig};
-use corediscover_model::names::is_dns_label;
+use corediscover_host::tls::{Authorities, AutoTls, Identity, Requirements, SharedServerConfig, self};
+use corediscover_base::names::is_dns_label;
 use rustls::ServerConfig;
 
 /// The API's ALPN protocol id.

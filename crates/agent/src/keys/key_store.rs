@@ -17,7 +17,8 @@ use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::hint::fault;
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::Format;
-use corediscover_model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText};
+use corediscover_base::cluster_key::{ClusterKey, KeyId};
+use corediscover_base::key_ring::{KeyRing, PlainText};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -268,7 +269,8 @@ mod tests {
     use corediscover_host::disk::HostDisk;
     use corediscover_host::files::write_atomic;
     use corediscover_host::platform::HostPlatform;
-    use corediscover_model::key_ring::{ClusterKey, KeyRing, PlainText};
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::{KeyRing, PlainText};
 
     use super::{KEY_RING_FILE, KeyStore, NextKey};
 

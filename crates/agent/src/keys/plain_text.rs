@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use corediscover_agent_core::handle::ClusterKeys;
-use corediscover_model::key_ring::{KeyRing, RingState};
-use corediscover_model::membership::{MemberList, MemberStatus, TAG_KEYS};
+use corediscover_base::key_ring::{KeyRing, RingState};
+use corediscover_gossip::{MemberList, MemberStatus, TAG_KEYS};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;

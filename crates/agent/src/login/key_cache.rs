@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corediscover_model::acl::login::LoginError;
+use corediscover_catalog::acl::jwt::LoginError;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};

@@ -1,7 +1,8 @@
 //! The public keys of an auth method.
 
 use anyhow::{Context as _, ensure};
-use corediscover_model::acl::login::{Jwt, KEYS_MAX};
+use corediscover_catalog::login::Jwt;
+use corediscover_catalog::acl::jwt::KEYS_MAX;
 use jwtk::jwk::Jwk;
 use jwtk::{SomePublicKey, VerificationKey as _};
 use openssl::x509::X509;

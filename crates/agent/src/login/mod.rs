@@ -17,10 +17,11 @@ use std::time::Duration;
 
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_host::runtime::spawn_blocking;
-use corediscover_model::acl::Secret;
-use corediscover_model::acl::login::{Bindings, Jwt, JwtConfig, KeySource, LoginError, bind};
-use corediscover_model::catalog::Catalog;
-use corediscover_model::catalog::tables::acl::AclAuthMethods;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::login::{Bindings, Jwt, bind};
+use corediscover_catalog::acl::jwt::{JwtConfig, KeySource, LoginError};
+use corediscover_catalog::state::Catalog;
+use corediscover_catalog::state::tables::acl::AclAuthMethods;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 

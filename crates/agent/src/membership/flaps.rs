@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_model::membership::Change;
+use corediscover_gossip::Change;
 use tokio::time::Instant;
 
 /// A member that rejoins within this time is flapping, as in Serf.
@@ -36,7 +36,7 @@ impl Failures {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_model::membership::Change;
+    use corediscover_gossip::Change;
     use tokio::time::Instant;
 
     use super::Failures;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corediscover_agent_core::handle::JoinReport;
 use corediscover_agent_core::join_address;
-use corediscover_model::membership::{MemberStatus, OtherCluster};
+use corediscover_gossip::{MemberStatus, OtherCluster};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 

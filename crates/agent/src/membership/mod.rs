@@ -19,19 +19,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use corediscover_agent_core::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
-use corediscover_agent_core::join_address::{self, without_credentials};
+use corediscover_agent_core::join_address::{without_credentials, self};
 use corediscover_host::interfaces::not_bound;
 use corediscover_host::net::{Datagrams, Listener, Network};
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers;
-use corediscover_model::key_ring::RingState;
-use corediscover_model::membership::{
-    Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim,
-    TAG_KEYS, TICK, Tags, UserEvent,
-};
-use corediscover_model::other_cluster::key_there;
-use corediscover_model::sync::servers::ServerMember;
+use corediscover_base::key_ring::RingState;
+use corediscover_gossip::{Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim, TAG_KEYS, TICK, Tags, UserEvent};
+use corediscover_gossip::other_cluster::key_there;
+use corediscover_catalog::sync::servers::ServerMember;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -40,7 +37,7 @@ use tracing::debug;
 
 use self::driver::{Command, Driver, Traffic};
 use self::secured::GossipSecurity;
-pub use self::secured::{Found, PeerIdentity};
+pub use self::secured::PeerIdentity;
 pub(crate) use self::servers::{follow_servers, server_addresses};
 
 /// Gossip's port, UDP and TCP (Consul's `serf_lan`).

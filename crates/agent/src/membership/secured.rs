@@ -7,9 +7,7 @@ use std::time::Duration;
 use corediscover_agent_core::handle::{ClusterKeys, Keys};
 use corediscover_host::net::Network;
 use corediscover_host::platform::{HostPlatform, Platform};
-use corediscover_model::membership::{
-    Opened, Sealer, Secrets, Tags, is_refusal, open, who_answered, who_are_you,
-};
+use corediscover_gossip::{Opened, Sealer, Secrets, Tags, is_refusal, open, who_answered, who_are_you};
 use tracing::debug;
 
 use super::streams::converse;
@@ -23,9 +21,6 @@ pub enum PeerIdentity {
     KeyNeeded,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::PeerIdentity as Found;
 
 /// The keys, and the random bits that encryption needs.
 #[derive(Debug, Clone)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus as _, Order, OrderError, OrderReply};
-use corediscover_model::sync::servers::{CANCELLED, MembershipStatus};
+use corediscover_catalog::sync::servers::{CANCELLED, MembershipStatus};
 use tokio::time::Instant;
 
 use super::Roles;

@@ -25,10 +25,10 @@ use corediscover_host::disk::may_fit;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers;
-use corediscover_model::catalog::Nomination;
-use corediscover_model::election::Incarnation;
-use corediscover_model::names::ClusterId;
-use corediscover_model::sync::servers::MembershipStatus;
+use corediscover_catalog::state::Nomination;
+use corediscover_election::Incarnation;
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::sync::servers::MembershipStatus;
 use corediscover_raft::consensus::Server;
 use corediscover_raft::rpc::{Identity, Link, Listener, Router};
 use parking_lot::Mutex;
@@ -40,10 +40,10 @@ pub(super) use self::parts::{RunningServer, rpc_address};
 pub(super) use self::recovery_promise::Promises;
 pub(crate) use self::relay::Relay;
 use self::standing::StandingClient;
-#[cfg(test)]
-pub(super) use self::switch::BROKE_OFF;
 use self::switch::{Recovery, Switch};
 use crate::membership::Gossip;
+#[cfg(test)]
+pub(super) use self::switch::BROKE_OFF;
 
 /// How often a server that has no contact with a leader checks whether the cluster still lists it as a server.
 const STANDING_INTERVAL: Duration = Duration::from_millis(1024);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use corediscover_agent_core::handle::Replica;
 use corediscover_config::Settings;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::sync::servers::Policy;
-use corediscover_raft::consensus::{self, Peer, Server};
-use corediscover_raft::replica::{self, Client};
+use corediscover_catalog::sync::servers::Policy;
+use corediscover_raft::consensus::{Peer, Server, self};
+use corediscover_raft::replica::{Client, self};
 use corediscover_raft::rpc::{Identity, Listener, Router};
 use tokio::sync::watch;
 
@@ -16,12 +16,12 @@ use super::Machine;
 use super::recovery_promise::PromiseHandler;
 use crate::data_dir;
 use crate::membership::{Gossip, follow_servers};
-use crate::tasks::autopilot::{self, AutopilotTask};
+use crate::tasks::{leader, storage_check};
+use crate::tasks::autopilot::{AutopilotTask, self};
 use crate::tasks::leadership::server_leads;
 use crate::tasks::orders::OrderHandler;
-use crate::tasks::scheduler::{self, Scheduler};
+use crate::tasks::scheduler::{Scheduler, self};
 use crate::tasks::sessions::SessionClock;
-use crate::tasks::{leader, storage_check};
 
 /// A running server.
 pub(crate) struct RunningServer {

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use corediscover_agent_core::handle::{Consensus as _, ConsensusStatus};
-use corediscover_model::catalog::CONSUL_SERVICE;
-use corediscover_model::membership::MemberStatus;
-use corediscover_model::names::ClusterId;
-use corediscover_model::sync::servers::{ServerMember, TAG_CLUSTER, TAG_EPOCH};
+use corediscover_catalog::state::CONSUL_SERVICE;
+use corediscover_gossip::{MemberStatus, TAG_CLUSTER, TAG_EPOCH};
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::sync::servers::ServerMember;
 use corediscover_raft::consensus::LogEnd;
 use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use corediscover_raft::rpc::{Connection, Identity, Method, RemoteError, RpcError, decode, encode};
+use corediscover_raft::rpc::{Connection, Identity, Method, RpcError, decode, encode};
+use corediscover_agent_core::codec::RemoteError;
 
 use super::Roles;
 use super::parts::{RunningClient, RunningServer};

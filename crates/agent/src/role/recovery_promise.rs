@@ -13,10 +13,11 @@ use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::Format;
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 use corediscover_raft::consensus::{LogEnd, LogState, Server};
 use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use corediscover_raft::rpc::{Answer, Handler, Hello, RemoteError, Request, decode, encode};
+use corediscover_raft::rpc::{Answer, Handler, Hello, Request, decode, encode};
+use corediscover_agent_core::codec::RemoteError;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -198,7 +199,7 @@ mod tests {
 
     use corediscover_host::disk::Disk as _;
     use corediscover_host::disk::simulated::SimulatedDisk;
-    use corediscover_model::names::ClusterId;
+    use corediscover_base::names::ClusterId;
     use corediscover_raft::consensus::{LogEnd, LogState};
     use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
 

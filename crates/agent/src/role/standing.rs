@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corediscover_agent_core::handle::{Order, OrderReply};
 use corediscover_host::tasks::Spawner;
-use corediscover_model::sync::servers::MembershipStatus;
+use corediscover_catalog::sync::servers::MembershipStatus;
 use corediscover_raft::rpc::messages::OrderAnswer;
 use corediscover_raft::rpc::{Channel, Identity, Method, decode, encode};
 use parking_lot::Mutex;

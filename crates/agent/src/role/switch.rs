@@ -5,12 +5,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use corediscover_agent_core::handle::{
-    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
-    ReadMode, ServerRead,
-};
-use corediscover_model::catalog::{Command, Reply, ServerAnswer};
-use corediscover_model::names::ClusterId;
+use corediscover_agent_core::handle::{Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError, ReadMode, ServerRead};
+use corediscover_catalog::state::{Command, Reply, ServerAnswer};
+use corediscover_base::names::ClusterId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 

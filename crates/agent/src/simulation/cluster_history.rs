@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use corediscover_host::simulation::running::{Applied, Founded};
-use corediscover_model::catalog::{
-    Catalog, Command, Departure, KvQuery, KvRows, Purpose, ServersCommand, Settlement,
-};
-use corediscover_model::names::ClusterId;
+use corediscover_catalog::state::{Catalog, Command, Departure, KvQuery, KvRows, Purpose, ServersCommand, Settlement};
+use corediscover_base::names::ClusterId;
 use corediscover_raft::rpc::decode;
 
 /// All committed entries of one cluster, in order.

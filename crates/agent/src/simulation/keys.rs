@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_model::cluster_key::ClusterKey;
-use corediscover_model::key_ring::RingState;
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::RingState;
 
 use super::World;
 use super::machine::{End, Machine};

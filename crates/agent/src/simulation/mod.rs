@@ -27,7 +27,7 @@ use corediscover_host::disk::Disk as _;
 use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::{Net, NetworkConditions};
 use corediscover_host::simulation::running;
-use corediscover_model::cluster_key::ClusterKey;
+use corediscover_base::cluster_key::ClusterKey;
 use corediscover_raft::consensus::RaftView;
 use histories::explore::Histories;
 use tokio::task::AbortHandle;

@@ -7,7 +7,7 @@ use corediscover_agent_core::handle::{Consensus as _, OrderError};
 use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 use tokio::time::Instant;
 
 use super::World;

@@ -13,13 +13,13 @@ use corediscover_config::{Definition, HttpAddress, Settings};
 use corediscover_dns::{DnsSettings, Strategy};
 use corediscover_host::hint::fault;
 use corediscover_local::local;
-use corediscover_model::api::debug_config::IGNORED_PROTECTION;
-use corediscover_model::dns::{Name, Policy, SoaPolicy};
-use corediscover_model::sync::{ServiceRegistration, agent_node};
+use corediscover_catalog::api::debug_config::IGNORED_PROTECTION;
+use corediscover_base::dns::Name;
+use corediscover_dns::model::{Policy, SoaPolicy};
+use corediscover_catalog::sync::{ServiceRegistration, agent_node};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::http;
 use crate::sockets::Sockets;
 
 /// Port of recursors that are configured without one.
@@ -31,15 +31,15 @@ pub(crate) fn http_settings(
     open_files_max: u64,
     reload: mpsc::Sender<ReloadRequest>,
     inspector: Inspector,
-) -> anyhow::Result<http::Settings> {
-    let usual = http::Limits::default();
+) -> anyhow::Result<corediscover_http::Settings> {
+    let usual = corediscover_http::Limits::default();
     let possible = usize::try_from(open_files_max / 2).unwrap_or(usize::MAX);
     let rules = &settings.http_rules;
-    let waits = http::BlockingLimits {
+    let waits = corediscover_http::BlockingLimits {
         usual: rules.wait.unwrap_or(usual.waits.usual),
         longest: rules.wait_max.unwrap_or(usual.waits.longest),
     };
-    let limits = http::Limits {
+    let limits = corediscover_http::Limits {
         // The other half is left for DNS, connections between agents, and files.
         connections: usual.connections.min(possible),
         connections_per_client: settings.http_connections_per_client.unwrap_or(usize::MAX),
@@ -50,15 +50,15 @@ pub(crate) fn http_settings(
         ..usual
     };
     let ui = match settings.ui {
-        None => http::UiAccess::Loopback,
-        Some(true) => http::UiAccess::Everybody,
-        Some(false) => http::UiAccess::Nobody,
+        None => corediscover_http::UiAccess::Loopback,
+        Some(true) => corediscover_http::UiAccess::Everybody,
+        Some(false) => corediscover_http::UiAccess::Nobody,
     };
-    Ok(http::Settings {
+    Ok(corediscover_http::Settings {
         limits,
-        access: http::Access { blocked: rules.blocked.clone(), writers: rules.writers.clone() },
+        access: corediscover_http::Access { blocked: rules.blocked.clone(), writers: rules.writers.clone() },
         allowed_hosts: rules.allowed_hosts.clone(),
-        headers: http::ResponseHeaders::new(&rules.response_headers)?,
+        headers: corediscover_http::ResponseHeaders::new(&rules.response_headers)?,
         telemetry: settings.telemetry.clone(),
         reload: Some(reload),
         inspector,
@@ -71,13 +71,13 @@ pub(crate) fn http_settings(
 }
 
 /// The addresses on which the HTTP API listens.
-pub(crate) fn http_addresses(settings: &Settings) -> Vec<http::Address> {
+pub(crate) fn http_addresses(settings: &Settings) -> Vec<corediscover_http::Address> {
     let mut addresses = Vec::new();
     for address in &settings.http {
         match (address, settings.ports.http) {
-            (HttpAddress::Unix(path), _) => addresses.push(http::Address::Unix(path.clone())),
+            (HttpAddress::Unix(path), _) => addresses.push(corediscover_http::Address::Unix(path.clone())),
             (HttpAddress::Ip(ip), Some(port)) => {
-                addresses.push(http::Address::Tcp(SocketAddr::new(*ip, port)));
+                addresses.push(corediscover_http::Address::Tcp(SocketAddr::new(*ip, port)));
             }
             (HttpAddress::Ip(_), None) => {}
         }

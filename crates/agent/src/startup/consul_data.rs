@@ -15,8 +15,8 @@ use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
 use corediscover_host::hint::{WithHint as _, advise_if_none, fault};
 use corediscover_host::versioned::Format;
 use corediscover_local::local::import_from_consul;
-use corediscover_model::acl::Secret;
-use corediscover_model::names::is_uuid;
+use corediscover_base::secret::Secret;
+use corediscover_base::names::is_uuid;
 use serde::{Deserialize, Serialize};
 
 /// The subdirectory with our services and checks.

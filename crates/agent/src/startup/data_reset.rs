@@ -13,7 +13,7 @@ use corediscover_host::disk::HostDisk;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, lock, sync_folder, write_atomic};
 use corediscover_host::hint::fault;
 use corediscover_local::local::{CHECKS_DIR, SERVICES_DIR};
-use corediscover_model::election::INCARNATION_FILE;
+use corediscover_election::INCARNATION_FILE;
 
 use crate::data_dir::LOCK_FILE;
 use crate::formation::members::PEERS_FORMAT;

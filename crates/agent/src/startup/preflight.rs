@@ -21,7 +21,7 @@ use crate::federation::WanFederation;
 use crate::keys::https::Https;
 use crate::keys::key_store::{KEY_RING_FILE, KeyStore};
 use crate::keys::{auto_encrypt, check_certificates, rpc_certificates};
-use crate::{http, watches};
+use crate::{watches};
 
 /// Checks whether an agent would start with these settings and the files that they name. Returns warnings.
 ///
@@ -47,7 +47,7 @@ pub fn preflight(settings: &Settings) -> anyhow::Result<Vec<String>> {
     if settings.ports.dns.is_some() {
         assembly::dns_settings(settings)?;
     }
-    http::ResponseHeaders::new(&settings.http_rules.response_headers)?;
+    corediscover_http::ResponseHeaders::new(&settings.http_rules.response_headers)?;
     watches::prepare(&settings.watches)?;
     Ok(warnings)
 }

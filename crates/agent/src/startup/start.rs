@@ -28,13 +28,13 @@ use crate::sockets::Sockets;
 use crate::tasks::leader::{CaSettings, CaTask};
 use crate::tasks::leadership::agent_leads;
 use crate::watches::{self, Watches};
-use crate::{Agent, Birth, data_dir, http, protection, tasks};
+use crate::{Agent, Birth, data_dir, protection, tasks};
 
 /// All sockets, bound but not served yet.
 struct Bound {
     cluster: cluster_node::Bound,
     dns: Option<corediscover_dns::Bound>,
-    http: http::Listeners,
+    http: corediscover_http::Listeners,
     https: Option<Https>,
     sockets: Sockets,
 }
@@ -116,7 +116,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     }
     tasks::start(&agent, settings.remote_exec, &spawner);
     telemetry::start(agent.clone(), settings.telemetry.clone(), &spawner);
-    let watches = Watches::new(http::InProcessApi::new(agent.clone(), spawner.stop_token()), spawner.clone());
+    let watches = Watches::new(corediscover_http::InProcessApi::new(agent.clone(), spawner.stop_token()), spawner.clone());
     watches.set(watches::prepare(&settings.watches)?);
     let (reload_sender, requests) = reload::channel();
     let inspector = protection::inspector(&settings, &sockets, &encryption);
@@ -130,9 +130,9 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     };
     tasks.start("reload", reload::run(source, parts, requests, spawner.stop_token()));
     let http_settings = assembly::http_settings(&settings, open_files_max, reload_sender, inspector)?;
-    let api = http::InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
+    let api = corediscover_http::InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
     federation::serve_agent(&federation, &agent, api, &spawner);
-    tasks.start("http", http::run(http, agent, http_settings, spawner.stop_token()));
+    tasks.start("http", corediscover_http::run(http, agent, http_settings, spawner.stop_token()));
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let agent = Agent {
         tasks,
@@ -157,7 +157,7 @@ async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
     let cluster = node.bind().await?;
     WanFederation::check(node).await?;
     let dns = settings.ports.dns.map(|port| bind_dns(settings, port)).transpose()?;
-    let mut http = http::bind(&assembly::http_addresses(settings)).await?;
+    let mut http = corediscover_http::bind(&assembly::http_addresses(settings)).await?;
     http.give(&settings.http_rules.sockets)?;
     let https = Https::new(settings, node.encryption().automatic())?;
     if let Some(https) = &https {

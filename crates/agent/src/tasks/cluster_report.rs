@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_agent_core::handle::{Order, OrderReply};
 use corediscover_host::tasks::Spawner;
-use corediscover_model::names::ClusterId;
-use corediscover_model::sync::servers::Report;
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::sync::servers::Report;
 use corediscover_raft::rpc::messages::OrderAnswer;
 use corediscover_raft::rpc::{Connection, Identity, Method, decode, encode};
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use corediscover_agent_core::handle::{AgentHandle, Order, ReadMode};
 use corediscover_host::timers;
-use corediscover_model::membership::{Member, MemberStatus};
-use corediscover_model::sync::{Blocked, GossipPort, plan_gossip_port};
+use corediscover_gossip::{Member, MemberStatus};
+use corediscover_catalog::sync::{Blocked, GossipPort, plan_gossip_port};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -156,7 +156,7 @@ async fn give_up_lead(agent: &AgentHandle) {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::sync::Blocked;
+    use corediscover_catalog::sync::Blocked;
 
     use super::{Observations, judge};
 

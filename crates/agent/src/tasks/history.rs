@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{AgentHandle, ReadMode, Topic};
-use corediscover_model::history::compare;
+use corediscover_catalog::history::compare;
 
 /// Changes within this interval are processed together, which bounds the cost in a busy cluster.
 const PAUSE: Duration = Duration::from_secs(1);

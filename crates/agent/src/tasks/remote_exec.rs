@@ -12,11 +12,11 @@ use bytes::Bytes;
 use corediscover_agent_core::acl::{Denied, TokenKind};
 use corediscover_agent_core::handle::{AgentHandle, ProposeError, ReadMode, ServerRead};
 use corediscover_host::files::{remove_if_there, write_atomic};
-use corediscover_host::handler::{self, Handler, Line};
+use corediscover_host::handler::{Handler, Line, self};
 use corediscover_host::tasks::Spawner;
-use corediscover_model::acl::{Access, Resource, SecurityMode};
-use corediscover_model::catalog::{Command, Condition, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
-use corediscover_model::remote_exec::{Announcement, Job, PREFIX};
+use corediscover_catalog::acl::{Access, Resource, SecurityMode};
+use corediscover_catalog::state::{Command, Condition, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
+use corediscover_catalog::remote_exec::{Announcement, Job, PREFIX};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
@@ -269,7 +269,7 @@ impl Output {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_model::remote_exec::Job;
+    use corediscover_catalog::remote_exec::Job;
 
     use super::{PART_BYTES, Running};
 

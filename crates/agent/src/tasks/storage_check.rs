@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_agent_core::handle::{Consensus, Replica};
-use corediscover_model::sync::plan_storage;
+use corediscover_catalog::sync::plan_storage;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::AgentHandle;
-use corediscover_model::catalog::Service;
-use corediscover_model::membership::UserEvent;
-use corediscover_model::{regexp, remote_exec};
+use corediscover_catalog::state::Service;
+use corediscover_gossip::UserEvent;
+use corediscover_base::regexp;
+use corediscover_catalog::remote_exec;
 
 use super::remote_exec::Jobs;
 
@@ -72,8 +73,8 @@ fn concerns(event: &UserEvent, node: &str, services: impl FnOnce() -> Vec<Arc<Se
 mod tests {
     use std::sync::Arc;
 
-    use corediscover_model::catalog::Service;
-    use corediscover_model::membership::UserEvent;
+    use corediscover_catalog::state::Service;
+    use corediscover_gossip::UserEvent;
 
     use super::concerns;
 

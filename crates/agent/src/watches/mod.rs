@@ -13,12 +13,12 @@ use corediscover_config::{WatchDefinition, WatchHandler};
 use corediscover_host::handler;
 use corediscover_host::hint::causes;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::watch::{Answer, Change, Follower};
+use corediscover_catalog::watch::{Answer, Change, Follower};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use corediscover_http::InProcessApi;
 
 pub use self::post::Post;
-use crate::http::InProcessApi;
 
 /// The environment variable that passes the index of a change to a handler.
 pub const INDEX_VARIABLE: &str = "CONSUL_INDEX";
@@ -119,7 +119,7 @@ async fn run(
             }
             Err(error) => {
                 let pause = follower.failed().min(RETRY_MAX);
-                let delay = corediscover_model::duration::format(pause);
+                let delay = corediscover_base::duration::format(pause);
                 tracing::warn!("watch query failed, retrying in {delay}: {error}");
                 tokio::select! {
                     biased;

@@ -3,8 +3,8 @@
 use anyhow::{Context as _, bail};
 use corediscover_config::PostSettings;
 use corediscover_host::names;
-use corediscover_host::tls::{self, Trust};
-use corediscover_model::watch::Change;
+use corediscover_host::tls::{Trust, self};
+use corediscover_catalog::watch::Change;
 use reqwest::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Method, Response, Url};
 

@@ -13,9 +13,9 @@ use anyhow::{Context as _, bail};
 use corediscover_agent_core::telemetry;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::log::Outputs;
-use corediscover_model::catalog::Autopilot;
-use corediscover_model::names::{DOMAIN_BYTES_MAX, Datacenter, hidden_from_dns};
-use corediscover_model::sync::servers::Mode;
+use corediscover_catalog::state::Autopilot;
+use corediscover_base::names::{DOMAIN_BYTES_MAX, Datacenter, hidden_from_dns};
+use corediscover_catalog::sync::servers::Mode;
 
 pub use self::protection::{PROTECTION_FILE, remember_acls, remember_protection};
 use self::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
@@ -418,7 +418,7 @@ fn zone(text: &str) -> anyhow::Result<String> {
     let zone = text.trim_matches('.').to_ascii_lowercase();
     let fits = !zone.is_empty()
         && zone.len() <= DOMAIN_BYTES_MAX
-        && zone.split('.').all(|label| corediscover_model::names::is_dns_label(&label.replace('_', "-")));
+        && zone.split('.').all(|label| corediscover_base::names::is_dns_label(&label.replace('_', "-")));
     if fits {
         Ok(zone)
     } else {

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use corediscover_host::data_dir::has_cluster_state;
 use corediscover_host::disk::HostDisk;
-use corediscover_host::files::{self, MODE_PRIVATE};
-use corediscover_model::acl::{Announcement, Enforcement};
-use corediscover_model::election::INCARNATION_FILE;
+use corediscover_host::files::{MODE_PRIVATE, self};
+use corediscover_catalog::acl::{Announcement, Enforcement};
+use corediscover_election::INCARNATION_FILE;
 
 use super::Settings;
 use crate::fragment::Protection;

@@ -7,7 +7,7 @@ use anyhow::bail;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::tasks::StopRequest;
 use corediscover_host::{interfaces, names};
-use corediscover_model::sync::servers::{Mode, SERVERS_MAX};
+use corediscover_catalog::sync::servers::{Mode, SERVERS_MAX};
 
 use super::Settings;
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use corediscover_agent::config::Settings as AgentSettings;
+use corediscover_config::Settings as AgentSettings;
 use corediscover_host::hint::causes;
 use corediscover_host::machine_id::MACHINE_ID_FILE;
 use corediscover_base::count::counted;

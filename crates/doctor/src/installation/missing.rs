@@ -3,10 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use corediscover_agent::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FILE, PEERS_FORMAT};
+use corediscover_agent::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FORMAT};
+use corediscover_config::PEERS_FILE;
 use corediscover_bootstrap::remembered;
 use corediscover_host::files::read_if_there;
-use corediscover_host::unit_files::{FLEET_FOLDER, self};
+use corediscover_host::unit_files::FLEET_FOLDER;
+use corediscover_host::unit_files;
 use corediscover_election::BirthRecord;
 use corediscover_provision::model::etcd::ETCD_LOCAL;
 use corediscover_provision::model::spec::Servers;

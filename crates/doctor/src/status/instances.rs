@@ -1,8 +1,7 @@
 //! Finds and summarises the instances that are missing from DNS.
 
 use corediscover_client::{Client, ClientError};
-use corediscover_model::explain::Chain;
-use corediscover_model::explain::Explanation;
+use corediscover_dns::explain::{Chain, Explanation};
 use corediscover_base::table::visible;
 
 /// API path of `explain`, to which the name is appended.

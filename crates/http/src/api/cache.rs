@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use corediscover_model::catalog::{Catalog, Key, Status};
+use corediscover_catalog::state::{Catalog, Key, Status};
 use parking_lot::Mutex;
 
 /// The cache is emptied when it has grown to this size, so it exceeds the size by at most one body.
@@ -131,7 +131,7 @@ impl Listings {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::catalog::{Catalog, Command};
+    use corediscover_catalog::state::{Catalog, Command};
 
     use super::{BYTES_MAX, CacheKey, Listing, Listings, SWEEP_BYTES_MIN};
 

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::cluster_ca::SignedCertificate;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::cluster_ca::SignedCertificate;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use corediscover_agent_core::acl::Caller;
 
 use super::leaf_slots::LeafSlots;
-use crate::acl::Caller;
-use crate::http::message::error::HttpError;
+use crate::message::error::HttpError;
 
 /// The certificates that this agent has obtained, by service. All requests for a service get the same one, because
 /// the certificate and its key may be fetched separately.

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_model::catalog::tables::prepared_queries::NEAR_AGENT;
+use corediscover_catalog::state::tables::prepared_queries::NEAR_AGENT;
 use hyper::StatusCode;
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::{ApiReply, ApiRequest, BODY_BYTES_MAX, Call, Reply};
 
 use super::Api;
-use crate::federation::Failure;
-use crate::federation::messages::{ApiReply, ApiRequest, BODY_BYTES_MAX, Call, Reply};
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
 
 /// An ACL write may go to a secondary datacenter, and from there to its primary.
 const HOPS_MAX: u8 = 2;

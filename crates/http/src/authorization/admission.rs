@@ -1,15 +1,16 @@
 //! Resolves the token of a request, and checks the route's permission.
 
-use corediscover_model::acl::{Access, Secret, SecurityMode};
-use corediscover_model::catalog::tables::acl::AclTokens;
+use corediscover_catalog::acl::{Access, SecurityMode};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::AclTokens;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
+use corediscover_agent_core::acl::{Caller, Denied};
 
-use crate::acl::{Caller, Denied};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Query;
-use crate::http::route::{Acls, Permission, Route};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Query;
+use crate::route::{Acls, Permission, Route};
 
 /// Consul's token header.
 const TOKEN: &str = "x-consul-token";
@@ -99,7 +100,7 @@ mod tests {
     use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 
     use super::{TOKEN, token_of};
-    use crate::http::message::request::Query;
+    use crate::message::request::Query;
 
     #[test]
     fn token_in_the_url_takes_precedence_over_headers() {

@@ -1,14 +1,15 @@
 //! In security mode `audit`, records the requests that mode `on` would deny.
 
-use corediscover_model::acl::{Access, Resource, Secret};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_base::secret::Secret;
 use hyper::HeaderMap;
 use hyper::header::{HeaderValue, USER_AGENT};
+use corediscover_agent_core::acl::{Auditor, Caller, Peer, RequestSource};
 
 use super::audited_rows;
-use crate::acl::{Auditor, Caller, Peer, RequestSource};
-use crate::http::api::Api;
-use crate::http::message::request::Request;
-use crate::http::route::Route;
+use crate::api::Api;
+use crate::message::request::Request;
+use crate::route::Route;
 
 impl Api {
     /// In security mode `audit`, gives the caller an auditor.

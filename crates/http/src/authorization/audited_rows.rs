@@ -5,18 +5,19 @@
 //! match now, and do not report which permission hid a row. `tests/audit.rs` checks for every route that the audit
 //! and the handler agree.
 
-use corediscover_model::acl::{Access, DefaultPolicy, Kind, Resource, Secret};
-use corediscover_model::catalog::tables::config_entries::{ConfigEntries, needed_to_read};
-use corediscover_model::catalog::tables::prepared_queries::{PreparedQueries, PreparedQuery};
-use corediscover_model::catalog::tables::sessions::Sessions;
-use corediscover_model::catalog::{Catalog, Check, KvQuery, KvRows, NodeRow, Selection, ServerQuery};
+use corediscover_catalog::acl::{Access, DefaultPolicy, Kind, Resource};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::config_entries::{ConfigEntries, needed_to_read};
+use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery};
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{Catalog, Check, KvQuery, KvRows, NodeRow, Selection, ServerQuery};
 use serde_json::Value;
+use corediscover_agent_core::acl::Auditor;
+use corediscover_agent_core::handle::{ReadMode, ServerRead};
 
-use crate::acl::Auditor;
-use crate::handle::{ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::message::request::Request;
-use crate::http::route::{Audit, Discovery};
+use crate::api::Api;
+use crate::message::request::Request;
+use crate::route::{Audit, Discovery};
 
 pub(super) async fn audit(api: &Api, auditor: &Auditor, rows: Audit, request: &Request) {
     let catalog = api.agent.replica.snapshot();

@@ -10,8 +10,8 @@ use std::net::Ipv4Addr;
 use hyper::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use hyper::{HeaderMap, Method};
 
-use crate::http::message::error::BrowserRefusal;
-use crate::http::settings::Settings;
+use crate::message::error::BrowserRefusal;
+use crate::settings::Settings;
 
 /// Browsers send the `Sec-Fetch-*` headers only to HTTPS and loopback URLs. A page can neither set nor remove
 /// them.
@@ -111,7 +111,7 @@ mod tests {
     use hyper::header::{HeaderMap, HeaderName};
 
     use super::{BrowserRefusal, Settings, check};
-    use crate::http::ResponseHeaders;
+    use crate::ResponseHeaders;
 
     /// `request` is a method and headers, separated by `|`.
     fn checked(request: &str, loopback_port: Option<u16>, settings: &Settings) -> Result<(), BrowserRefusal> {

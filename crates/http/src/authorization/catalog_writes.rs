@@ -6,18 +6,16 @@
 use std::iter;
 use std::sync::Arc;
 
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::catalog::tables::sessions::Sessions;
-use corediscover_model::catalog::{
-    Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, Service, TxnOp,
-};
-use corediscover_model::reserved::{owner_of_check, owners_of_service};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, Service, TxnOp};
+use corediscover_catalog::reserved::{owner_of_check, owners_of_service};
+use corediscover_agent_core::acl::{Caller, Denied};
+use corediscover_agent_core::handle::{NoLeader, ReadMode};
 
-use crate::acl::{Caller, Denied};
-use crate::handle::{NoLeader, ReadMode};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
 
 /// Checks a caller's catalog writes against a catalog snapshot.
 pub(crate) struct CatalogAuthorizer<'a> {

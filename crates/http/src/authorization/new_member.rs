@@ -1,13 +1,13 @@
 //! Authorizes requests to a new member that has not reached a server yet, and so does not know the cluster's
 //! ACL policy.
 
-use corediscover_model::acl::Secret;
+use corediscover_base::secret::Secret;
+use corediscover_agent_core::acl::{Caller, Denied};
 
-use crate::acl::{Caller, Denied};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Query;
-use crate::http::route::{NewMember, Route};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Query;
+use crate::route::{NewMember, Route};
 
 impl Api {
     /// Like [`Api::admitted`], but a request that involves the cluster first waits for the cluster's ACL

@@ -2,23 +2,23 @@
 
 use bytes::Bytes;
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::Secret;
-use corediscover_model::api::go;
-use corediscover_model::federation::translate_json;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::encoding::go;
+use corediscover_catalog::federation::translate_json;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::federation::messages::ApiRequest;
 
 use super::refusal;
-use crate::acl::Caller;
-use crate::federation::Failure;
-use crate::federation::messages::ApiRequest;
-use crate::http::api::Api;
-use crate::http::handlers::agent::explain;
-use crate::http::handlers::read::BYTES_MANY;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Query, Request};
-use crate::http::message::response::ApiResponse;
-use crate::http::route::{Forward, Route};
+use crate::api::Api;
+use crate::handlers::agent::explain;
+use crate::handlers::read::BYTES_MANY;
+use crate::message::error::HttpError;
+use crate::message::request::{Query, Request};
+use crate::message::response::ApiResponse;
+use crate::route::{Forward, Route};
 
 impl Api {
     /// The other datacenter that a request is for, if that datacenter has joined.

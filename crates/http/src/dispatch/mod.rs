@@ -9,14 +9,14 @@ use std::time::Duration;
 use corediscover_host::runtime::{compute, compute_each_poll};
 use hyper::StatusCode;
 
-use crate::handle::Freshness;
-use crate::http::api::Api;
-use crate::http::handlers::read;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
-use crate::http::route::{Forward, Route};
-use crate::http::router;
+use corediscover_agent_core::handle::Freshness;
+use crate::api::Api;
+use crate::handlers::read;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
+use crate::route::{Forward, Route};
+use crate::router;
 
 impl Api {
     /// Handles a request whose route is resolved and whose body has been read.

@@ -1,14 +1,14 @@
 //! Decides whether an ACL write in a secondary datacenter goes to the primary.
 
-use corediscover_model::api::acl::decode_token;
-use corediscover_model::catalog::key_of;
-use corediscover_model::catalog::tables::acl::RowId;
+use corediscover_catalog::api::acl::decode_token;
+use corediscover_catalog::state::key_of;
+use corediscover_catalog::state::tables::acl::RowId;
 
-use crate::http::api::Api;
-use crate::http::handlers::acl::decoded;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::route::Owner;
+use crate::api::Api;
+use crate::handlers::acl::decoded;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::route::Owner;
 
 /// Ends the request with [`HttpError::OtherDatacenter`] if the primary owns the row. Local tokens, auth methods, and
 /// the rows that this datacenter had before it became a secondary are written here.

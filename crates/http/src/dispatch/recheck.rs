@@ -8,14 +8,14 @@
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
-use crate::acl::Caller;
-use crate::http::api::Api;
-use crate::http::api::checked_consensus::run_as;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
-use crate::http::route::{Permission, Recheck, Route};
-use crate::http::router::dispatch;
+use corediscover_agent_core::acl::Caller;
+use crate::api::Api;
+use crate::api::checked_consensus::run_as;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
+use crate::route::{Permission, Recheck, Route};
+use crate::router::dispatch;
 
 /// How often a handler runs again before the request fails.
 const REPEATS_MAX: usize = 32;

@@ -2,22 +2,23 @@
 
 use std::time::Duration;
 
-use corediscover_model::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
-use corediscover_model::api::{catalog as rows, filter, json};
-use corediscover_model::catalog::{Catalog, Command, NodeRow, Selection, key_of};
-use corediscover_model::limits::{self, Repeats};
+use corediscover_catalog::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
+use corediscover_catalog::api::{catalog as rows, filter};
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::state::{Catalog, Command, NodeRow, Selection, key_of};
+use corediscover_catalog::limits::{Repeats, self};
+use corediscover_agent_core::acl::Subject;
+use corediscover_agent_core::handle::Topic;
+use corediscover_agent_core::telemetry::CATALOG_SERVICE;
 
 use super::read::{Read, fits, list};
-use crate::acl::Subject;
-use crate::handle::Topic;
-use crate::http::api::Api;
-use crate::http::api::cache::Listing;
-use crate::http::authorization::catalog_writes::{CatalogAuthorizer, has};
-use crate::http::message::cache_control::Source;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, same_datacenter};
-use crate::http::message::response::ApiResponse;
-use crate::telemetry::CATALOG_SERVICE;
+use crate::api::Api;
+use crate::api::cache::Listing;
+use crate::authorization::catalog_writes::{CatalogAuthorizer, has};
+use crate::message::cache_control::Source;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, same_datacenter};
+use crate::message::response::ApiResponse;
 
 /// Minimum length of a node ID prefix for lookups. A shorter string is more likely a name, such as `cafe`.
 const NODE_ID_PREFIX_MIN: usize = 8;

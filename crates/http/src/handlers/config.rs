@@ -1,24 +1,21 @@
 //! `/v1/config`: configuration entries.
 
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::config_entry::{
-    ConfigEntryError, check_kind, config_entry, decode_config_entry,
-};
-use corediscover_model::api::{filter, syntax};
-use corediscover_model::catalog::tables::config_entries::{
-    ConfigEntries, ConfigEntryCommand, needed_to_read, needed_to_write,
-};
-use corediscover_model::catalog::{Catalog, Command, Listed as _, Reply, TableCommand};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::api::config_entry::{ConfigEntryError, check_kind, config_entry, decode_config_entry};
+use corediscover_catalog::api::filter;
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::state::tables::config_entries::{ConfigEntries, ConfigEntryCommand, needed_to_read, needed_to_write};
+use corediscover_catalog::state::{Catalog, Command, Listed as _, Reply, TableCommand};
 use hyper::StatusCode;
+use corediscover_agent_core::acl::{Subject, TableRows};
+use corediscover_agent_core::handle::Topic;
 
 use super::operator::security;
 use super::read::{Read, list};
-use crate::acl::{Subject, TableRows};
-use crate::handle::Topic;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, parse_number};
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, parse_number};
+use crate::message::response::{ApiResponse, ReadMeta};
 
 impl From<ConfigEntryError> for HttpError {
     fn from(error: ConfigEntryError) -> Self {

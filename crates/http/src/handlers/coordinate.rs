@@ -1,23 +1,23 @@
 //! `/v1/coordinate`: network coordinates, from which clients estimate round-trip times.
 
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::fields::Table;
-use corediscover_model::api::{ApiError, DecodeError};
-use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, DIMENSIONS};
-use corediscover_model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
-use corediscover_model::catalog::{CONSUL_SERVICE, Catalog, Command, Listed, Selection, TableCommand};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::encoding::fields::{Table, DecodeError};
+use corediscover_catalog::api::ApiError;
+use corediscover_catalog::state::tables::coordinates::vivaldi::{Coordinate, DIMENSIONS};
+use corediscover_catalog::state::tables::coordinates::{CoordinateUpdate, Coordinates};
+use corediscover_catalog::state::{CONSUL_SERVICE, Catalog, Command, Listed, Selection, TableCommand};
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
+use corediscover_agent_core::acl::{Readable, Subject, TableRows};
+use corediscover_agent_core::handle::{Identity, Topic};
 
 use super::read::Read;
-use crate::acl::{Readable, Subject, TableRows};
-use crate::handle::{Identity, Topic};
-use crate::http::api::Api;
-use crate::http::authorization::catalog_writes::names_of;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, same_datacenter};
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::authorization::catalog_writes::names_of;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, same_datacenter};
+use crate::message::response::{ApiResponse, ReadMeta};
 
 const UPDATE: Table = Table {
     type_name: "structs.CoordinateUpdateRequest",

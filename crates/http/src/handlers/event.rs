@@ -1,18 +1,18 @@
 //! `/v1/event`: user events, which gossip delivers to all agents.
 
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::go;
-use corediscover_model::membership::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
-use corediscover_model::regexp::{self, Budget};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::encoding::go;
+use corediscover_gossip::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
+use corediscover_base::regexp::{Budget, self};
 use serde::Serialize;
 use tokio::time::Instant;
+use corediscover_agent_core::telemetry::BLOCKING_QUERIES;
 
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
-use crate::telemetry::BLOCKING_QUERIES;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// The version of Consul's user event format, which has never changed.
 const VERSION: u8 = 1;

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use corediscover_model::api::{filter, health};
-use corediscover_model::catalog::{Catalog, Check, NodeRow, Selection, Status, key_of};
-use corediscover_model::limits::Repeats;
+use corediscover_catalog::api::{filter, health};
+use corediscover_catalog::state::{Catalog, Check, NodeRow, Selection, Status, key_of};
+use corediscover_catalog::limits::Repeats;
+use corediscover_agent_core::acl::Subject;
+use corediscover_agent_core::handle::Topic;
+use corediscover_agent_core::telemetry::HEALTH_SERVICE;
 
 use super::read::list;
-use crate::acl::Subject;
-use crate::handle::Topic;
-use crate::http::api::Api;
-use crate::http::api::cache::Listing;
-use crate::http::message::error::HttpError;
-use crate::http::message::filter::RowFilter;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
-use crate::telemetry::HEALTH_SERVICE;
+use crate::api::Api;
+use crate::api::cache::Listing;
+use crate::message::error::HttpError;
+use crate::message::filter::RowFilter;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) async fn service(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let name = request.name("Missing service name")?;

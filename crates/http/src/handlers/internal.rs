@@ -1,18 +1,19 @@
 //! `/v1/internal/ui`: nodes and services with all their checks in one response, for web UIs.
 
 use corediscover_host::runtime::compute;
-use corediscover_model::api::summary::{NodeSummary, ServiceSummary};
-use corediscover_model::api::{catalog as rows, health, json};
-use corediscover_model::catalog::{Catalog, NodeRow, Selection, key_of};
-use corediscover_model::limits::Repeats;
+use corediscover_catalog::api::summary::{NodeSummary, ServiceSummary};
+use corediscover_catalog::api::{catalog as rows, health};
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::state::{Catalog, NodeRow, Selection, key_of};
+use corediscover_catalog::limits::Repeats;
 use hyper::StatusCode;
+use corediscover_agent_core::acl::Subject;
+use corediscover_agent_core::handle::Topic;
 
-use crate::acl::Subject;
-use crate::handle::Topic;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// With `?summary`, counts take the place of the services and checks, which are megabytes in a large cluster.
 pub(crate) async fn nodes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {

@@ -1,21 +1,19 @@
 //! `/v1/kv`: the KV store, including session locks.
 
-use corediscover_host::hint::{self, fault};
+use corediscover_host::hint::{fault, self};
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::kv as rows;
-use corediscover_model::api::txn::MISSING_SESSION;
-use corediscover_model::catalog::{
-    Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery,
-};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::api::kv as rows;
+use corediscover_catalog::api::txn::MISSING_SESSION;
+use corediscover_catalog::state::{Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
 use hyper::StatusCode;
+use corediscover_agent_core::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
 
 use super::read::{BYTES_MANY, ROWS_MANY};
-use crate::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, parse_number};
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, parse_number};
+use crate::message::response::{ApiResponse, ReadMeta};
 
 /// The hint for a list that exceeds the size of one message from a server to this agent.
 const TOO_LONG_ADVICE: &str =

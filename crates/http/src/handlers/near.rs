@@ -1,10 +1,10 @@
 //! `?near=NODE`: sorts that node's rows first, then the others by their distance from it.
 
-use corediscover_model::catalog::tables::coordinates::Coordinates;
-use corediscover_model::catalog::tables::prepared_queries::NEAR_AGENT;
+use corediscover_catalog::state::tables::coordinates::Coordinates;
+use corediscover_catalog::state::tables::prepared_queries::NEAR_AGENT;
 
-use crate::http::api::Api;
-use crate::http::message::request::Request;
+use crate::api::Api;
+use crate::message::request::Request;
 
 impl Api {
     /// Sorts rows by `?near=`, where `_agent` is this agent's node. Rows keep their order without `?near=`,

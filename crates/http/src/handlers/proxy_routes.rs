@@ -1,16 +1,16 @@
 //! `/v1/catalog/proxy-routes`: the routes that `corediscover proxy` derives from the catalog.
 
 use corediscover_host::runtime::compute;
-use corediscover_model::api::go;
-use corediscover_model::catalog::Catalog;
+use corediscover_catalog::encoding::go;
+use corediscover_catalog::state::Catalog;
 use corediscover_proxy::model::{AssumedFlags, Report, services_of};
+use corediscover_agent_core::handle::Topic;
 
-use crate::handle::Topic;
-use crate::http::api::Api;
-use crate::http::api::cache::{CacheKey, Listing};
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::api::cache::{CacheKey, Listing};
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) async fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let only_tag = request.query.text("only-tag");

@@ -5,30 +5,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::{Access, Resource, Secret};
-use corediscover_model::api::{health, json, prepared_query as definition};
-use corediscover_model::catalog::tables::prepared_queries::{
-    self, DnsOptions, NEAR_CLIENT, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError,
-    Source, TemplateError,
-};
-use corediscover_model::catalog::tables::sessions::Sessions;
-use corediscover_model::catalog::{Catalog, Command, Listed as _, NodeRow, Selection, TableCommand, key_of};
-use corediscover_model::limits::Repeats;
-use corediscover_model::names::{is_uuid, uuid_text};
-use corediscover_model::shuffle::shuffle;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::api::{health, prepared_query as definition};
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::state::tables::prepared_queries::{DnsOptions, NEAR_CLIENT, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError, Source, TemplateError, self};
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{Catalog, Command, Listed as _, NodeRow, Selection, TableCommand, key_of};
+use corediscover_catalog::limits::Repeats;
+use corediscover_base::names::{is_uuid, uuid_text};
+use corediscover_base::shuffle::shuffle;
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use corediscover_agent_core::acl::{Readable, Subject, TableRows};
+use corediscover_agent_core::handle::{ProposeError, ReadMode, Topic};
 
 use super::operator::security;
 use super::read::Read;
-use crate::acl::{Readable, Subject, TableRows};
-use crate::handle::{ProposeError, ReadMode, Topic};
-use crate::http::api::Api;
-use crate::http::message::cache_control;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, parse_bool};
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::cache_control;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, parse_bool};
+use crate::message::response::ApiResponse;
 
 const NOT_FOUND: &str = "Query not found";
 /// Consul's error message for a string that is not a valid UUID.

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corediscover_host::runtime::compute;
-use corediscover_model::api::json;
-use corediscover_model::catalog::{Catalog, Selection};
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::state::{Catalog, Selection};
+use corediscover_agent_core::acl::{Readable, Reading, Subject};
+use corediscover_agent_core::handle::{Freshness, ReadMode, blocking};
 
-use crate::acl::{Readable, Reading, Subject};
-use crate::handle::{Freshness, ReadMode, blocking};
-use crate::http::api::Api;
-use crate::http::api::cache::{CacheKey, Listing};
-use crate::http::message::cache_control::Source;
-use crate::http::message::error::HttpError;
-use crate::http::message::filter::RowFilter;
-use crate::http::message::request::{ReadOptions, Request};
-use crate::http::message::response::{ApiResponse, ReadMeta};
-use crate::http::route::{Permission, Route};
+use crate::api::Api;
+use crate::api::cache::{CacheKey, Listing};
+use crate::message::cache_control::Source;
+use crate::message::error::HttpError;
+use crate::message::filter::RowFilter;
+use crate::message::request::{ReadOptions, Request};
+use crate::message::response::{ApiResponse, ReadMeta};
+use crate::route::{Permission, Route};
 
 /// The row count above which a response is slow to build: encoding takes milliseconds, and filtering ten
 /// times as long.

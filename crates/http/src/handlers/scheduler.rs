@@ -4,25 +4,24 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::catalog::tables::Table as _;
-use corediscover_model::catalog::{CatalogError, Command, ServerQuery, ServerRows, TableCommand};
-use corediscover_model::limits::{bound_report, prepare_changes};
-use corediscover_model::membership::MemberStatus;
-use corediscover_model::protocol;
-use corediscover_model::scheduler::change::{Change, check_room};
-use corediscover_model::scheduler::messages::Heartbeat;
-use corediscover_model::scheduler::overview::{NAMES_MAX, ScheduleQuery, ScheduleRows};
-use corediscover_model::scheduler::requirements::HOSTNAME_KEY;
-use corediscover_model::scheduler::{Schedule, ScheduleCommand};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::state::{Table as _, CatalogError, Command, ServerQuery, ServerRows, TableCommand};
+use corediscover_catalog::limits::{bound_report, prepare_changes};
+use corediscover_gossip::MemberStatus;
+use corediscover_base::protocol;
+use corediscover_catalog::schedule::change::{Change, check_room};
+use corediscover_catalog::schedule::messages::Heartbeat;
+use corediscover_catalog::schedule::overview::{NAMES_MAX, ScheduleQuery, ScheduleRows};
+use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
+use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
+use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode, ServerRead};
 
-use crate::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
 
 /// From this protocol version on, agents withhold the logs of units, and executors can install templates.
 const LOGS_AND_TEMPLATES: u32 = 10;

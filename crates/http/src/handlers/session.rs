@@ -2,24 +2,22 @@
 
 use std::sync::Arc;
 
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::session::{SessionError, SessionRow, decode_session};
-use corediscover_model::api::{ApiError, kv};
-use corediscover_model::catalog::tables::sessions::{Session, SessionCommand, Sessions, session_id};
-use corediscover_model::catalog::{Catalog, Command, Listed as _, ServerQuery, Table as _, TableCommand};
-use corediscover_model::limits;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::api::session::{SessionError, SessionRow, decode_session};
+use corediscover_catalog::api::{ApiError, kv};
+use corediscover_catalog::state::tables::sessions::{Session, SessionCommand, Sessions, session_id};
+use corediscover_catalog::state::{Catalog, Command, Listed as _, ServerQuery, Table as _, TableCommand};
+use corediscover_catalog::limits;
 use serde_json::Value;
+use corediscover_agent_core::acl::{Subject, TableRows};
+use corediscover_agent_core::handle::{Blocking, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, Topic};
 
 use super::kv::readable;
-use crate::acl::{Subject, TableRows};
-use crate::handle::{
-    Blocking, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, Topic,
-};
-use crate::http::api::Api;
-use crate::http::authorization::catalog_writes::names_of;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::authorization::catalog_writes::names_of;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
 
 const MISSING: &str = "Missing session";
 

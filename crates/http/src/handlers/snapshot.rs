@@ -4,15 +4,15 @@ use std::io::Read as _;
 use std::time::SystemTime;
 
 use corediscover_host::runtime;
-use corediscover_model::catalog::tables::restoring::RestorePart;
-use corediscover_model::catalog::{Command, Reply, ServerQuery, ServerRows, TableCommand};
-use corediscover_model::snapshot_file::{self, Meta, PackedSnapshot, SnapshotFileError};
+use corediscover_catalog::state::tables::restoring::RestorePart;
+use corediscover_catalog::state::{Command, Reply, ServerQuery, ServerRows, TableCommand};
+use corediscover_snapshot::snapshot_file::{Meta, PackedSnapshot, SnapshotFileError, self};
+use corediscover_agent_core::handle::ServerRead;
 
-use crate::handle::ServerRead;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
 
 /// Snapshot bytes per Raft log entry, small enough not to delay other writes.
 const PART_BYTES: u64 = 256 << 10;

@@ -1,11 +1,11 @@
 //! `/v1/status`: the addresses of the leader and the servers. Returns 200 even without a leader.
 
-use corediscover_model::api::json;
+use corediscover_catalog::encoding::json;
 
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) async fn leader(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;

@@ -1,23 +1,21 @@
 //! `/v1/txn`: applies several operations atomically.
 
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::syntax;
-use corediscover_model::api::txn::{ReadFields, TxnBodyError, answer, decode_txn};
-use corediscover_model::catalog::tables::sessions::Sessions;
-use corediscover_model::catalog::{
-    Catalog, Command, KvRead, Reply, ServerQuery, TXN_RESULT_BYTES_MAX, TxnAnswer, TxnOp, TxnRow,
-};
-use corediscover_model::limits;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::api::txn::{ReadFields, TxnBodyError, answer, decode_txn};
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{Catalog, Command, KvRead, Reply, ServerQuery, TXN_RESULT_BYTES_MAX, TxnAnswer, TxnOp, TxnRow};
+use corediscover_catalog::limits;
 use hyper::StatusCode;
+use corediscover_agent_core::handle::{Freshness, ReadMode, ServerRead};
 
 use super::read::{BYTES_MANY, ROWS_MANY};
-use crate::handle::{Freshness, ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::authorization::catalog_writes::{CatalogAuthorizer, has};
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::authorization::catalog_writes::{CatalogAuthorizer, has};
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
 
 pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;

@@ -1,7 +1,7 @@
 //! The `?filter=` parameter. It is parsed only for callers who can see rows, and evaluated within a work limit.
 
-use corediscover_model::acl::{Access, Kind};
-use corediscover_model::api::filter::{Filter, Shape, Work};
+use corediscover_catalog::acl::{Access, Kind};
+use corediscover_catalog::api::filter::{Filter, Shape, Work};
 use parking_lot::Mutex;
 
 use super::error::HttpError;

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_model::api::filter::Work;
-use corediscover_model::api::syntax;
-use corediscover_model::catalog::{Instance, Node};
-use corediscover_model::duration;
-use corediscover_model::url::{escape_query, unescape};
+use corediscover_catalog::api::filter::Work;
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::state::{Instance, Node};
+use corediscover_base::duration;
+use corediscover_base::url::{escape_query, unescape};
 use parking_lot::Mutex;
 use serde_json::Value;
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::handle::{Identity, ReadMode};
 
 use super::error::HttpError;
-use crate::acl::Caller;
-use crate::handle::{Identity, ReadMode};
 
 /// The wait is extended by a random jitter of up to `wait / WAIT_JITTER_PART`, so that clients do not all
 /// return at once.
@@ -34,9 +34,6 @@ pub struct BlockingLimits {
     pub longest: Duration,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::BlockingLimits as Waits;
 
 impl Default for BlockingLimits {
     /// Consul's defaults.
@@ -171,7 +168,7 @@ pub(crate) struct ReadOptions {
 impl Request {
     /// Records whether ACLs filtered the response. As in Consul, this is reported only to callers with a token.
     pub(crate) fn hide(&self, hides: impl FnOnce() -> bool) {
-        if !["", corediscover_model::acl::Secret::ANONYMOUS].contains(&self.caller.secret().expose())
+        if !["", corediscover_base::secret::Secret::ANONYMOUS].contains(&self.caller.secret().expose())
             && hides()
         {
             self.hides.store(true, Ordering::Relaxed);
@@ -185,7 +182,7 @@ impl Request {
             && self
                 .caller
                 .permissions()
-                .is_some_and(corediscover_model::acl::Permissions::discovers_everything)
+                .is_some_and(corediscover_catalog::acl::Permissions::discovers_everything)
     }
 
     /// Whether ACLs filtered anything out of the response.

@@ -1,20 +1,17 @@
 //! Builds HTTP responses: body, content type and Consul's headers.
 
 use bytes::Bytes;
-use corediscover_model::api::go;
+use corediscover_catalog::encoding::go;
 use http_body_util::{Either, Full};
-use hyper::header::{
-    AGE, ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
-    LOCATION, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
-};
+use hyper::header::{AGE, ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LOCATION, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
+use corediscover_agent_core::federation::messages::ApiReply;
+use corediscover_agent_core::handle::{Freshness, ReadMode};
 
 use super::cache_control::Source;
 use super::error::HttpError;
 use super::log_stream::Lines;
-use crate::federation::messages::ApiReply;
-use crate::handle::{Freshness, ReadMode};
 
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");

@@ -1,8 +1,7 @@
 //! The permission that a route needs.
 
-use corediscover_model::acl::{Access, Resource};
-
-use crate::acl::{Caller, Denied};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_agent_core::acl::{Caller, Denied};
 
 /// The permission that a route needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

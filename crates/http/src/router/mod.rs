@@ -7,9 +7,9 @@ use std::sync::OnceLock;
 
 use self::table::ROUTES;
 pub(crate) use self::table::dispatch;
-use crate::http::message::request::decode;
-use crate::http::route::{Route, VERSION};
-use crate::telemetry::{Timer, http_timer};
+use crate::message::request::decode;
+use crate::route::{Route, VERSION};
+use corediscover_agent_core::telemetry::{Timer, http_timer};
 
 /// The timer of each route, created on first use.
 static TIMERS: [OnceLock<&'static Timer>; ROUTES.len()] = [const { OnceLock::new() }; ROUTES.len()];

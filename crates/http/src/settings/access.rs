@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::address::networks::Network;
+use corediscover_base::address::networks::Network;
 use hyper::Method;
 
-use crate::http::message::error::HttpError;
-use crate::http::message::request::decode;
+use crate::message::error::HttpError;
+use crate::message::request::decode;
 
 /// The restrictions. The default allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

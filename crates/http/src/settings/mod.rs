@@ -6,16 +6,17 @@ pub(crate) mod limits;
 
 use std::path::PathBuf;
 
-use corediscover_model::acl::DefaultPolicy;
-use corediscover_model::dns::{Name, Policy};
+use corediscover_catalog::acl::DefaultPolicy;
+use corediscover_base::dns::Name;
+use corediscover_dns::model::Policy;
 use tokio::sync::mpsc;
+use corediscover_agent_core::handle::ReloadRequest;
+use corediscover_agent_core::telemetry;
 
 use self::access::Access;
 use self::headers::ResponseHeaders;
 use self::limits::Limits;
-use crate::handle::ReloadRequest;
-use crate::http::ui::UiAccess;
-use crate::telemetry;
+use crate::ui::UiAccess;
 
 /// The HTTP API's configuration.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +34,7 @@ pub struct Settings {
     /// Receives `PUT /v1/agent/reload` requests. If `None`, they are rejected.
     pub reload: Option<mpsc::Sender<ReloadRequest>>,
     /// Builds the report for `GET /v1/agent/self?protection`.
-    pub inspector: crate::protection::Inspector,
+    pub inspector: corediscover_agent_core::protection::Inspector,
     /// The DNS server's policy, needed to explain its answers.
     pub dns_policy: Policy,
     /// The alternative DNS domain.

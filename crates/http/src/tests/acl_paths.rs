@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use corediscover_model::acl::{self, ANONYMOUS, DefaultPolicy, Secret};
-use corediscover_model::catalog::Command;
-use corediscover_model::protocol;
-use corediscover_model::sync::plan_acl;
+use corediscover_catalog::acl::{ANONYMOUS, DefaultPolicy, self};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::Command;
+use corediscover_base::protocol;
+use corediscover_catalog::sync::plan_acl;
 use serde_json::{Value, json};
 
 use super::blocking::until;

@@ -1,12 +1,12 @@
 //! Tests of `/v1/agent`.
 
-use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
-use corediscover_model::membership::{Member, MemberStatus, Note};
-use corediscover_model::url::escape;
+use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
+use corediscover_gossip::{Member, MemberStatus, Note};
+use corediscover_base::url::escape;
+use corediscover_agent_core::handle::Local as _;
+use corediscover_agent_core::codec::encode;
 
 use super::{Settings, TestApi};
-use crate::handle::Local as _;
-use crate::rpc::encode;
 
 #[tokio::test]
 async fn a_service_is_registered_shown_and_removed() {
@@ -221,7 +221,7 @@ async fn members_are_listed_joined_and_removed() {
     let keys: Vec<_> = myself.as_object().unwrap().keys().map(String::as_str).collect();
     assert_eq!(keys, ["Config", "Coord", "DebugConfig", "Member", "Meta", "Stats", "xDS"]);
     assert_eq!(myself["Config"]["Datacenter"], "dc1");
-    assert_eq!(myself["Config"]["Version"], corediscover_model::version::CONSUL_VERSION);
+    assert_eq!(myself["Config"]["Version"], corediscover_base::version::CONSUL_VERSION);
     assert_eq!(myself["Meta"]["consul-network-segment"], "");
     assert_eq!(myself["Member"]["Name"], "n1");
     assert_eq!(myself["Stats"]["raft"]["state"], "Leader");

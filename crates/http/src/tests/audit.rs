@@ -1,11 +1,11 @@
 //! The audit lists exactly the requests whose responses change in security mode `on`.
 
-use corediscover_model::acl::{DefaultPolicy, SecurityMode};
+use corediscover_catalog::acl::{DefaultPolicy, SecurityMode};
 
 use super::blocking::until;
 use super::permissions::{Ids, MANAGEMENT, READER, body, target};
 use super::{Reply, TestApi};
-use crate::http::{Permission, routes};
+use crate::{Permission, routes};
 
 const NOT_COMPARED: [&str; 6] = [
     // They stop the agent, or change its role.

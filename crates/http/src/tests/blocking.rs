@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Settings, TestApi};
-use crate::http::{BlockingLimits, Limits};
+use crate::{BlockingLimits, Limits};
 
 /// Longer than any test should take. A query that blocks this long was not woken.
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -103,12 +103,12 @@ async fn blocking_query_fails_if_the_leader_is_lost_during_the_wait() {
     let writing = async {
         until("the query waits", || subject.replica.watched_topics() > 0).await;
         subject.consensus.has_leader.store(false, Ordering::Relaxed);
-        let command = corediscover_model::catalog::Registration {
-            node: corediscover_model::catalog::NodeRegistration { node: "n1".into(), ..Default::default() },
+        let command = corediscover_catalog::state::Registration {
+            node: corediscover_catalog::state::NodeRegistration { node: "n1".into(), ..Default::default() },
             ..Default::default()
         };
-        subject.consensus.apply(&corediscover_model::catalog::Command::KvReap { before: 0 }).unwrap();
-        subject.consensus.apply(&corediscover_model::catalog::Command::Register(command.into())).unwrap();
+        subject.consensus.apply(&corediscover_catalog::state::Command::KvReap { before: 0 }).unwrap();
+        subject.consensus.apply(&corediscover_catalog::state::Command::Register(command.into())).unwrap();
     };
     let (reply, ()) = tokio::join!(reading, writing);
     assert_eq!((reply.status, reply.text()), (500, "No cluster leader"));

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::TestApi;
-use crate::http::{Access, ResponseHeaders, Settings};
-use crate::telemetry;
+use crate::{Access, ResponseHeaders, Settings};
+use corediscover_agent_core::telemetry;
 
 #[tokio::test]
 async fn configuration_entries_support_put_list_cas_and_delete() {

@@ -7,23 +7,17 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use corediscover_host::tls::cluster_ca;
-use corediscover_model::catalog::tables::sessions::Sessions;
-use corediscover_model::catalog::{
-    Catalog, Changes, Check, Command, Reply, ServerAnswer, ServersCommand, Service, Status,
-};
-use corediscover_model::membership::{Member, MemberList, OtherCluster, UserEvent};
-use corediscover_model::names::ClusterId;
-use corediscover_model::sync::servers::{Mode, Report, ServerReport};
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{Catalog, Changes, Check, Command, Reply, ServerAnswer, ServersCommand, Service, Status};
+use corediscover_gossip::{Member, MemberList, OtherCluster, UserEvent};
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::sync::servers::{Mode, Report, ServerReport};
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use corediscover_agent_core::handle::{Consensus, ConsensusState, ConsensusStatus, Freshness, JoinReport, Local, LocalError, Maintenance, Members, NoLeader, NoSuchMember, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode, Replica, RoundTrips, ServerRead, ServerSelector, Topic, UserEvents, blocking};
 
 use super::races::pause::Pause;
-use crate::handle::{
-    Consensus, ConsensusState, ConsensusStatus, Freshness, JoinReport, Local, LocalError, Maintenance,
-    Members, NoLeader, NoSuchMember, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode,
-    Replica, RoundTrips, ServerRead, ServerSelector, Topic, UserEvents, blocking,
-};
 
 /// A single-server cluster that commits immediately.
 pub(super) struct FakeConsensus {

@@ -30,16 +30,16 @@ mod ui_paths;
 use std::sync::Arc;
 
 use corediscover_host::tasks::Spawner;
-use corediscover_host::tls::{self, Identity, Requirements};
-use corediscover_model::acl;
+use corediscover_host::tls::{Identity, Requirements, self};
+use corediscover_catalog::acl;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
+use corediscover_agent_core::acl::{Acl, Setup};
+use corediscover_agent_core::handle::{AgentHandle, ClusterKeys, History, Leaving, Replica, self};
 
 use self::fakes::{FakeConsensus, FakeLocal, FakeMembers};
 use super::{Address, Settings, bind, run};
-use crate::acl::{Acl, Setup};
-use crate::handle::{self, AgentHandle, ClusterKeys, History, Leaving, Replica};
 
 /// An HTTP API on its own socket, and the fakes behind it.
 struct TestApi {
@@ -96,7 +96,7 @@ impl TestApi {
         })
         .unwrap();
         let mut agent = AgentHandle {
-            federation: crate::federation::Federation::default(),
+            federation: corediscover_agent_core::federation::Federation::default(),
             identity: Arc::new(identity(pretty)),
             replica: replica.clone(),
             consensus: consensus.clone(),

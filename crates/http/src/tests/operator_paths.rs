@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use corediscover_model::catalog::{Departure, Nomination, Purpose, Swap};
-use corediscover_model::sync::servers::{Proposal, ServerReport};
+use corediscover_catalog::state::{Departure, Nomination, Purpose, Swap};
+use corediscover_catalog::sync::servers::{Proposal, ServerReport};
 use serde_json::{Value, json};
+use corediscover_agent_core::handle::{Order, ServerSelector};
 
 use super::{Reply, TestApi};
-use crate::handle::{Order, ServerSelector};
 
 const CLUSTER: &str = "9b2f3c1e-0d5a-4c7b-8e6f-1a2b3c4d5e6f";
 

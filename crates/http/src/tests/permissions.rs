@@ -6,21 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::tls::cluster_ca::{new_key, new_root};
-use corediscover_model::acl::{self, DefaultPolicy, Secret};
-use corediscover_model::catalog::tables::acl::{
-    AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
-};
-use corediscover_model::catalog::tables::cluster_ca::{ClusterCa, SetClusterCa};
-use corediscover_model::catalog::{Catalog, Check, Command, Service, TableCommand};
-use corediscover_model::membership::{Member, MemberStatus};
-use corediscover_model::protocol;
-use corediscover_model::sync::plan_acl;
+use corediscover_catalog::acl::{DefaultPolicy, self};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token};
+use corediscover_catalog::state::tables::cluster_ca::{ClusterCa, SetClusterCa};
+use corediscover_catalog::state::{Catalog, Check, Command, Service, TableCommand};
+use corediscover_gossip::{Member, MemberStatus};
+use corediscover_base::protocol;
+use corediscover_catalog::sync::plan_acl;
 use serde_json::Value;
+use corediscover_agent_core::handle::{Consensus as _, Local as _, Members as _};
 
 use super::blocking::until;
 use super::{Reply, Settings, TestApi};
-use crate::handle::{Consensus as _, Local as _, Members as _};
-use crate::http::{Permission, Route, routes};
+use crate::{Permission, Route, routes};
 
 /// The secret of a management token.
 pub(super) const MANAGEMENT: &str = "aaaaaaaa-1111-4111-8111-111111111111";

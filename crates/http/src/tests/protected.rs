@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use corediscover_model::catalog::tables::acl::{AclPolicyCommand, AclTokenCommand};
-use corediscover_model::catalog::{Command, TableCommand};
+use corediscover_catalog::state::tables::acl::{AclPolicyCommand, AclTokenCommand};
+use corediscover_catalog::state::{Command, TableCommand};
 use serde_json::Value;
 
 use super::blocking::until;

@@ -1,7 +1,7 @@
 //! Tests of `/v1/query`.
 
-use corediscover_model::catalog::Command;
-use corediscover_model::protocol;
+use corediscover_catalog::state::Command;
+use corediscover_base::protocol;
 use serde_json::{Value, json};
 
 use super::{Reply, TestApi};

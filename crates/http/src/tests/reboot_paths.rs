@@ -1,8 +1,8 @@
 //! Tests of the FleetLock protocol, using the requests that airlock and Zincati document, and of the
 //! operator's view of the lock.
 
-use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
-use corediscover_model::catalog::{Command, Reply as Outcome, TableCommand};
+use corediscover_catalog::state::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
+use corediscover_catalog::state::{Command, Reply as Outcome, TableCommand};
 use serde_json::Value;
 
 use super::{Reply, TestApi};

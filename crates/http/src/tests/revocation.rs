@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use corediscover_model::catalog::tables::acl::{AclPolicies, AclPolicyCommand, AclTokenCommand, Policy};
-use corediscover_model::catalog::{Command, TableCommand};
+use corediscover_catalog::state::tables::acl::{AclPolicies, AclPolicyCommand, AclTokenCommand, Policy};
+use corediscover_catalog::state::{Command, TableCommand};
 
 use super::TestApi;
 use super::blocking::until;

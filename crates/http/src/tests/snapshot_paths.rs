@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corediscover_model::catalog::Command;
+use corediscover_catalog::state::Command;
 use tokio::io::AsyncWriteExt as _;
 
 use super::{Reply, TestApi};

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::tls::{self, Trust};
-use corediscover_model::catalog::{Command, Condition, KvWrite};
+use corediscover_host::tls::{Trust, self};
+use corediscover_catalog::state::{Command, Condition, KvWrite};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
 use super::{Client, TestApi};
-use crate::http::{Access, Address, Limits, Settings, bind};
+use crate::{Access, Address, Limits, Settings, bind};
 
 /// Longer than any test may take.
 const DEADLINE: Duration = Duration::from_mins(1);

@@ -1,9 +1,9 @@
 //! Tests of `/ui` and the API endpoints added for it.
 
-use corediscover_model::history::Change;
+use corediscover_catalog::history::Change;
 
 use super::{Settings, TestApi};
-use crate::http::UiAccess;
+use crate::UiAccess;
 
 #[tokio::test]
 async fn root_redirects_to_the_ui_served_with_a_strict_csp() {

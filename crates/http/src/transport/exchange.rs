@@ -13,20 +13,20 @@ use parking_lot::Mutex;
 
 use super::body::SMALL_BODY_BYTES_MAX;
 use super::request_log::LoggedRequest;
-use crate::acl::{Caller, Denied, Peer};
-use crate::federation::messages::BODY_BYTES_MAX;
-use crate::http::api::Api;
-use crate::http::api::remote::too_large;
-use crate::http::authorization::admission::token_of;
-use crate::http::authorization::browser;
-use crate::http::dispatch::refusal;
-use crate::http::handlers::connect::mesh::{is_for_intentions, no_intentions};
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Query, Request};
-use crate::http::message::response::{ApiResponse, Body, deny_by_default, not_found};
-use crate::http::route::Route;
-use crate::http::router::{Target, find, timer};
-use crate::http::ui;
+use corediscover_agent_core::acl::{Caller, Denied, Peer};
+use corediscover_agent_core::federation::messages::BODY_BYTES_MAX;
+use crate::api::Api;
+use crate::api::remote::too_large;
+use crate::authorization::admission::token_of;
+use crate::authorization::browser;
+use crate::dispatch::refusal;
+use crate::handlers::connect::mesh::{is_for_intentions, no_intentions};
+use crate::message::error::HttpError;
+use crate::message::request::{Query, Request};
+use crate::message::response::{ApiResponse, Body, deny_by_default, not_found};
+use crate::route::Route;
+use crate::router::{Target, find, timer};
+use crate::ui;
 
 /// The header of the FleetLock protocol.
 const FLEET_LOCK: &str = "fleet-lock-protocol";

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::connection_limits::Slot;
+use corediscover_agent_core::connection_limits::Slot;
 
 /// A stream that fails if a request header is started but not completed in time. Otherwise a client could
 /// hold a connection forever by sending its header byte by byte (Slowloris).

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::connection_limits::Slot;
+use corediscover_agent_core::connection_limits::Slot;
 
 /// Go's response to a plain HTTP request on an HTTPS port. Users search for this message.
 const PLAIN_REQUEST: &[u8] =

@@ -2,29 +2,26 @@
 //! listeners, and they return the same responses that clients get.
 
 use bytes::Bytes;
-use corediscover_model::acl::Secret;
-use corediscover_model::watch::Question;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::watch::Question;
 use http_body_util::{BodyExt as _, Collected};
 use hyper::HeaderMap;
 use tokio_util::sync::CancellationToken;
+use corediscover_agent_core::acl::{Caller, Peer};
+use corediscover_agent_core::handle::AgentHandle;
 
-use crate::acl::{Caller, Peer};
-use crate::handle::AgentHandle;
-use crate::http::api::Api;
-use crate::http::dispatch::refusal;
-use crate::http::message::request::{Query, Request};
-use crate::http::message::response::not_found;
-use crate::http::router::routes;
-use crate::http::settings::Settings;
+use crate::api::Api;
+use crate::dispatch::refusal;
+use crate::message::request::{Query, Request};
+use crate::message::response::not_found;
+use crate::router::routes;
+use crate::settings::Settings;
 
 /// The API without its listeners.
 pub struct InProcessApi {
     pub(super) api: Api,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::InProcessApi as Inside;
 
 /// The response to an in-process request.
 #[derive(Debug, Clone)]

@@ -14,7 +14,7 @@ use corediscover_host::interfaces::not_bound;
 use corediscover_host::{files, tls, unix_socket};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-use crate::acl::Peer;
+use corediscover_agent_core::acl::Peer;
 
 /// An address to listen on.
 #[derive(Debug, Clone, PartialEq, Eq)]

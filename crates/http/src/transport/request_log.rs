@@ -7,8 +7,8 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use tracing::level_filters::LevelFilter;
 
-use crate::http::route::Log;
-use crate::http::router::{Target, find};
+use crate::route::Log;
+use crate::router::{Target, find};
 
 /// Maximum number of bytes of a path that are logged.
 const PATH_BYTES_MAX: usize = 512;

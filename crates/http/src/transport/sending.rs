@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
-use crate::connection_limits::Slot;
-use crate::http::message::response::Body;
+use corediscover_agent_core::connection_limits::Slot;
+use crate::message::response::Body;
 
 pub(super) struct TrackedBody {
     body: Body,

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use hyper::StatusCode;
 
-use crate::http::message::response::{ApiResponse, not_found};
+use crate::message::response::{ApiResponse, not_found};
 
 /// Consul's response when its UI is disabled. The instructions also apply here.
 const DISABLED: &str = "Consul Agent: UI disabled. To enable, set ui_config.enabled=true in the agent configuration and restart.";
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn every_ui_file_is_embedded() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/ui/page");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ui/page");
         let found = std::fs::read_dir(dir).unwrap();
         let found: BTreeSet<String> =
             found.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corediscover_host::names;
 use corediscover_host::tls::{CheckClient, CheckHandshake};
-use corediscover_model::health::{Failure, ProbeTls, dial_failure};
+use corediscover_catalog::health::{Failure, ProbeTls, dial_failure};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 

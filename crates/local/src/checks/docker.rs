@@ -6,8 +6,8 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
 use corediscover_host::docker_client;
-use corediscover_model::catalog::Status;
-use corediscover_model::health::{Tail, exit_status, timed_out};
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::{Tail, exit_status, timed_out};
 use futures_util::StreamExt as _;
 use tokio::sync::OnceCell;
 

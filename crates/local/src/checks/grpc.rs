@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use corediscover_host::hint::causes;
-use corediscover_model::catalog::Status;
-use corediscover_model::health::ProbeTls;
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::ProbeTls;
 use hyper_util::rt::TokioIo;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;

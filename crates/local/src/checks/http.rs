@@ -10,11 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::names;
-use corediscover_model::catalog::Status;
-use corediscover_model::health::{
-    CheckKind, Failure, ProbeTls, Tail, http_answer, http_failure, http_status,
-};
-use corediscover_model::registration::checks::SAME_ORIGIN_HEADER;
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::{CheckKind, Failure, ProbeTls, Tail, http_answer, http_failure, http_status};
+use corediscover_registration::checks::SAME_ORIGIN_HEADER;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_model::catalog::Status;
-use corediscover_model::health::timed_out;
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::timed_out;
 
 use super::{CheckResult, script};
 
@@ -41,7 +41,7 @@ fn judge(name: &str, state: &str) -> CheckResult {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_model::catalog::Status;
+    use corediscover_catalog::state::Status;
 
     use super::judge;
 

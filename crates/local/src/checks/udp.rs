@@ -4,8 +4,8 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use corediscover_model::catalog::Status;
-use corediscover_model::health::{Failure, connected, dial_failure};
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::{Failure, connected, dial_failure};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
@@ -58,7 +58,7 @@ fn refused(address: &str, failure: &Failure) -> String {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_model::catalog::Status;
+    use corediscover_catalog::state::Status;
 
     use super::probe_resolved;
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 use corediscover_agent_core::acl::{Acl, Caller, Denied};
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers::ticks;
-use corediscover_model::acl::{Access, Permissions, Resource, Secret};
-use corediscover_model::catalog::Check;
+use corediscover_catalog::acl::{Access, Permissions, Resource};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::Check;
 
 use super::Shared;
 use super::permitted::caller_of;

@@ -2,7 +2,7 @@
 
 use corediscover_agent_core::acl::Caller;
 use corediscover_agent_core::handle::{LocalChange, LocalChangeError, LocalError};
-use corediscover_model::catalog::Status;
+use corediscover_catalog::state::Status;
 use parking_lot::MutexGuard;
 
 use super::Shared;
@@ -68,8 +68,8 @@ impl Shared {
 mod tests {
     use corediscover_agent_core::acl::Caller;
     use corediscover_agent_core::handle::{Local as _, LocalChange, LocalChangeError};
-    use corediscover_model::api::decode_service;
-    use corediscover_model::catalog::NodeRegistration;
+    use corediscover_catalog::api::decode_service;
+    use corediscover_catalog::state::NodeRegistration;
     use futures_util::FutureExt as _;
     use serde_json::json;
 

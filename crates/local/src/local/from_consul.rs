@@ -6,9 +6,9 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use corediscover_host::files::read_at_most;
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::Status;
-use corediscover_model::import::agent_files::{self, StoredCheck};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::Status;
+use corediscover_snapshot::import::agent_files::{StoredCheck, self};
 use serde_json::Value;
 
 use super::store::{CheckOrigin, CheckRecord, ServiceRecord, StateRecord, Store};

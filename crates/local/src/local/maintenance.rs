@@ -1,7 +1,7 @@
 //! Preserves the maintenance mode of removed services. Maintenance ends only when it is explicitly disabled,
 //! so it resumes when the service is registered again.
 
-use corediscover_model::health::maintenance_id;
+use corediscover_catalog::health::maintenance_id;
 
 use super::state::State;
 use super::store::CheckOrigin;

@@ -33,9 +33,9 @@ use corediscover_agent_core::handle::{Consensus, LocalError, ProbeOrders, Replic
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::runtime;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::catalog::{NodeRegistration, Status};
-use corediscover_model::health::{OUTPUT_BYTES_MAX, maintenance_id};
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_catalog::state::{NodeRegistration, Status};
+use corediscover_catalog::health::{OUTPUT_BYTES_MAX, maintenance_id};
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -55,7 +55,7 @@ pub const CHECK_UPDATE_INTERVAL: Duration = Duration::from_mins(5);
 pub struct Settings {
     /// The agent's data directory; `None` keeps nothing on disk (`-dev`).
     pub data_dir: Option<PathBuf>,
-    /// This agent's node in the catalog ([`corediscover_model::sync::agent_node`]).
+    /// This agent's node in the catalog ([`corediscover_catalog::sync::agent_node`]).
     pub node: NodeRegistration,
     /// See [`CHECK_UPDATE_INTERVAL`]. Zero synchronises every change immediately.
     pub check_update_interval: Duration,

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use corediscover_agent_core::acl::{Acl, Caller, Denied, TokenKind};
-use corediscover_model::acl::{Access, Resource, Secret, SecurityMode};
-use corediscover_model::catalog::{Check, Command};
+use corediscover_catalog::acl::{Access, Resource, SecurityMode};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::{Check, Command};
 use parking_lot::Mutex;
 
 use super::Shared;

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::{LocalError, Maintenance};
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::{Check, Service};
-use corediscover_model::health::maintenance_id;
-use corediscover_model::registration::service::META_OWNER;
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::{Check, Service};
+use corediscover_catalog::health::maintenance_id;
+use corediscover_registration::service::META_OWNER;
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 
 use super::state::{Source, State};
 use super::store::{CheckOrigin, CheckRecord, Loaded, ServiceRecord};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{ProbeOrder, ProbeOrders};
-use corediscover_model::acl::Secret;
-use corediscover_model::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
-use corediscover_model::catalog::{Check, Service, SharedTags, Status};
-use corediscover_model::health::{CheckDefinition, CheckKind, Ttl, maintenance_check};
-use corediscover_model::names::hidden_from_dns;
-use corediscover_model::sync::{CheckRegistration, Owned, check_row};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
+use corediscover_catalog::state::{Check, Service, SharedTags, Status};
+use corediscover_catalog::health::{CheckDefinition, CheckKind, Ttl, maintenance_check};
+use corediscover_base::names::hidden_from_dns;
+use corediscover_catalog::sync::{CheckRegistration, Owned, check_row};
 
 use super::alias_tokens::AliasTokens;
 use super::groups::Groups;

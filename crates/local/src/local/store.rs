@@ -9,13 +9,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::files::{
-    MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, sync_folder, write_atomic,
-};
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, sync_folder, write_atomic};
 use corediscover_host::versioned::{Format, VersionedError};
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::{Service, Status};
-use corediscover_model::sync::CheckRegistration;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::{Service, Status};
+use corediscover_catalog::sync::CheckRegistration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -66,7 +64,7 @@ pub(super) struct ServiceRecord {
     pub(super) service_id: String,
     pub(super) service: Option<Service>,
     pub(super) checks: Vec<CheckOrigin>,
-    /// See [`corediscover_model::sync::ServiceRegistration::token`].
+    /// See [`corediscover_catalog::sync::ServiceRegistration::token`].
     #[serde(default, skip_serializing_if = "Secret::is_empty")]
     pub(super) token: Secret,
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use corediscover_model::catalog::SharedTags;
+use corediscover_catalog::state::SharedTags;
 
 use super::state::State;
 

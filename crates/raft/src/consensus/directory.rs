@@ -7,13 +7,11 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use corediscover_host::disk::{Disk, FileLock};
-use corediscover_host::files::{
-    MODE_PRIVATE, create_private_folder_on, lock, read_if_there_on, write_atomic_on,
-};
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder_on, lock, read_if_there_on, write_atomic_on};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::versioned::Format;
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::types::NodeId;
@@ -205,7 +203,8 @@ mod tests {
     use corediscover_agent_core::handle::{ClusterKeys, Keys};
     use corediscover_host::disk::{Disk, HostDisk};
     use corediscover_host::tasks::Tasks;
-    use corediscover_model::key_ring::{ClusterKey, KeyRing};
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::KeyRing;
 
     use super::{Directory, refuse_copy};
     use crate::rpc::{Encryption, Identity, Link, Listener};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_host::timers::next_tick;
-use corediscover_model::catalog::{Command, Depth};
-use corediscover_model::{pace, protocol};
+use corediscover_catalog::state::{Command, Depth};
+use corediscover_base::{pace, protocol};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 

@@ -11,11 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corediscover_host::disk::{Disk, HostDisk};
-use corediscover_model::catalog::{
-    Catalog, Check, Command, Condition, Depth, Deregistration, KvDelete, KvWrite, NodeRegistration,
-    Registration, Service, Status,
-};
-use corediscover_model::names::ClusterId;
+use corediscover_catalog::state::{Catalog, Check, Command, Condition, Depth, Deregistration, KvDelete, KvWrite, NodeRegistration, Registration, Service, Status};
+use corediscover_base::names::ClusterId;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::{EntryPayload, Membership};
 

@@ -6,22 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_agent_core::handle::{ConsensusStatus, Order, ServerRead};
-use corediscover_model::catalog::tables::coordinates::vivaldi::{Coordinate, Estimator};
-use corediscover_model::catalog::{Catalog, Command, Depth};
-use corediscover_model::election::{BirthReply, BirthRequest};
-use corediscover_model::protocol;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
-};
+use corediscover_catalog::state::tables::coordinates::vivaldi::{Coordinate, Estimator};
+use corediscover_catalog::state::{Catalog, Command, Depth};
+use corediscover_election::{BirthReply, BirthRequest};
+use corediscover_base::protocol;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 pub use super::log::fuzz::{seeds as log_seeds, segment as log_segment};
 use super::network::SnapshotPiece;
 use super::types::TypeConfig;
-use crate::rpc::messages::{
-    FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
-    ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer,
-};
+use crate::rpc::messages::{FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
 use crate::rpc::{Hello, decode};
 
 /// Decodes the bytes as every kind of message, and applies the commands in them.
@@ -100,10 +94,8 @@ pub fn snapshot(bytes: &[u8]) {
 /// Message bodies as servers send them.
 pub fn message_seeds() -> Vec<Vec<u8>> {
     use corediscover_agent_core::handle::{Freshness, ReadMode};
-    use corediscover_model::catalog::{
-        Condition, Deregistration, KvDelete, KvQuery, KvWrite, Registration, ServerQuery,
-    };
-    use corediscover_model::names::ClusterId;
+    use corediscover_catalog::state::{Condition, Deregistration, KvDelete, KvQuery, KvWrite, Registration, ServerQuery};
+    use corediscover_base::names::ClusterId;
     use openraft::impls::leader_id_std::LeaderId;
 
     use crate::rpc::encode;
@@ -156,13 +148,13 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     seeds.into_iter().map(Vec::from).collect()
 }
 
-fn registration() -> corediscover_model::catalog::Registration {
+fn registration() -> corediscover_catalog::state::Registration {
     let body = serde_json::json!({
         "Node": "n", "Address": "10.0.0.1", "NodeMeta": {"k": "v"},
         "Service": {"Service": "web", "Tags": ["a"], "Port": 80},
         "Check": {"Name": "c", "CheckID": "c", "Status": "passing"}
     });
-    corediscover_model::api::catalog::decode_register(&body).unwrap().0
+    corediscover_catalog::api::catalog::decode_register(&body).unwrap().0
 }
 
 /// A catalog, and a snapshot file that contains it.

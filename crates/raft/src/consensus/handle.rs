@@ -1,18 +1,15 @@
 //! The interface through which the other parts of the agent use a server.
 
 use async_trait::async_trait;
-use corediscover_agent_core::handle::{
-    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
-    ReadMode, ServerRead,
-};
-use corediscover_model::catalog::{self, Command, ServerAnswer};
+use corediscover_agent_core::handle::{Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError, ReadMode, ServerRead};
+use corediscover_catalog::state::{Command, ServerAnswer, self};
 
 use super::state::Server;
 use super::write::Write;
 
 #[async_trait]
 impl Consensus for Server {
-    async fn propose(&self, command: Command) -> Result<catalog::Reply, ProposeError> {
+    async fn propose(&self, command: Command) -> Result<state::Reply, ProposeError> {
         let write = Write::new(&command).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         self.state.propose(write).await.map(|(_, reply)| reply)
     }

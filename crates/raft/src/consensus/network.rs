@@ -8,18 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::membership::{MemberList, MemberStatus};
-use corediscover_model::sync::servers::ServerMember;
+use corediscover_gossip::{MemberList, MemberStatus};
+use corediscover_catalog::sync::servers::ServerMember;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use openraft::RaftNetworkV2;
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, stream_append_sequential};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -365,7 +362,7 @@ mod tests {
     use std::time::Duration;
 
     use corediscover_host::tasks::Tasks;
-    use corediscover_model::membership::{Member, MemberList, MemberStatus};
+    use corediscover_gossip::{Member, MemberList, MemberStatus};
     use tokio::sync::watch;
 
     use super::Channels;

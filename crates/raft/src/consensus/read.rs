@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
 use corediscover_host::runtime::compute;
-use corediscover_model::catalog::Catalog;
+use corediscover_catalog::state::Catalog;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, LinearizerOption, ReadPolicy};
 use tokio::time::Instant;

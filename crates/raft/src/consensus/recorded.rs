@@ -6,28 +6,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_agent_core::handle::{Order, OrderReply};
-use corediscover_model::acl::{Enforcement, Level};
-use corediscover_model::catalog::tables::acl::{
-    AclEnforcement, AclPolicyCommand, AclRoleCommand, AclSecurity, AclTokenCommand, AclTokens, Grants, Link,
-    NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token,
-};
-use corediscover_model::catalog::tables::cluster_ca::ClusterCa;
-use corediscover_model::catalog::tables::config_entries::ConfigEntryCommand;
-use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
-use corediscover_model::catalog::tables::coordinates::{CoordinateUpdate, Coordinates};
-use corediscover_model::catalog::tables::prepared_queries::PreparedQueryCommand;
-use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLockCommand};
-use corediscover_model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
-use corediscover_model::catalog::{
-    Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead,
-    KvRows, KvWrite, NodeRegistration, Purpose, Registration, Reply, RowVerb, ServerQuery, ServerRows,
-    ServersCommand, Settlement, Status, TableCommand, TxnOp,
-};
-use corediscover_model::protocol;
+use corediscover_catalog::acl::{Enforcement, Level};
+use corediscover_catalog::state::tables::acl::{AclEnforcement, AclPolicyCommand, AclRoleCommand, AclSecurity, AclTokenCommand, AclTokens, Grants, Link, NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token};
+use corediscover_catalog::state::tables::cluster_ca::ClusterCa;
+use corediscover_catalog::state::tables::config_entries::ConfigEntryCommand;
+use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
+use corediscover_catalog::state::tables::coordinates::{CoordinateUpdate, Coordinates};
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
+use corediscover_catalog::state::tables::reboot_lock::{Grant, RebootLockCommand};
+use corediscover_catalog::state::tables::sessions::{Behavior, Session, SessionCommand};
+use corediscover_catalog::state::{Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead, KvRows, KvWrite, NodeRegistration, Purpose, Registration, Reply, RowVerb, ServerQuery, ServerRows, ServersCommand, Settlement, Status, TableCommand, TxnOp};
+use corediscover_base::protocol;
 use openraft::EntryPayload;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use super::network::SnapshotPiece;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft_config};
@@ -209,7 +200,7 @@ fn commands_and_snapshots_keep_the_format_of_protocol_2() {
             "NodeMeta": {"k": "v"}},
         "DNS": {"TTL": "10s"}
     });
-    let mut query = corediscover_model::api::prepared_query::decode(&query).unwrap();
+    let mut query = corediscover_catalog::api::prepared_query::decode(&query).unwrap();
     query.id = "7d6f3ff1-4e1c-4c6c-8a52-6bd0a2ea1a3d".to_owned();
     let query = PreparedQueryCommand::Create(Box::new(query));
     let entry = ConfigEntryCommand::Set {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use corediscover_agent_core::handle::ReadMode;
 use corediscover_host::simulation::running;
-use corediscover_model::catalog::Catalog;
-use corediscover_model::names::ClusterId;
-use histories::mutants::{self, Mutant};
+use corediscover_catalog::state::Catalog;
+use corediscover_base::names::ClusterId;
+use histories::mutants::{Mutant, self};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::log::{Log, LogSettings};

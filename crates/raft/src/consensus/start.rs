@@ -11,7 +11,7 @@ use corediscover_agent_core::handle::{ReadMode, Replica};
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 use openraft::error::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -7,10 +7,11 @@ use anyhow::bail;
 use corediscover_agent_core::handle::{AutopilotHandle, Replica};
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use corediscover_agent_core::codec::RemoteError;
 
 use super::directory::Directory;
 use super::feed::Feed;
@@ -19,10 +20,10 @@ use super::log::{Log, Space};
 use super::network::Channels;
 use super::quota::Quotas;
 use super::snapshot::SnapshotStore;
+use super::types::{NodeId, Peer, Raft};
+use crate::rpc::{Barrier, Hello, Identity, Method};
 #[cfg(any(test, feature = "testing"))]
 use super::types::LogId;
-use super::types::{NodeId, Peer, Raft};
-use crate::rpc::{Barrier, Hello, Identity, Method, RemoteError};
 
 /// The current Raft leader, as seen by this server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,7 +79,7 @@ pub(super) struct ServerState {
     /// For an injected fault: the last entry whose result was returned to the caller, and the catalog at that
     /// time.
     #[cfg(any(test, feature = "testing"))]
-    pub(super) acknowledged: Mutex<Option<(LogId, Arc<corediscover_model::catalog::Catalog>)>>,
+    pub(super) acknowledged: Mutex<Option<(LogId, Arc<corediscover_catalog::state::Catalog>)>>,
     pub(super) log: Log,
     pub(super) directory: Mutex<Option<Directory>>,
     pub(super) platform: Arc<dyn Platform>,

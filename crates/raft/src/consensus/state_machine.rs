@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_agent_core::handle::Replica;
-use corediscover_model::catalog::{Catalog, Changes, Command, Depth};
-use corediscover_model::protocol;
+use corediscover_catalog::state::{Catalog, Changes, Command, Depth};
+use corediscover_base::protocol;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -258,7 +258,7 @@ mod tests {
 
     use bytes::Bytes;
     use corediscover_agent_core::handle::Replica;
-    use corediscover_model::catalog::Changes;
+    use corediscover_catalog::state::Changes;
 
     use super::StateMachine;
     use crate::consensus::feed::{AppliedCommand, Feed};

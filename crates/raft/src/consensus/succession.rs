@@ -12,8 +12,8 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use corediscover_host::disk::Disk;
 use corediscover_host::files::create_private_folder_on;
-use corediscover_model::catalog::{CONSUL_SERVICE, Catalog, Depth};
-use corediscover_model::names::ClusterId;
+use corediscover_catalog::state::{CONSUL_SERVICE, Catalog, Depth};
+use corediscover_base::names::ClusterId;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 

@@ -8,27 +8,21 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use corediscover_agent_core::handle::{
-    AutopilotHandle, Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError,
-    ReadMode, Replica, ServerRead,
-};
+use corediscover_agent_core::handle::{AutopilotHandle, Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError, ReadMode, Replica, ServerRead};
 use corediscover_host::tasks::Tasks;
-use corediscover_model::catalog::{
-    Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery,
-};
-use corediscover_model::election::Incarnation;
-use corediscover_model::names::ClusterId;
+use corediscover_catalog::state::{Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery};
+use corediscover_election::Incarnation;
+use corediscover_base::names::ClusterId;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
+use corediscover_agent_core::codec::RemoteError;
 
 use super::write::Write;
 use super::{NodeId, Peer, Server, Settings};
 use crate::rpc::messages::{FollowEvent, FollowQuestion};
-use crate::rpc::{
-    Channel, Connection, Identity, Listener, Method, RemoteError, Router, RpcError, decode, encode,
-};
+use crate::rpc::{Channel, Connection, Identity, Listener, Method, Router, RpcError, decode, encode};
 
 const WAIT: Duration = Duration::from_mins(1);
 

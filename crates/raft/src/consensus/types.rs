@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
-use corediscover_model::catalog::{self, CatalogError};
+use corediscover_catalog::state::{CatalogError, self};
 use serde::{Deserialize, Serialize};
 
 use super::state_machine::StateMachine;
@@ -16,7 +16,7 @@ use super::state_machine::StateMachine;
 /// new id: Raft is unsafe if a server rejoins under the same id without its data.
 pub type NodeId = u64;
 
-/// An encoded [`corediscover_model::catalog::Command`].
+/// An encoded [`corediscover_catalog::state::Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proposal(pub(super) Bytes);
 
@@ -32,7 +32,7 @@ pub(super) enum Reply {
     /// The entry held no command (a new leader's first entry, a membership change).
     Nothing,
     /// The catalog's reply. It omits which readers to wake, since that matters only where the entry is applied.
-    Applied(Result<catalog::Reply, CatalogError>),
+    Applied(Result<state::Reply, CatalogError>),
 }
 
 impl fmt::Display for Reply {

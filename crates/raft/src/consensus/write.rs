@@ -11,15 +11,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use corediscover_agent_core::handle::{NoLeader, ProposeError};
 use corediscover_agent_core::telemetry::WriteKind;
-use corediscover_model::catalog::{self, Command, Holder};
-use corediscover_model::limits::Addition;
+use corediscover_catalog::state::{Command, Holder, self};
+use corediscover_catalog::limits::Addition;
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::time::Instant;
+use corediscover_agent_core::codec::RemoteError;
 
 use super::state::{Leader, Server, ServerState};
 use super::types::{Proposal, Reply};
 use crate::rpc::messages::ProposeAnswer;
-use crate::rpc::{Method, RemoteError, RpcError, decode, encode};
+use crate::rpc::{Method, RpcError, decode, encode};
 
 /// How long writes and reads wait for a leader: Consul's `rpc_hold_timeout`.
 pub(super) const HOLD: Duration = Duration::from_secs(7);
@@ -160,7 +161,7 @@ impl ServerState {
             Ok(Ok(written)) => match written.data {
                 Reply::Applied(Ok(reply)) => Ok((written.log_id.index, reply)),
                 Reply::Applied(Err(error)) => Err(ProposeError::Rejected(error)),
-                Reply::Nothing => Ok((written.log_id.index, catalog::Reply::Done)),
+                Reply::Nothing => Ok((written.log_id.index, state::Reply::Done)),
             },
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Err(NoLeader.into()),
             Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {

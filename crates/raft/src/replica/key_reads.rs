@@ -6,8 +6,8 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadMode, ServerRead};
-use corediscover_model::catalog::tables::acl::Authorization;
-use corediscover_model::catalog::{KvAnswer, KvQuery, ServerAnswer, ServerQuery, ServerRows};
+use corediscover_catalog::state::tables::acl::Authorization;
+use corediscover_catalog::state::{KvAnswer, KvQuery, ServerAnswer, ServerQuery, ServerRows};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder_on, read_if_there_on, write_atomic_on};
-use corediscover_model::catalog::{Catalog, Depth};
+use corediscover_catalog::state::{Catalog, Depth};
 
 const MAGIC: [u8; 8] = *b"CDREPLIC";
 const FORMAT_VERSION: u32 = 1;

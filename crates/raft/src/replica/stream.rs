@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::BytesMut;
-use corediscover_model::catalog::{Catalog, Changes, Command, TableCommand};
+use corediscover_catalog::state::{Catalog, Changes, Command, TableCommand};
 use tokio::time::Instant;
 
 use super::Inner;

@@ -10,8 +10,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use corediscover_agent_core::handle::{ClusterKeys, Keys};
 use corediscover_agent_core::protection::Rejections;
-use corediscover_host::tls::{self, AutoTls, Trust};
-use corediscover_model::key_ring::{KeyId, KeyRing};
+use corediscover_host::tls::{AutoTls, Trust, self};
+use corediscover_base::cluster_key::KeyId;
+use corediscover_base::key_ring::KeyRing;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
@@ -34,9 +35,6 @@ pub enum RequiredCredential {
     Certificate,
 }
 
-// The former name, for compatibility.
-#[doc(hidden)]
-pub use self::RequiredCredential as Needed;
 
 impl RequiredCredential {
     /// The value that a rejection handshake carries in its version field. Its name field carries this enum's

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use corediscover_host::net::Stream;
 use corediscover_host::tls::is_about_certificates;
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::tables::cluster_ca::{SignedCertificate, SigningRequest};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::cluster_ca::{SignedCertificate, SigningRequest};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -3,7 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
 use corediscover_host::net::BINDING_BYTES;
-use corediscover_model::key_ring::{ClusterKey, KeyRing};
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::KeyRing;
 use futures_util::FutureExt as _;
 use tokio::runtime::{Builder, Runtime};
 

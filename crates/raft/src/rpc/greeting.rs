@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 use corediscover_host::net::BINDING_BYTES;
-use corediscover_model::key_ring::{ClusterKey, KEYS_MAX, KeyRing};
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::{KEYS_MAX, KeyRing};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 

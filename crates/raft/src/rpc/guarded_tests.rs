@@ -1,7 +1,7 @@
 //! Compatibility tests with the guarded commands in `tests/fixtures/protocol-9`.
 
 use corediscover_agent_core::handle::ProposeError;
-use corediscover_model::catalog::{Catalog, CatalogError, Command, Depth};
+use corediscover_catalog::state::{Catalog, CatalogError, Command, Depth};
 
 use crate::rpc::fixtures::recorded_by;
 use crate::rpc::messages::ProposeAnswer;

@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use corediscover_host::net::{ReadHalf, Stream, WriteHalf};
 use corediscover_host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
-use corediscover_model::names::ClusterId;
-use corediscover_model::protection::Rejection;
+use corediscover_base::names::ClusterId;
+use corediscover_base::protection::Rejection;
 
 use super::encryption::{RequiredCredential, SecurityPolicy, Side, TrustBasis};
 use super::frame::{FrameReader, broken, in_time, reader, shake_hands};

@@ -11,20 +11,17 @@ use bytes::Bytes;
 use corediscover_agent_core::connection_limits::{Connections, Slot};
 use corediscover_agent_core::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
 use corediscover_host::interfaces::not_bound;
-use corediscover_host::net::{self, Stream};
+use corediscover_host::net::{Stream, self};
 use corediscover_host::tasks::Spawner;
-use corediscover_model::address::networks::Network;
-use corediscover_model::names::ClusterId;
+use corediscover_base::address::networks::Network;
+use corediscover_base::names::ClusterId;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{
-    BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR,
-    KIND_MORE, KIND_RESPONSE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read, write_all,
-};
+use super::frame::{BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE, KIND_RESPONSE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read, write_all};
 use super::handshake::{Established, accept};
 use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode, enrollment};
 

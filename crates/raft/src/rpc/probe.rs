@@ -5,7 +5,7 @@ use std::time::Duration;
 use corediscover_agent_core::handle::ConsensusStatus;
 use corediscover_agent_core::join_address::rpc_address;
 use corediscover_host::tasks::Tasks;
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 
 use super::{Connection, Identity, Method, RpcError, decode};
 

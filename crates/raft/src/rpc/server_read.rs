@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadError, ServerRead};
-use corediscover_model::catalog::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
+use corediscover_catalog::state::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
 
 use super::messages::{KvReadAnswer, KvReadQuestion, ServerReadAnswer};
 use super::{Method, RemoteError, RpcError, decode, encode};

@@ -1,13 +1,13 @@
 //! Runs the virtual machine under QEMU, and runs commands on it over SSH.
 
-use std::fs::{self, File};
+use std::fs::{File, self};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 use tempfile::TempDir;
 
 use super::network::{ADDRESS, MAC, NAME, Process, TAP};

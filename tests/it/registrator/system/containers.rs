@@ -1,8 +1,8 @@
 //! Tests that registrations converge while real containers start, stop, pause and fail, and while the agent,
 //! the Docker engine or the registrator fails.
 
-use corediscover::client::Client;
-use corediscover::model::acl::Secret;
+use corediscover_client::Client;
+use corediscover_base::secret::Secret;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
@@ -369,7 +369,7 @@ fn a_stopped_registrator_exits_with_zero_and_keeps_its_services() {
 #[test]
 fn the_bridge_address_belongs_to_this_machine() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let address = runtime.block_on(corediscover::registrator::bridge_address()).unwrap();
-    let of_this_machine = corediscover::host::interfaces::addresses().unwrap();
+    let address = runtime.block_on(corediscover_registrator::bridge_address()).unwrap();
+    let of_this_machine = corediscover_host::interfaces::addresses().unwrap();
     assert!(of_this_machine.contains(&("docker0".to_owned(), address.unwrap())), "{address:?}");
 }

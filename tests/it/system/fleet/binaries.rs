@@ -1,7 +1,7 @@
 //! Tests that `fleet up` and `fleet down` choose the binary by each machine's architecture. The cluster tests run a
 //! real binary of the other architecture.
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 
 use super::up::Site;
 

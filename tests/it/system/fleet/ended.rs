@@ -68,7 +68,7 @@ fn a_unit_start_with_unknown_result_is_not_reported_as_started() {
     let machine = machine.start();
     let file = user.home.path().join("hello.service");
     let text = b"[Service]\nExecStart=/bin/sleep 1000\n";
-    corediscover::host::files::write_atomic(&file, text, 0o644).unwrap();
+    corediscover_host::files::write_atomic(&file, text, 0o644).unwrap();
     let (code, stdout, stderr) = user.on(&[&machine], &["start", &file.display().to_string()]);
     assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");
     assert!(stderr.contains(LOST), "{stderr}");

@@ -1,6 +1,6 @@
 //! The flags and arguments that scripts for the original fleetctl use.
 
-use corediscover::host::files::write_atomic;
+use corediscover_host::files::write_atomic;
 
 use super::machine::{Machine, TIMEOUT, User};
 use crate::support::machine::{Machine as Agent, formed};

@@ -76,7 +76,7 @@ fn prefers_the_host_key_type_that_is_in_known_hosts() {
     let public = fs::read_to_string(machine.path("host_rsa.pub")).unwrap();
     let line = format!("[{}]:2222 {public}", machine.address.ip());
     let file = user.home.path().join("elsewhere");
-    corediscover::host::files::write_atomic(&file, line.as_bytes(), 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, line.as_bytes(), 0o600).unwrap();
     let file = file.display().to_string();
     let (code, _, stderr) =
         user.fleet(&["--known-hosts", &file, "--machines", &machine.target(), "list-machines"]);

@@ -283,7 +283,7 @@ impl Machine {
     /// Writes a file in the machine's directory.
     pub(super) fn put(&self, name: &str, text: &str, mode: u32) {
         let path = self.path(name);
-        corediscover::host::files::write_atomic(&path, text.as_bytes(), mode).unwrap();
+        corediscover_host::files::write_atomic(&path, text.as_bytes(), mode).unwrap();
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
     }
 }

@@ -17,7 +17,7 @@ fn sign(authority: &Path, public: &Path, words: &[&str]) -> PathBuf {
 }
 
 fn put(path: &Path, text: &str) {
-    corediscover::host::files::write_atomic(path, text.as_bytes(), 0o600).unwrap();
+    corediscover_host::files::write_atomic(path, text.as_bytes(), 0o600).unwrap();
 }
 
 /// Creates a user and a certificate authority. Returns the user and the path of the authority's key.

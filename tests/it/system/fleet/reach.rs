@@ -48,7 +48,7 @@ fn reads_machines_and_metadata_from_a_file() {
         [1, 2].map(|number| Machine::new(&format!("{number}-host")).authorize(&user.key()).start());
     let file = user.home.path().join("machines");
     let text = format!("# ours\n{} role=web,disk=ssd\n{}\n", machines[0].target(), machines[1].target());
-    corediscover::host::files::write_atomic(&file, text.as_bytes(), 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, text.as_bytes(), 0o600).unwrap();
     let file = file.display().to_string();
     let words = ["--accept-new", "--machines", &file, "list-machines"];
     let (code, stdout, stderr) = user.fleet(&words);
@@ -196,7 +196,7 @@ fn a_machine_that_hangs_after_the_login_is_reported() {
     // Simulate an unresponsive systemd.
     let units = machines[0].path("lib/corediscover-fleet/units");
     std::fs::create_dir_all(&units).unwrap();
-    corediscover::host::files::write_atomic(&units.join("a.service"), b"[Service]\n", 0o644).unwrap();
+    corediscover_host::files::write_atomic(&units.join("a.service"), b"[Service]\n", 0o644).unwrap();
     machines[0].put("systemctl", "#!/bin/sh\nexec sleep 1000\n", 0o755);
     let machines = machines.map(Machine::start);
     let list = format!("{},{}", machines[0].target(), machines[1].target());
@@ -223,7 +223,7 @@ fn a_vagrant_machine_that_is_off_is_reported() {
     );
     let dir = user.home.path().join("bin");
     std::fs::create_dir(&dir).unwrap();
-    corediscover::host::files::write_atomic(&dir.join("vagrant"), vagrant.as_bytes(), 0o755).unwrap();
+    corediscover_host::files::write_atomic(&dir.join("vagrant"), vagrant.as_bytes(), 0o755).unwrap();
     let path = format!("{}:/usr/bin:/bin", dir.display());
     let mut command = user.command(&["--verbose", "--vagrant", "list-machines", "--no-legend"]);
     let (code, stdout, stderr) = decode_output(&command.env("PATH", path).output().unwrap());

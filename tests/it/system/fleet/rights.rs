@@ -10,7 +10,7 @@ const SLEEPS: &str = "[Service]\nExecStart=/bin/sleep 1000\n";
 /// Writes a unit file and returns its path.
 fn unit(user: &User, name: &str) -> String {
     let path = user.home.path().join(name);
-    corediscover::host::files::write_atomic(&path, SLEEPS.as_bytes(), 0o644).unwrap();
+    corediscover_host::files::write_atomic(&path, SLEEPS.as_bytes(), 0o644).unwrap();
     path.display().to_string()
 }
 
@@ -64,7 +64,7 @@ fn stray_files_in_the_unit_directory_are_ignored() {
     for (name, text) in
         [("a note.txt", &b"unit x\n"[..]), ("new\nline", b""), ("latin.service", b"# \xe9\n[Service]\n")]
     {
-        corediscover::host::files::write_atomic(&units.join(name), text, 0o644).unwrap();
+        corediscover_host::files::write_atomic(&units.join(name), text, 0o644).unwrap();
     }
     let list = user.run_ok(&[&machine], &["list-unit-files", "--no-legend", "--fields", "unit"]);
     assert_eq!(list, "hello.service\nlatin.service\n");
@@ -83,7 +83,7 @@ fn failed_write_on_a_full_disk_leaves_no_partial_files() {
     let machine = machine.start();
     let file = user.home.path().join("machines");
     let line = format!("{} advertise=10.77.0.1\n", machine.target());
-    corediscover::host::files::write_atomic(&file, line.as_bytes(), 0o600).unwrap();
+    corediscover_host::files::write_atomic(&file, line.as_bytes(), 0o600).unwrap();
     let file = file.display().to_string();
     let (code, stdout, stderr) = user.fleet(&["--accept-new", "--machines", &file, "up"]);
     assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");

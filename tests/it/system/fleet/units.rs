@@ -23,14 +23,14 @@ impl Site {
         let lines: Vec<String> = machines.iter().map(Machine::target).collect();
         let text = format!("{} role=web,disk=ssd\n{} role=db\n{}\n", lines[0], lines[1], lines[2]);
         let file = user.home.path().join("machines");
-        corediscover::host::files::write_atomic(&file, text.as_bytes(), 0o600).unwrap();
+        corediscover_host::files::write_atomic(&file, text.as_bytes(), 0o600).unwrap();
         Self { machines, file: file.display().to_string(), user }
     }
 
     /// Writes a unit file and returns its path.
     fn unit(&self, name: &str, text: &str) -> String {
         let path: PathBuf = self.user.home.path().join(name);
-        corediscover::host::files::write_atomic(&path, text.as_bytes(), 0o644).unwrap();
+        corediscover_host::files::write_atomic(&path, text.as_bytes(), 0o644).unwrap();
         path.display().to_string()
     }
 

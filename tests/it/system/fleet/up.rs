@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
 use super::machine::{Machine, User};
@@ -375,11 +375,11 @@ fn new_binary_is_installed_everywhere_and_agents_restart_sequentially() {
     let other = site.user.home.path().join("other");
     let mut bytes = std::fs::read(crate::support::binary()).unwrap();
     bytes.extend_from_slice(b"other");
-    corediscover::host::files::write_atomic(&other, &bytes, 0o755).unwrap();
+    corediscover_host::files::write_atomic(&other, &bytes, 0o755).unwrap();
     let other = other.display().to_string();
     // A binary that does not run on the machines is not installed.
     let cut = site.user.home.path().join("cut");
-    corediscover::host::files::write_atomic(&cut, &bytes[..64], 0o755).unwrap();
+    corediscover_host::files::write_atomic(&cut, &bytes[..64], 0o755).unwrap();
     let (code, _, stderr) = site.up(3, &["--binary", &cut.display().to_string()]);
     assert!(code == 1 && stderr.contains("the new binary does not run there"), "{stderr}");
     for machine in &site.machines {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::Ipv4Addr;
 
-use corediscover::host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::json;
 
 use crate::support::machine::{Machine, TIMEOUT, formed, request};

@@ -339,5 +339,5 @@ fn error_of(line: &str) -> Option<i64> {
 
 fn set_clock(file: &Path, seconds: i64) {
     let text = format!("{seconds:+}\n");
-    corediscover::host::files::write_atomic(file, text.as_bytes(), 0o644).unwrap();
+    corediscover_host::files::write_atomic(file, text.as_bytes(), 0o644).unwrap();
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use corediscover_host::accounts;
-use corediscover_model::acl::audit::{AuditReport, AuditedRequest};
+use corediscover_catalog::acl::audit::{AuditReport, AuditedRequest};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;

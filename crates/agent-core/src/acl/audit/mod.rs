@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::socket_owner;
-use corediscover_model::acl::audit::{AuditReport, UNKNOWN_TOKEN};
-use corediscover_model::acl::{Access, DefaultPolicy, Identity, Permissions, Resource, Secret, SecurityMode};
+use corediscover_catalog::acl::audit::{AuditReport, UNKNOWN_TOKEN};
+use corediscover_catalog::acl::{Access, DefaultPolicy, Identity, Permissions, Resource, SecurityMode};
+use corediscover_base::secret::Secret;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;

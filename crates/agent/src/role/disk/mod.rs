@@ -12,7 +12,7 @@ use corediscover_host::disk::{Disk, is_full};
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::versioned::Format;
-use corediscover_model::election::Incarnation;
+use corediscover_election::Incarnation;
 use corediscover_raft::consensus;
 use serde::{Deserialize, Serialize};
 

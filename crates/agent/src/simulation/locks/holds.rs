@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use corediscover_model::names::ClusterId;
+use corediscover_base::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ mod recipes;
 mod user;
 
 use corediscover_host::simulation::running;
-use corediscover_model::names::uuid_text;
+use corediscover_base::names::uuid_text;
 use histories::chance::Chance;
 use histories::explore::{Histories, explore, finds, replay};
 use histories::mutants::Mutant;

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_host::simulation::running;
-use corediscover_model::catalog::tables::sessions::{Behavior, Session, SessionCommand};
-use corediscover_model::catalog::{
-    Check, Command, Condition, Deregistration, KvQuery, KvWrite, NodeRegistration, Registration, Status,
-};
-use corediscover_model::names::uuid_text;
+use corediscover_catalog::state::tables::sessions::{Behavior, Session, SessionCommand};
+use corediscover_catalog::state::{Check, Command, Condition, Deregistration, KvQuery, KvWrite, NodeRegistration, Registration, Status};
+use corediscover_base::names::uuid_text;
 use tokio::time::Instant;
 
 use super::holds::{Hold, Holds};

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::simulation::network::NetworkConditions;
-use corediscover_model::catalog::{Command, TableCommand};
-use corediscover_model::scheduler::ScheduleCommand;
-use corediscover_model::scheduler::change::{Change, Submission};
-use corediscover_model::scheduler::rows::{Drain, Phase, SignedUnit};
+use corediscover_catalog::state::{Command, TableCommand};
+use corediscover_catalog::schedule::ScheduleCommand;
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::rows::{Drain, Phase, SignedUnit};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::host::Host;

@@ -1,7 +1,7 @@
 //! Random and scripted runs of the scheduler, and checks that injected faults are detected.
 
-use corediscover_model::scheduler::change::Change;
-use corediscover_model::scheduler::rows::Drain;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::rows::Drain;
 use histories::chance::Chance;
 use histories::explore::{Histories, explore, guards};
 use histories::mutants::{Mutant, plant};

@@ -1,7 +1,7 @@
 //! The log messages for autopilot's actions.
 
-use corediscover_model::catalog::{Departure, Purpose, ServersCommand, Settlement};
-use corediscover_model::sync::servers::{Action, ServerChange};
+use corediscover_catalog::state::{Departure, Purpose, ServersCommand, Settlement};
+use corediscover_catalog::sync::servers::{Action, ServerChange};
 
 use super::DecisionInput;
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
 use corediscover_host::platform::Platform;
-use corediscover_model::acl::Secret;
-use corediscover_model::catalog::Listed as _;
-use corediscover_model::catalog::tables::acl::AclTokens;
-use corediscover_model::sync::{next_expiry, plan_acl};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::Listed as _;
+use corediscover_catalog::state::tables::acl::AclTokens;
+use corediscover_catalog::sync::{next_expiry, plan_acl};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

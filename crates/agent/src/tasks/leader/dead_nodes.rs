@@ -10,7 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use corediscover_agent_core::handle::{Freshness, Replica};
 use corediscover_host::tasks::Spawner;
-use corediscover_model::sync::dead_nodes;
+use corediscover_catalog::sync::dead_nodes;
 
 use super::MembersReceiver;
 

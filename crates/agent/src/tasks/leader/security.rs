@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
-use corediscover_model::acl::{SecurityMode, TAG_SECURE};
-use corediscover_model::catalog::tables::acl::{
-    AclMachineCommand, AclMachines, AclSecurity, SecurityCommand,
-};
-use corediscover_model::catalog::{Catalog, Command, Listed as _, TableCommand};
-use corediscover_model::membership::{Member, MemberList, MemberStatus, TAG_NODE_ID};
-use corediscover_model::pace;
-use corediscover_model::sync::servers::ServerMember;
+use corediscover_catalog::acl::{SecurityMode, TAG_SECURE};
+use corediscover_catalog::state::tables::acl::{AclMachineCommand, AclMachines, AclSecurity, SecurityCommand};
+use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand};
+use corediscover_gossip::{Member, MemberList, MemberStatus, TAG_NODE_ID};
+use corediscover_base::pace;
+use corediscover_catalog::sync::servers::ServerMember;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

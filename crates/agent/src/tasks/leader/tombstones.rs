@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use corediscover_model::catalog::Command;
+use corediscover_catalog::state::Command;
 use tokio::time::Instant;
 
 /// How long a tombstone is kept, measured within one leadership term (Consul's `tombstone_ttl`). Longer than
@@ -49,7 +49,7 @@ impl Tombstones {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_model::catalog::Command;
+    use corediscover_catalog::state::Command;
     use tokio::time::Instant;
 
     use super::Tombstones;

@@ -2,20 +2,17 @@
 
 use std::time::Duration;
 
-use corediscover_model::api::acl::{AuthMethodRequest, AuthMethodRow};
-use corediscover_model::catalog::tables::Table as _;
-use corediscover_model::catalog::tables::acl::{
-    AclAuthMethodCommand, AclAuthMethods, AclQuery, AclRow, AuthMethod,
-};
-use corediscover_model::catalog::{Command, ServerQuery, TableCommand};
+use corediscover_catalog::api::acl::{AuthMethodRequest, AuthMethodRow};
+use corediscover_catalog::state::{Table as _, Command, ServerQuery, TableCommand};
+use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclQuery, AclRow, AuthMethod};
 use tokio::time::{Instant, sleep_until};
+use corediscover_agent_core::handle::{Order, OrderError, ReadMode, ServerRead};
 
 use super::{decoded, missing, read, remove, write};
-use crate::handle::{Order, OrderError, ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
 
 const NO_NAME: &str = "Missing auth method name";
 /// How often a blocking query checks whether the cluster has begun to use auth methods.

@@ -1,12 +1,12 @@
 //! `/v1/internal/acl/authorize`: checks a list of permissions for the request's token.
 
-use corediscover_model::api::acl::decode_questions;
+use corediscover_catalog::api::acl::decode_questions;
 
 use super::decoded;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// Maximum number of authorizations in one request, as in Consul.
 const QUESTIONS_MAX: usize = 64;

@@ -1,19 +1,18 @@
 //! `/v1/acl/binding-rule`: creates, reads, updates and deletes binding rules.
 
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::login::{JwtConfig, RULES_MAX, check_rule};
-use corediscover_model::api::acl::{BindingRuleRow, decode_binding_rule};
-use corediscover_model::catalog::TableCommand;
-use corediscover_model::catalog::tables::acl::{
-    AclAuthMethodCommand, AclError, AclQuery, AclRow, BindingRule,
-};
+use corediscover_catalog::acl::jwt::JwtConfig;
+use corediscover_catalog::login::{RULES_MAX, check_rule};
+use corediscover_catalog::api::acl::{BindingRuleRow, decode_binding_rule};
+use corediscover_catalog::state::TableCommand;
+use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclError, AclQuery, AclRow, BindingRule};
 
 use super::auth_methods::{current_rows, delete_row, find_method, read_rows};
 use super::{decoded, missing, new_id, same_id, write};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 const NOT_DECODED: &str = "BindingRule decoding failed";
 const NO_ID: &str = "Missing binding rule ID";

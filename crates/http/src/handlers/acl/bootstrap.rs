@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use corediscover_host::hint::HINT_PREFIX;
-use corediscover_model::acl::Secret;
-use corediscover_model::api::acl::{ReplicationRow, TokenRow, bootstrap_secret};
-use corediscover_model::catalog::tables::acl::{AclError, AclRow, AclTokenCommand};
-use corediscover_model::catalog::{CatalogError, TableCommand};
-use corediscover_model::names::is_uuid;
-use corediscover_model::sync::management_token;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::api::acl::{ReplicationRow, TokenRow, bootstrap_secret};
+use corediscover_catalog::state::tables::acl::{AclError, AclRow, AclTokenCommand};
+use corediscover_catalog::state::{CatalogError, TableCommand};
+use corediscover_base::names::is_uuid;
+use corediscover_catalog::sync::management_token;
 use hyper::StatusCode;
+use corediscover_agent_core::handle::ProposeError;
 
 use super::{decoded, new_id, now, write};
-use crate::handle::ProposeError;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// The file in the data directory that an operator creates to allow another ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeSet;
 
-use corediscover_model::acl::explain::{TokenRules, decide};
-use corediscover_model::acl::{ANONYMOUS, Access, DefaultPolicy, Resource, SecurityMode};
-use corediscover_model::api::acl::{Explanation, parse_permission};
-use corediscover_model::catalog::ServerQuery;
-use corediscover_model::catalog::tables::acl::{AclQuery, AclRow};
+use corediscover_catalog::acl_explain::{TokenRules, decide};
+use corediscover_catalog::acl::{ANONYMOUS, Access, DefaultPolicy, Resource, SecurityMode};
+use corediscover_catalog::api::acl::{Explanation, parse_permission};
+use corediscover_catalog::state::ServerQuery;
+use corediscover_catalog::state::tables::acl::{AclQuery, AclRow};
+use corediscover_agent_core::handle::{ReadMode, ServerRead};
 
 use super::now;
-use crate::handle::{ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// The message does not repeat the id, which may be a secret that was passed by mistake.
 const NO_TOKEN: &str = "No token has this accessor ID. It may have expired or been deleted.";

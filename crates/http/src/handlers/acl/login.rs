@@ -1,21 +1,20 @@
 //! `/v1/acl/login` and `/v1/acl/logout`: exchange a JWT for a token, and delete that token.
 
-use corediscover_model::acl::login::{Bindings, Jwt, LoginError};
-use corediscover_model::api::acl::{LoginRequest, TokenRow};
-use corediscover_model::catalog::tables::acl::{
-    AclAuthMethodCommand, AclError, AclQuery, AclRow, AclTokenCommand, Token,
-};
-use corediscover_model::catalog::{CatalogError, TableCommand};
+use corediscover_catalog::login::{Bindings, Jwt};
+use corediscover_catalog::acl::jwt::LoginError;
+use corediscover_catalog::api::acl::{LoginRequest, TokenRow};
+use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclError, AclQuery, AclRow, AclTokenCommand, Token};
+use corediscover_catalog::state::{CatalogError, TableCommand};
 use hyper::StatusCode;
+use corediscover_agent_core::handle::{NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode};
 
 use super::auth_methods::{current_rows, has_table};
 use super::tokens::found;
 use super::{decoded, new_id, now, remove, write};
-use crate::handle::{NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// How often a JWT is verified if its auth method, or a role or policy that it binds, changes during the login.
 const ATTEMPTS_MAX: usize = 3;

@@ -1,15 +1,15 @@
 //! `/v1/acl/policy`: creates, reads, updates and deletes ACL policies.
 
-use corediscover_model::acl::rules;
-use corediscover_model::api::acl::{PolicyRow, PolicyStub, check_id, check_policy, decode_policy};
-use corediscover_model::catalog::TableCommand;
-use corediscover_model::catalog::tables::acl::{AclPolicyCommand, AclQuery, AclRow, Policy};
+use corediscover_catalog::acl::rules;
+use corediscover_catalog::api::acl::{PolicyRow, PolicyStub, check_id, check_policy, decode_policy};
+use corediscover_catalog::state::TableCommand;
+use corediscover_catalog::state::tables::acl::{AclPolicyCommand, AclQuery, AclRow, Policy};
 
 use super::{decoded, missing, new_id, read, remove, same_id, write};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 const NOT_DECODED: &str = "Policy decoding failed";
 

@@ -1,14 +1,14 @@
 //! `/v1/acl/role`: creates, reads, updates and deletes ACL roles.
 
-use corediscover_model::api::acl::{RoleRow, check_id, check_role, decode_role};
-use corediscover_model::catalog::TableCommand;
-use corediscover_model::catalog::tables::acl::{AclQuery, AclRoleCommand, AclRow, Role};
+use corediscover_catalog::api::acl::{RoleRow, check_id, check_role, decode_role};
+use corediscover_catalog::state::TableCommand;
+use corediscover_catalog::state::tables::acl::{AclQuery, AclRoleCommand, AclRow, Role};
 
 use super::{decoded, missing, new_id, read, remove, same_id, write};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 const NOT_DECODED: &str = "Role decoding failed";
 

@@ -1,13 +1,13 @@
 //! `/v1/acl/rules/translate`: converts legacy rules (Consul 0.6 to 1.3) to the current syntax.
 
-use corediscover_model::acl::rules::translate;
+use corediscover_catalog::acl::rules::translate;
 use hyper::StatusCode;
 
 use super::tokens::{unknown, with_id};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) fn translate_rules(_api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let rules = std::str::from_utf8(&request.body)

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::acl::templates::{TEMPLATES, Template};
-use corediscover_model::api::acl::{PolicyRow, TemplateRow, preview, template_variable};
+use corediscover_catalog::acl::templates::{TEMPLATES, Template};
+use corediscover_catalog::api::acl::{PolicyRow, TemplateRow, preview, template_variable};
 
 use super::decoded;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) fn templates(_api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
     let all = TEMPLATES.map(|template| (template.name, TemplateRow::from(template)));

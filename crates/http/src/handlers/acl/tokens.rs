@@ -1,19 +1,20 @@
 //! `/v1/acl/token`: creates, reads, updates, clones and deletes ACL tokens.
 
-use corediscover_model::acl::{Access, Resource, Secret, templates};
-use corediscover_model::api::acl::{TokenRow, changed_token, check_id, decode_token, new_token};
-use corediscover_model::catalog::tables::acl::{AclQuery, AclRow, AclTokenCommand, Token};
-use corediscover_model::catalog::{ServerQuery, TableCommand};
-use corediscover_model::names::is_uuid;
+use corediscover_catalog::acl::{Access, Resource, templates};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::api::acl::{TokenRow, changed_token, check_id, decode_token, new_token};
+use corediscover_catalog::state::tables::acl::{AclQuery, AclRow, AclTokenCommand, Token};
+use corediscover_catalog::state::{ServerQuery, TableCommand};
+use corediscover_base::names::is_uuid;
 use hyper::StatusCode;
+use corediscover_agent_core::acl::Denied;
+use corediscover_agent_core::handle::{ReadMode, ServerRead};
 
 use super::{decoded, new_id, now, read, remove, same_id, write};
-use crate::acl::Denied;
-use crate::handle::{ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
 
 const NOT_DECODED: &str = "Token decoding failed";
 const SEVERAL_FILTERS: &str = "can only filter by one of policy, role, serviceName, or methodName at a time";

@@ -1,11 +1,11 @@
 //! `/v1/agent/audit`: the requests that security mode `on` would deny.
 
-use corediscover_model::acl::{Access, Resource};
+use corediscover_catalog::acl::{Access, Resource};
 
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) fn list(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.caller.check(Resource::Agent(&api.agent.identity.node_name), Access::Read)?;

@@ -3,20 +3,21 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::catalog::tables::prepared_queries::PreparedQueries;
-use corediscover_model::catalog::{Catalog, Extent, Instance, Selection, Visible, key_of};
-use corediscover_model::dns::{Name, Queries, Question, RecordType, View, Zones, datacenter_in};
-use corediscover_model::explain::{self, Facts};
-use corediscover_model::limits::Repeats;
-use corediscover_model::membership::Member;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
+use corediscover_catalog::state::{Catalog, Extent, Instance, Selection, Visible, key_of};
+use corediscover_base::dns::{Name, RecordType};
+use corediscover_dns::model::{Queries, Question, View, Zones, datacenter_in};
+use corediscover_dns::explain::{Facts, self};
+use corediscover_catalog::limits::Repeats;
+use corediscover_gossip::Member;
+use corediscover_agent_core::handle::{Freshness, Identity, ReadMode};
 
 use super::{reads_check, reads_service};
-use crate::handle::{Freshness, Identity, ReadMode};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// Maximum name length in bytes. The name is compared with every name in the catalog, to suggest similar ones.
 const NAME_BYTES_MAX: usize = 1024;
@@ -203,7 +204,7 @@ pub(crate) fn datacenter_of(api: &Api, name: &str) -> Option<String> {
 /// The explanation for a name in a datacenter that cannot be reached.
 pub(crate) fn unreachable(datacenter: &str, request: &Request) -> Result<ApiResponse, HttpError> {
     if !request.query.datacenter().is_empty() {
-        return Err(crate::federation::Failure::Unreachable.into());
+        return Err(corediscover_agent_core::federation::Failure::Unreachable.into());
     }
     ApiResponse::value(&explain::Explanation {
         name: request.rest.clone(),

@@ -5,28 +5,28 @@ use std::collections::BTreeMap;
 
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_host::runtime::spawn_blocking;
-use corediscover_model::acl::{Access, Kind, Resource, Secret};
-use corediscover_model::api::debug_config::{
-    CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS,
-};
-use corediscover_model::api::{agent as rows, json};
-use corediscover_model::catalog::Table as _;
-use corediscover_model::catalog::tables::acl::AclTokens;
-use corediscover_model::catalog::tables::coordinates::vivaldi::Coordinate;
-use corediscover_model::membership::{Member, MemberList, MemberStatus};
-use corediscover_model::sync::servers::TAG_NOMINATION;
-use corediscover_model::version::{CONSUL_VERSION, REVISION};
-use corediscover_model::{protection, protocol};
+use corediscover_catalog::acl::{Access, Kind, Resource};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS};
+use corediscover_catalog::api::agent as rows;
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::state::Table as _;
+use corediscover_catalog::state::tables::acl::AclTokens;
+use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
+use corediscover_gossip::{Member, MemberList, MemberStatus};
+use corediscover_catalog::sync::servers::TAG_NOMINATION;
+use corediscover_base::version::{CONSUL_VERSION, REVISION};
+use corediscover_base::{protection, protocol};
 use hyper::StatusCode;
 use serde_json::Value;
+use corediscover_agent_core::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
+use corediscover_agent_core::codec::decode;
+use corediscover_agent_core::telemetry::Metrics;
 
-use crate::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
-use crate::rpc::decode;
-use crate::telemetry::Metrics;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 type Stats = BTreeMap<&'static str, BTreeMap<&'static str, String>>;
 
@@ -43,7 +43,7 @@ pub(crate) async fn describe(api: &Api, request: &Request) -> Result<ApiResponse
     }
     add_acl_state(api, &members, &mut debug_config).await;
     if agent.federation.is_requested() {
-        debug_config.insert(corediscover_model::federation::IS_FEDERATED.to_owned(), true.into());
+        debug_config.insert(corediscover_catalog::federation::IS_FEDERATED.to_owned(), true.into());
     }
     if let Some(primary) = agent.federation.table().primary {
         debug_config.insert("PrimaryDatacenter".to_owned(), (*primary).into());
@@ -211,7 +211,7 @@ fn raft(status: &ConsensusStatus, freshness: Freshness) -> BTreeMap<&'static str
     let last_contact = match (status.state, freshness.known_leader) {
         (ConsensusState::Leader, _) => "0".to_owned(),
         (_, false) => "never".to_owned(),
-        (_, true) => corediscover_model::duration::format(freshness.last_contact),
+        (_, true) => corediscover_base::duration::format(freshness.last_contact),
     };
     let others = status.peers.iter().filter(|peer| peer.voter).count().saturating_sub(1);
     let mut raft = BTreeMap::from([

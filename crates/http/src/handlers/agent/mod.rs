@@ -11,27 +11,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::hint::{self, fault};
 use corediscover_host::{program, sockets};
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::{agent as rows, filter, json};
-use corediscover_model::catalog::{Check, Service, key_of};
-use corediscover_model::history::Change;
-use corediscover_model::limits::Repeats;
-use corediscover_model::membership::Member;
-use corediscover_model::other_cluster::{self, Place};
+use corediscover_host::hint::{fault, self};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::api::{agent as rows, filter};
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::state::{Check, Service, key_of};
+use corediscover_catalog::history::Change;
+use corediscover_catalog::limits::Repeats;
+use corediscover_gossip::Member;
+use corediscover_gossip::other_cluster::{Place, self};
 use hyper::StatusCode;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use corediscover_agent_core::handle::{JoinReport, LeaveMode, MEETS_IN_ETCD, Topic};
+use corediscover_agent_core::telemetry::BLOCKING_QUERIES;
 
 use super::operator::federation;
 use super::read::{fits, list};
-use crate::handle::{JoinReport, LeaveMode, MEETS_IN_ETCD, Topic};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
-use crate::telemetry::BLOCKING_QUERIES;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// Poll interval for a blocking query on a local service. Polling is needed because, without a leader, local
 /// changes do not reach the catalog and so wake no watcher.
@@ -317,7 +318,7 @@ pub(crate) async fn force_leave(api: &Api, request: &Request) -> Result<ApiRespo
     if !is_wan || local.is_some() {
         api.agent.members.force_leave(local.unwrap_or(name), request.query.has("prune")).await?;
     } else if !Box::pin(api.agent.federation.force_leave(name)).await? {
-        return Err(crate::handle::NoSuchMember(name.to_owned()).into());
+        return Err(corediscover_agent_core::handle::NoSuchMember(name.to_owned()).into());
     }
     Ok(ApiResponse::empty())
 }

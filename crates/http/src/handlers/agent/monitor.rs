@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use corediscover_host::log::{Verbosity, follow};
-use corediscover_model::acl::{Access, Resource};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_agent_core::acl::{Acl, Caller, Peer, RequestSource};
 
-use crate::acl::{Acl, Caller, Peer, RequestSource};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::log_stream::Lines;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::log_stream::Lines;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) fn monitor(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let level = match request.query.text("loglevel") {

@@ -1,17 +1,17 @@
 //! `/v1/agent/service` and `/v1/agent/check`: registrations at this agent, TTL updates, maintenance mode.
 
-use corediscover_model::acl::{Access, Resource, SecurityMode};
-use corediscover_model::api::{agent as rows, decode_check, decode_service};
-use corediscover_model::catalog::{Service, Status};
-use corediscover_model::sync::CheckRegistration;
-use corediscover_model::{limits, reserved};
+use corediscover_catalog::acl::{Access, Resource, SecurityMode};
+use corediscover_catalog::api::{agent as rows, decode_check, decode_service};
+use corediscover_catalog::state::{Service, Status};
+use corediscover_catalog::sync::CheckRegistration;
+use corediscover_catalog::{limits, reserved};
+use corediscover_agent_core::handle::{LocalChange, Maintenance};
 
-use crate::handle::{LocalChange, Maintenance};
-use crate::http::api::Api;
-use crate::http::authorization::catalog_writes::CatalogAuthorizer;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, parse_bool};
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::authorization::catalog_writes::CatalogAuthorizer;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, parse_bool};
+use crate::message::response::ApiResponse;
 
 /// Authorizes, validates and applies a change.
 async fn apply(api: &Api, request: &Request, change: LocalChange) -> Result<ApiResponse, HttpError> {

@@ -1,14 +1,14 @@
 //! `/v1/agent/token`: sets the agent's own tokens.
 
-use corediscover_model::acl::Secret;
-use corediscover_model::api::ApiError;
-use corediscover_model::api::fields::Table;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::api::ApiError;
+use corediscover_catalog::encoding::fields::Table;
+use corediscover_agent_core::acl::TokenKind;
 
-use crate::acl::TokenKind;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 const TOKEN: Table = Table { type_name: "api.AgentToken", names: &["Token"], aliases: &[] };
 

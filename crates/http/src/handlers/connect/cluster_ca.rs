@@ -4,22 +4,22 @@ use std::sync::Once;
 use std::time::Duration;
 
 use corediscover_host::tls::cluster_ca::{colon_hex, new_key, renewal_delay};
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::catalog::tables::cluster_ca::{CaRoot, ClusterCa, SigningRequest, Subject};
-use corediscover_model::catalog::{ServerQuery, ServerRows, Table as _};
-use corediscover_model::duration;
-use corediscover_model::names::is_dns_label;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::state::tables::cluster_ca::{CaRoot, ClusterCa, SigningRequest, Subject};
+use corediscover_catalog::state::{ServerQuery, ServerRows, Table as _};
+use corediscover_base::duration;
+use corediscover_base::names::is_dns_label;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ReadMode, ServerRead};
 
-use crate::acl::Caller;
-use crate::handle::{Blocking, Order, OrderReply, ReadMode, ServerRead};
-use crate::http::api::Api;
-use crate::http::api::leaves::Leaf;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, ReadMeta};
+use crate::api::Api;
+use crate::api::leaves::Leaf;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, ReadMeta};
 
 /// Clients detect a cluster without a CA by this message.
 const DISABLED: &str = "Connect must be enabled in order to use this endpoint";

@@ -1,13 +1,13 @@
 //! The responses to requests for the parts of a service mesh that do not exist: intentions and discovery chains.
 
-use corediscover_model::catalog::Catalog;
+use corediscover_catalog::state::Catalog;
 use hyper::StatusCode;
+use corediscover_agent_core::handle::Topic;
 
-use crate::handle::Topic;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 const NO_INTENTIONS: &str = "Intentions are not supported. /v1/agent/connect/authorize follows \
     default_intention_policy, or else the default ACL policy; to admit only some clients, check the SPIFFE id of \

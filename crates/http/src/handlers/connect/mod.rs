@@ -4,20 +4,20 @@ pub(crate) mod cluster_ca;
 pub(crate) mod mesh;
 
 use corediscover_host::runtime::compute;
-use corediscover_model::acl::{Access, Resource};
-use corediscover_model::api::authorize::{decide, decode_target};
-use corediscover_model::api::catalog::service_node;
-use corediscover_model::api::filter;
-use corediscover_model::api::health::service_row;
-use corediscover_model::catalog::{Catalog, Instance, Status, key_of};
-use corediscover_model::limits::Repeats;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::api::authorize::{decide, decode_target};
+use corediscover_catalog::api::catalog::service_node;
+use corediscover_catalog::api::filter;
+use corediscover_catalog::api::health::service_row;
+use corediscover_catalog::state::{Catalog, Instance, Status, key_of};
+use corediscover_catalog::limits::Repeats;
+use corediscover_agent_core::handle::Topic;
 
 use super::read::list;
-use crate::handle::Topic;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 pub(crate) async fn health(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let only_passing = request.flag("passing")?;

@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corediscover_model::acl::{Access, Level, Resource, SECURITY_PATH, SecurityStatus};
-use corediscover_model::federation::Problem;
-use corediscover_model::membership::{Member, MemberStatus};
+use corediscover_catalog::acl::{Access, Level, Resource, SECURITY_PATH, SecurityStatus};
+use corediscover_catalog::federation::Problem;
+use corediscover_gossip::{Member, MemberStatus};
 use futures_util::future::join_all;
 use tokio::time::timeout;
+use corediscover_agent_core::federation::Failure;
 
-use crate::federation::Failure;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// How long the report waits for another datacenter's ACL policy.
 const SECURITY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,15 +3,15 @@
 //! It needs the same permission as restoring a snapshot, which can write the same rows.
 
 use corediscover_host::runtime::compute;
-use corediscover_model::catalog::{Command, Reply, TxnOp};
-use corediscover_model::import::{self, COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection};
+use corediscover_catalog::state::{Command, Reply, TxnOp};
+use corediscover_snapshot::import::{COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection, self};
+use corediscover_agent_core::handle::ProposeError;
+use corediscover_agent_core::codec;
 
-use crate::handle::ProposeError;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
-use crate::rpc;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// Applies the valid commands, and lists the others. Table commands are applied in order. All KV commands share one
 /// log entry, as do all registrations.
@@ -30,7 +30,7 @@ pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         _ => HttpError::Invalid(format!("The import {error}")),
     })?;
     let commands: Vec<Command> =
-        rpc::decode(&request.body).map_err(|error| HttpError::Invalid(error.to_string()))?;
+        codec::decode(&request.body).map_err(|error| HttpError::Invalid(error.to_string()))?;
     if commands.len() > COMMANDS_MAX {
         return Err(too_large());
     }

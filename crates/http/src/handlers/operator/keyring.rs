@@ -7,19 +7,20 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use corediscover_model::acl::{Access, Resource, SecurityMode};
-use corediscover_model::api::ApiError;
-use corediscover_model::api::fields::Table;
-use corediscover_model::key_ring::{ClusterKey, KeyId, KeyRing, PlainText, RingError, RingState, WrongKey};
-use corediscover_model::membership::{Member, MemberList, MemberStatus, TAG_KEYS};
+use corediscover_catalog::acl::{Access, Resource, SecurityMode};
+use corediscover_catalog::api::ApiError;
+use corediscover_catalog::encoding::fields::Table;
+use corediscover_base::cluster_key::{ClusterKey, KeyId, WrongKey};
+use corediscover_base::key_ring::{KeyRing, PlainText, RingError, RingState};
+use corediscover_gossip::{Member, MemberList, MemberStatus, TAG_KEYS};
 use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{keyring_wan, security};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, parse_bool};
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, parse_bool};
+use crate::message::response::ApiResponse;
 
 pub(super) const PATH: &str = "/v1/operator/keyring";
 const KEY: Table = Table { type_name: "agent.keyringArgs", names: &["Key", "Token"], aliases: &[] };

@@ -1,14 +1,15 @@
 //! Extends keyring operations to all datacenters. Each has its own keyring, and checks the request's token itself.
 
 use bytes::Bytes;
-use corediscover_model::key_ring::{ClusterKey, KEYS_MAX, KeyRing};
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::{KEYS_MAX, KeyRing};
 use futures_util::future::join_all;
+use corediscover_agent_core::federation::Failure;
 
 use super::keyring::{PATH, Pool};
-use crate::federation::Failure;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
 
 const SKIP_ADVICE: &str = "No keyring was changed. Use -force to skip that datacenter";
 

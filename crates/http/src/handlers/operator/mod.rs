@@ -12,21 +12,21 @@ pub(crate) mod usage;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_model::api::fields::Table;
-use corediscover_model::api::{DecodeError, syntax};
-use corediscover_model::catalog::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
-use corediscover_model::membership::MemberStatus;
-use corediscover_model::sync::servers::{Health, Report, SERVERS_MAX, ServerReport, why_no_client_can_serve};
-use corediscover_model::version::CONSUL_VERSION;
-use corediscover_model::{duration, protocol};
+use corediscover_catalog::encoding::fields::{Table, DecodeError};
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::state::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
+use corediscover_gossip::MemberStatus;
+use corediscover_catalog::sync::servers::{Health, Report, SERVERS_MAX, ServerReport, why_no_client_can_serve};
+use corediscover_base::version::CONSUL_VERSION;
+use corediscover_base::{duration, protocol};
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
+use corediscover_agent_core::handle::{Order, OrderError, OrderReply, ServerSelector};
 
-use crate::handle::{Order, OrderError, OrderReply, ServerSelector};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::{Request, parse_number};
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::{Request, parse_number};
+use crate::message::response::ApiResponse;
 
 /// The Raft protocol version that Consul reports.
 const RAFT_PROTOCOL: &str = "3";
@@ -90,7 +90,7 @@ fn server_of(api: &Api, report: &Report, id: &str) -> ServerSelector {
 pub(crate) async fn raft_configuration(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let options = request.read_options(&api.agent.identity)?;
     let id = |name: &str, incarnation: &str| node_id(&api.agent.replica.load(), name, incarnation);
-    let servers: Vec<Value> = if options.mode == crate::handle::ReadMode::Stale {
+    let servers: Vec<Value> = if options.mode == corediscover_agent_core::handle::ReadMode::Stale {
         let status = api.agent.consensus.status().await;
         let rows = status.peers.iter().map(|peer| {
             json!({

@@ -4,21 +4,21 @@
 
 use std::net::IpAddr;
 
-use corediscover_model::acl::{Access, Resource, SecurityMode};
-use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
-use corediscover_model::catalog::{Catalog, CatalogError, Command, Reply, TableCommand};
-use corediscover_model::reboot::{Denial, alarm, decide, is_over};
+use corediscover_catalog::acl::{Access, Resource, SecurityMode};
+use corediscover_catalog::state::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
+use corediscover_catalog::state::{Catalog, CatalogError, Command, Reply, TableCommand};
+use corediscover_catalog::reboot::{Denial, alarm, decide, is_over};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use corediscover_agent_core::acl::TokenKind;
+use corediscover_agent_core::handle::{ProposeError, ReadMode};
 
-use crate::acl::TokenKind;
-use crate::handle::{ProposeError, ReadMode};
-use crate::http::api::Api;
-use crate::http::handlers::operator;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::handlers::operator;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 /// Maximum number of attempts to acquire the lock when another machine changes it concurrently.
 const ATTEMPTS: usize = 3;

@@ -1,20 +1,21 @@
 //! `/v1/operator/security`: reads and sets the cluster's security mode.
 
-use corediscover_model::acl::{Access, Resource, Secret, SecurityMode, TAG_SECURE};
-use corediscover_model::catalog::tables::acl::{AclSecurity, SecurityCommand};
-use corediscover_model::catalog::{Command, Reply, TableCommand};
-use corediscover_model::key_ring::{PlainText, RingState};
-use corediscover_model::membership::{Member, MemberStatus, TAG_KEYS};
-use corediscover_model::protocol;
+use corediscover_catalog::acl::{Access, Resource, SecurityMode, TAG_SECURE};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclSecurity, SecurityCommand};
+use corediscover_catalog::state::{Command, Reply, TableCommand};
+use corediscover_base::key_ring::{PlainText, RingState};
+use corediscover_gossip::{Member, MemberStatus, TAG_KEYS};
+use corediscover_base::protocol;
 use hyper::StatusCode;
 use serde::Deserialize;
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::handle::ReadMode;
 
-use crate::acl::Caller;
-use crate::handle::ReadMode;
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_model::catalog::{CONSUL_SERVICE, Catalog};
+use corediscover_catalog::state::{CONSUL_SERVICE, Catalog};
 use serde_json::{Value, json};
+use corediscover_agent_core::handle::{ReadMode, Topic};
 
-use crate::handle::{ReadMode, Topic};
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::ApiResponse;
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::ApiResponse;
 
 const CONNECT_NATIVE: &str = "connect-native";
 /// The service mesh kinds, which Consul counts separately.

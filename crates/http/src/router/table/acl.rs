@@ -1,7 +1,7 @@
 //! The routes for tokens, policies, roles, auth methods and logins.
 
 use super::routes;
-use crate::http::handlers::acl;
+use crate::handlers::acl;
 
 routes! {
     /// Creates the first management token.

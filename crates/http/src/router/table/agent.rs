@@ -1,8 +1,8 @@
 //! The routes for this agent, its services and checks, and user events.
 
 use super::routes;
-use crate::http::handlers::agent::{self, audit, explain, info, monitor, register, token};
-use crate::http::handlers::event;
+use crate::handlers::agent::{self, audit, explain, info, monitor, register, token};
+use crate::handlers::event;
 
 routes! {
     /// Marks a TTL check as passing.

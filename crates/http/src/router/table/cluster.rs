@@ -1,9 +1,9 @@
 //! The routes for configuration entries, Connect, the listings of web UIs, and snapshots.
 
 use super::routes;
-use crate::http::handlers::connect::{self, cluster_ca, mesh};
-use crate::http::handlers::operator::import;
-use crate::http::handlers::{config, internal, snapshot};
+use crate::handlers::connect::{self, cluster_ca, mesh};
+use crate::handlers::operator::import;
+use crate::handlers::{config, internal, snapshot};
 
 routes! {
     /// Returns a configuration entry, or lists the entries of a kind.

@@ -1,7 +1,7 @@
 //! The routes for KV entries, health, the catalog, coordinates, sessions, transactions and prepared queries.
 
 use super::routes;
-use crate::http::handlers::{catalog, connect, coordinate, health, kv, proxy_routes, query, session, txn};
+use crate::handlers::{catalog, connect, coordinate, health, kv, proxy_routes, query, session, txn};
 
 routes! {
     /// Reads a KV entry, or lists the entries or keys under a prefix.

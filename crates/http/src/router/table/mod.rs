@@ -16,11 +16,11 @@ mod operator;
 #[cfg(test)]
 mod tests;
 
-use crate::http::api::Api;
-use crate::http::message::error::HttpError;
-use crate::http::message::request::Request;
-use crate::http::message::response::{ApiResponse, not_found};
-use crate::http::route::{self, Route};
+use crate::api::Api;
+use crate::message::error::HttpError;
+use crate::message::request::Request;
+use crate::message::response::{ApiResponse, not_found};
+use crate::route::{self, Route};
 
 /// Generates the `ROUTES` and the `dispatch` function of one area.
 macro_rules! routes {
@@ -37,7 +37,9 @@ macro_rules! routes {
             headers: $headers:ident,
             log: $log:ident;
     )*) => {
-        use super::{Api, ApiResponse, HttpError, Request, Route, not_found, route};
+        use super::{Api, Request, Route, route};
+        use crate::message::response::{ApiResponse, not_found};
+        use crate::message::error::HttpError;
 
         pub(super) const ROUTES: &[Route] = &[$(Route {
             method: stringify!($method),

@@ -1,8 +1,8 @@
 //! The routes for operating the cluster: servers, encryption, federation, the scheduler and reboots.
 
 use super::routes;
-use crate::http::handlers::operator::{self, federation, keyring, reboot, security, usage};
-use crate::http::handlers::{scheduler, status};
+use crate::handlers::operator::{self, federation, keyring, reboot, security, usage};
+use crate::handlers::{scheduler, status};
 
 routes! {
     /// Returns the address of the leader.

@@ -1,7 +1,7 @@
 //! Rules that hold for the whole route table.
 
-use crate::http::route::{Acls, Audit, Forward, Headers, Log, NewMember, Permission, Recheck, Route};
-use crate::http::router::routes;
+use crate::route::{Acls, Audit, Forward, Headers, Log, NewMember, Permission, Recheck, Route};
+use crate::router::routes;
 
 #[test]
 fn only_get_routes_are_rechecked_as_reads() {

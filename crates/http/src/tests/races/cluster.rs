@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use corediscover_model::acl::{self, DefaultPolicy, SecurityMode};
-use corediscover_model::api::prepared_query;
-use corediscover_model::api::session::decode_session;
-use corediscover_model::catalog::tables::prepared_queries::{PreparedQueries, PreparedQueryCommand};
-use corediscover_model::catalog::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
-use corediscover_model::catalog::tables::sessions::SessionCommand;
-use corediscover_model::catalog::{Catalog, Changes, Command, NodeRegistration, TableCommand};
-use corediscover_model::sync::plan_acl;
+use corediscover_catalog::acl::{DefaultPolicy, SecurityMode, self};
+use corediscover_catalog::api::prepared_query;
+use corediscover_catalog::api::session::decode_session;
+use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQueryCommand};
+use corediscover_catalog::state::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
+use corediscover_catalog::state::tables::sessions::SessionCommand;
+use corediscover_catalog::state::{Catalog, Changes, Command, NodeRegistration, TableCommand};
+use corediscover_catalog::sync::plan_acl;
 use serde_json::{Value, json};
+use corediscover_agent_core::handle::Local as _;
+use corediscover_local::local::{LocalState, self};
 
 use super::pause::PausedLocal;
-use crate::handle::Local as _;
-use crate::http::Settings;
-use crate::http::tests::permissions::{MANAGEMENT, READER};
-use crate::http::tests::{Reply, TestApi};
-use crate::local::{self, LocalState};
+use crate::Settings;
+use crate::tests::permissions::{MANAGEMENT, READER};
+use crate::tests::{Reply, TestApi};
 
 pub(super) const ID: &str = "eeeeeeee-1111-4111-8111-111111111111";
 pub(super) const REGISTER: &str = "/v1/catalog/register";

@@ -4,15 +4,15 @@
 mod cluster;
 pub(super) mod pause;
 
-use corediscover_model::acl::{DefaultPolicy, SecurityMode};
-use corediscover_model::protocol;
+use corediscover_catalog::acl::{DefaultPolicy, SecurityMode};
+use corediscover_base::protocol;
 use rand::prelude::*;
 
 use self::cluster::{Cluster, ID, REGISTER};
 use super::TestApi;
 use super::permissions::{MANAGEMENT, READER};
-use crate::http::router::{Target, find};
-use crate::http::{Permission, Route, routes};
+use crate::router::{Target, find};
+use crate::{Permission, Route, routes};
 
 const SEED: u64 = 1;
 /// The last protocol version without `Command::Guarded`.

@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use corediscover_model::catalog::{Check, Service, Status};
-use corediscover_model::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_catalog::state::{Check, Service, Status};
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::acl::Caller;
-use crate::handle::{Local, LocalChange, LocalChangeError, LocalError, Maintenance};
-use crate::local::LocalState;
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::handle::{Local, LocalChange, LocalChangeError, LocalError, Maintenance};
+use corediscover_local::local::LocalState;
 
 /// Counts the steps of a request: its calls to the servers, and its changes to the agent's registrations.
 #[derive(Default)]
-pub(in crate::http::tests) struct Pause {
+pub(in crate::tests) struct Pause {
     /// How many steps pass before one is paused; `None` lets all of them pass.
     remaining: Mutex<Option<usize>>,
     reached: Notify,
@@ -23,7 +22,7 @@ pub(in crate::http::tests) struct Pause {
 }
 
 impl Pause {
-    pub(in crate::http::tests) async fn step(&self) {
+    pub(in crate::tests) async fn step(&self) {
         let is_due = {
             let mut remaining = self.remaining.lock();
             let before = *remaining;

@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use corediscover_host::tasks::Tasks;
-use corediscover_host::tls::{
-    self, Authorities, Authority, CertificateRequest, Identity, Issued, Requirements,
-};
-use corediscover_model::catalog::Status;
-use corediscover_model::health::CheckKind;
+use corediscover_host::tls::{Authorities, Authority, CertificateRequest, Identity, Issued, Requirements, self};
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::CheckKind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;

@@ -11,8 +11,8 @@ use corediscover_agent_core::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Repli
 use corediscover_agent_core::testing::poll;
 use corediscover_host::runtime;
 use corediscover_host::tasks::{Spawner, Tasks};
-use corediscover_model::catalog::Status;
-use corediscover_model::health::{CheckDefinition, CheckKind};
+use corediscover_catalog::state::Status;
+use corediscover_catalog::health::{CheckDefinition, CheckKind};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
