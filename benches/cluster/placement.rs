@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use corediscover_catalog::state::{Catalog, Command, TableCommand};
 use corediscover_base::protocol;
 use corediscover_catalog::schedule::ScheduleCommand;
 use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::rows::{Phase, Presence, SignedUnit};
+use corediscover_catalog::state::{Catalog, Command, TableCommand};
 use corediscover_scheduler::model::liveness::Assessment;
 use corediscover_scheduler::model::planner::decide;
-use corediscover_catalog::schedule::rows::{Phase, Presence, SignedUnit};
 
 use super::table::{Better, Figure, Row};
 

@@ -1,9 +1,9 @@
 //! `corediscover address`: prints the address that this machine would advertise, and why.
 
-use serde_json::json;
-use corediscover_host::address;
-use corediscover_host::hint::{fault, self};
 use corediscover_base::address::{AddressSource, CandidateAddress, Verdict, choose, interface_name};
+use corediscover_host::address;
+use corediscover_host::hint::{self, fault};
+use serde_json::json;
 
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, Usage};
 

@@ -4,12 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::ArgAction;
-use corediscover_doctor::installation::CONFIG_DIR_VARIABLE;
-use corediscover_config::{AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment, Settings, Source, parse_file, read_paths};
+use corediscover_agent::config::{
+    AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment,
+    Settings, Source, parse_file, read_paths,
+};
 use corediscover_agent::{Agent, Birth};
+use corediscover_base::duration;
+use corediscover_doctor::installation::CONFIG_DIR_VARIABLE;
 use corediscover_host::hint::advise_if_none;
 use corediscover_host::{log, timers};
-use corediscover_base::duration;
 use corediscover_provision::model::in_force::VARIABLE;
 
 use super::arguments::path_or_nothing;

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
-use corediscover_config::Fragment;
+use corediscover_agent::config::Fragment;
+use corediscover_base::address::{AddressSource, Choice, interface_name};
+use corediscover_base::names::MachineId;
 use corediscover_bootstrap::version::Space;
 use corediscover_bootstrap::{Api, CLAIM_TTL, ClaimStore, Embedded, Etcd, Settings, Tls, User, keys};
-use corediscover_host::hint::fault;
-use corediscover_host::{address, bounded, log, machine_id, timers};
-use corediscover_base::address::{AddressSource, Choice, interface_name};
-use corediscover_election::store_bootstrap::BootstrapTimeouts;
-use corediscover_base::names::MachineId;
-use corediscover_provision::model::endpoint::{Endpoint, TlsError, TlsFiles, self};
 use corediscover_catalog::sync::servers::SERVERS_MAX;
+use corediscover_election::store_bootstrap::BootstrapTimeouts;
+use corediscover_host::hint::fault;
 use corediscover_host::tasks::Tasks;
+use corediscover_host::{address, bounded, log, machine_id, timers};
+use corediscover_provision::model::endpoint;
+use corediscover_provision::model::endpoint::{Endpoint, TlsError, TlsFiles};
 
 use super::local_agent::{CheckedFlags, LocalAgent};
 use super::{EXIT_SUCCESS, Output, Usage, block_on, signals};

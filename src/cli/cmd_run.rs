@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::docker_bridge;
+use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_provision::model::binary::parse_image;
 use corediscover_provision::model::docker_run::{DockerRun, NAME_DEFAULT, RunSpec, parse_expect};
 use corediscover_provision::model::spec::SERVERS_DEFAULT;

@@ -1,12 +1,12 @@
 //! `corediscover config`: manages central configuration entries. The messages match Consul's.
 
 use anyhow::Context as _;
-use serde::Deserialize;
-use serde_json::Value;
-use corediscover_client::Reply;
+use corediscover_base::hcl;
 use corediscover_base::url::escape;
 use corediscover_catalog::encoding::go;
-use corediscover_base::hcl;
+use corediscover_client::Reply;
+use serde::Deserialize;
+use serde_json::Value;
 
 use super::connection::{ConnectionArgs, explain};
 use super::output::listed;

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::builder::{StringValueParser, TypedValueParser as _, ValueParser};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::MachineToken;
 use corediscover_client::{Address, Client, ClientError, Reply};
 use corediscover_host::hint::{HINT_PREFIX, WithHint as _, advise, split_answer};
-use corediscover_catalog::acl::MachineToken;
-use corediscover_base::secret::Secret;
 
 use super::arguments::path_or_nothing;
 use super::tls_options::TlsArgs;

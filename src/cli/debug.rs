@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_base::duration;
+use corediscover_catalog::encoding::go;
+use corediscover_client::{Client, Parts, Reply};
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder, write_atomic};
+use corediscover_host::hint::{WithHint as _, causes};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use corediscover_client::{Client, Parts, Reply};
-use corediscover_host::hint::{WithHint as _, causes};
-use corediscover_host::files::{MODE_PRIVATE, create_private_folder, write_atomic};
-use corediscover_catalog::encoding::go;
-use corediscover_base::duration;
 
 use super::connection::{ConnectionArgs, explain};
-use super::{monitor, EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 use super::signals::ForwardedSignals;
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, monitor};
 
 /// Targets that are captured once, with their API paths.
 const ONCE: [(&str, &str); 3] =

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use corediscover_host::hint::WithHint as _;
 use corediscover_base::diff::unified;
+use corediscover_host::hint::WithHint as _;
 use corediscover_provision::model::format::Format;
 use corediscover_provision::model::{Spec, spec_file};
 

@@ -1,9 +1,9 @@
 //! `corediscover event`: fires a user event.
 
 use anyhow::Context as _;
-use serde::Deserialize;
-use corediscover_base::url::escape;
 use corediscover_base::regexp;
+use corediscover_base::url::escape;
+use serde::Deserialize;
 
 use super::connection::{ConnectionArgs, accepted};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};

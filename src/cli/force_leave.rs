@@ -1,7 +1,7 @@
 //! `corediscover force-leave`: marks a failed member as having left.
 
-use corediscover_client::Reply;
 use corediscover_base::url::escape;
+use corediscover_client::Reply;
 
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on, usage_of};

@@ -1,7 +1,7 @@
 //! `corediscover join`: makes the agent join a cluster through other agents.
 
-use corediscover_client::ClientError;
 use corediscover_base::url::escape;
+use corediscover_client::ClientError;
 use corediscover_host::hint::{HINT_PREFIX, split_answer};
 
 use super::connection::ConnectionArgs;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use serde::Deserialize;
 use corediscover_client::{KeyChange, Reply};
+use serde::Deserialize;
 
 use super::connection::{ConnectionArgs, accepted, explain};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, source, usage_of};

@@ -4,9 +4,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use serde_json::json;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_provision::model::lint::{Finding, Language, Severity, Source, original};
+use serde_json::json;
 
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output};
 

@@ -5,19 +5,19 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Context as _;
 use async_trait::async_trait;
 use clap::Parser;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use corediscover_agent_core::acl::Acl;
-use corediscover_config::{Fragment, Settings, Source};
-use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
+use corediscover_agent::config::{Fragment, Settings, Source};
 use corediscover_agent::{Agent, Birth, KEY_RING_FILE};
-use corediscover_raft::rpc::probe;
+use corediscover_agent_core::acl::Acl;
+use corediscover_base::names::ClusterId;
 use corediscover_bootstrap::{AgentHandle, AgentRunner, AgentStatus};
-use corediscover_host::hint::fault;
 use corediscover_catalog::acl::SecurityMode;
 use corediscover_election::{Plan, Role};
-use corediscover_base::names::ClusterId;
+use corediscover_host::hint::fault;
 use corediscover_host::tasks::StopRequest;
+use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
+use corediscover_raft::rpc::probe;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::{agent, logging};
 

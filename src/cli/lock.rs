@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use corediscover_base::duration;
 use corediscover_host::guard;
 use corediscover_host::handler::GRACE;
 use corediscover_host::hint::fault;
 use corediscover_lock::{Keys, LockError, LockOptions, become_command};
-use corediscover_base::duration;
 
 use super::connection::{ConnectionArgs, explain};
 use super::watch::line;

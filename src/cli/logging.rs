@@ -1,7 +1,7 @@
 //! Initialises logging for a command.
 
-use corediscover_host::log::{Outputs, self};
 pub(crate) use corediscover_host::log::Level;
+use corediscover_host::log::{self, Outputs};
 
 /// Starts logging to standard error at `level` (`trace` to `error`).
 ///

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use serde::Deserialize;
-use corediscover_client::{Client, ClientError, Reply};
-use corediscover_host::hint::fault;
-use corediscover_host::files::{MODE_PRIVATE, read_at_most, write_atomic};
 use corediscover_base::secret::Secret;
-use corediscover_catalog::api::acl::LoginRequest;
 use corediscover_base::text;
+use corediscover_catalog::api::acl::LoginRequest;
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::files::{MODE_PRIVATE, read_at_most, write_atomic};
+use corediscover_host::hint::fault;
+use serde::Deserialize;
 
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};

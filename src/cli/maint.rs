@@ -1,8 +1,8 @@
 //! `corediscover maint`: puts a service or the whole node into maintenance mode. The messages match Consul's.
 
 use anyhow::Context as _;
-use corediscover_client::{Client, Reply};
 use corediscover_catalog::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use corediscover_client::{Client, Reply};
 
 use super::connection::{ConnectionArgs, explain};
 use super::output::listed;

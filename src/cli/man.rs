@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::CommandFactory as _;
 use clap_mangen::Man;
-use corediscover_host::hint::WithHint as _;
-use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_base::version::VERSION;
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::hint::WithHint as _;
 
 use super::{CommandLine, EXIT_SUCCESS, NAME, Output};
 

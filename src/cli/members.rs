@@ -1,10 +1,10 @@
 //! `corediscover members`: lists the cluster's gossip members.
 
-use corediscover_doctor::status::status_text;
-use corediscover_client::Member;
-use corediscover_host::hint::HINT_PREFIX;
 use corediscover_base::regexp;
 use corediscover_base::version::own_version;
+use corediscover_client::Member;
+use corediscover_doctor::status::status_text;
+use corediscover_host::hint::HINT_PREFIX;
 
 use super::connection::{ConnectionArgs, explain, note_filtering};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, table};

@@ -86,10 +86,10 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use corediscover_base::table;
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS, EXIT_USAGE, Usage};
 use corediscover_host::runtime::block_on;
-use corediscover_host::{signals, own_user};
-use corediscover_base::table;
+use corediscover_host::{own_user, signals};
 
 pub(crate) use output::Output;
 

@@ -10,8 +10,8 @@ use std::sync::LazyLock;
 
 use anyhow::Context as _;
 use corediscover_host::console::Console;
-use corediscover_template::daemon::EXIT_FLAGS;
 use corediscover_host::hint;
+use corediscover_template::daemon::EXIT_FLAGS;
 
 use super::table::visible;
 use super::{EXIT_FAILED, EXIT_USAGE};

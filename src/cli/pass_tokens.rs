@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_base::installation::{DATA_DIR, DATA_DIR_VARIABLE};
+use corediscover_catalog::acl::MachineToken;
 use corediscover_host::hint::{WithHint as _, answer, fault};
 use corediscover_host::{accounts, files, machine_tokens};
-use corediscover_catalog::acl::MachineToken;
-use corediscover_base::installation::{DATA_DIR, DATA_DIR_VARIABLE};
 use corediscover_provision::model::tokens::TOKENS;
 
 use super::arguments::path_or_nothing;

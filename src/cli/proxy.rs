@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use tokio::sync::Notify;
-use corediscover_host::hint::WithHint as _;
 use corediscover_catalog::acl::MachineToken;
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::tasks::Tasks;
+use corediscover_provision::model::SpecError;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::spec::Domain;
-use corediscover_provision::model::SpecError;
 use corediscover_proxy::Settings;
-use corediscover_host::tasks::Tasks;
+use tokio::sync::Notify;
 
 use super::arguments::path_or_nothing;
 use super::connection::ConnectionArgs;

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use corediscover_catalog::acl::MachineToken;
+use corediscover_client::{Client, ClientError, Reply};
 use corediscover_doctor::status::REBOOT_LOCK;
+use corediscover_host::hint::causes;
+use corediscover_host::program;
+use corediscover_provision::model::in_force::VARIABLE;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use serde_json::Value;
 use tokio::time::sleep;
-use corediscover_client::{Client, ClientError, Reply};
-use corediscover_host::hint::causes;
-use corediscover_host::program;
-use corediscover_catalog::acl::MachineToken;
-use corediscover_provision::model::in_force::VARIABLE;
 
 use super::arguments::path_or_nothing;
 use super::connection::{ConnectionArgs, explain};

@@ -6,12 +6,15 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Subcommand, ValueEnum};
-use serde_json::{Value, json};
 use corediscover_host::hint::fault;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::spec::{DnsPort, Domain};
 use corediscover_resolver::model::{LINK_ADDRESS, Mode, Target};
-use corediscover_resolver::{Containers, DesiredSetup, Lookup, Restart, Status, apply, check_bridge, container_problem, remove, restore, status};
+use corediscover_resolver::{
+    Containers, DesiredSetup, Lookup, Restart, Status, apply, check_bridge, container_problem, remove,
+    restore, status,
+};
+use serde_json::{Value, json};
 
 use super::arguments::path_or_nothing;
 use super::table::lay_out;

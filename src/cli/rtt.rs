@@ -1,9 +1,9 @@
 //! `corediscover rtt`: estimates the round-trip time between two nodes.
 
 use anyhow::Context as _;
-use serde::Deserialize;
-use corediscover_host::hint::HINT_PREFIX;
 use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
+use corediscover_host::hint::HINT_PREFIX;
+use serde::Deserialize;
 
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, usage_of};

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use corediscover_catalog::schedule::WATCHDOG;
+use corediscover_catalog::schedule::signer::{Signer, SignerError};
 use corediscover_host::console::EXIT_SUCCESS;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::{causes, fault};
-use corediscover_catalog::schedule::WATCHDOG;
-use corediscover_catalog::schedule::signer::{Signer, SignerError};
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_scheduler::operations::transport::{AgentTransport, Request, Transport as _};
 

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::architecture::Architecture;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::tasks::Tasks;
 use corediscover_provision::model::etcd::Url;
 use corediscover_provision::{Programs, Settings};
-use corediscover_host::tasks::Tasks;
 
 use super::spec_args::SpecArgs;
 use super::{EXIT_SUCCESS, Output, Usage, block_on, logging, signals};

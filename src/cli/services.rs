@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use serde_json::{Map, Value, json};
-use corediscover_config::read_paths;
-use corediscover_client::Reply;
+use corediscover_agent::config::read_paths;
 use corediscover_base::url::escape;
-use corediscover_host::hint::fault;
+use corediscover_client::Reply;
 use corediscover_dns::model::is_host_address;
+use corediscover_host::hint::fault;
+use serde_json::{Map, Value, json};
 
 use super::arguments::pair;
 use super::connection::{ConnectionArgs, explain};

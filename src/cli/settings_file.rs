@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_config::{AclFragment, Fragment};
-use corediscover_host::hint::WithHint as _;
+use corediscover_agent::config::{AclFragment, Fragment};
 use corediscover_host::files::read_text;
+use corediscover_host::hint::WithHint as _;
 use corediscover_host::interfaces;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{FILE, InForce};

@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, advise, fault};
-use corediscover_host::files::{MODE_PUBLIC, self};
+use corediscover_base::address::AddressSource;
 use corediscover_base::names::Datacenter;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_host::files::{self, MODE_PUBLIC};
+use corediscover_host::hint::{WithHint as _, advise, fault};
 use corediscover_provision::model::binary::Binary;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::endpoint::{Endpoint, MachineFile, TlsFiles};
@@ -15,12 +17,10 @@ use corediscover_provision::model::etcd::{Etcd, Peer};
 use corediscover_provision::model::explain::explain;
 use corediscover_provision::model::format::{Format, OutputFile};
 use corediscover_provision::model::render::RenderError;
-use corediscover_base::address::AddressSource;
 use corediscover_provision::model::spec::{DnsPort, Domain, NodeSource, Servers};
 use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::wan::FIREWALL_HINT;
 use corediscover_provision::model::{Spec, SpecError, spec_file};
-use corediscover_catalog::schedule::signer::Signer;
 
 use super::spec_key::KeySource;
 use super::wan_args::WanArgs;

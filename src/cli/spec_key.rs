@@ -5,9 +5,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::key_file::{read, read_or_create};
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::cluster_key::ClusterKey;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::key_file::{read, read_or_create};
 use corediscover_provision::model::format::Format;
 use corediscover_provision::model::spec::KEY_FILE;
 

@@ -5,8 +5,8 @@ use corediscover_doctor::reason_of;
 use corediscover_doctor::status::read;
 use corediscover_host::hint::fault;
 
+use super::connection::{self, ConnectionArgs};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use super::connection::{ConnectionArgs, self};
 
 /// Arguments of `status`.
 #[derive(clap::Args)]

@@ -5,12 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::architecture::Architecture;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_provision::Program;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::format::Format;
 use corediscover_provision::model::sysext::{BINARY_FILE, Host, NAME, sysext_for};
-use corediscover_provision::Program;
 
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_SUCCESS, Output};

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use corediscover_base::secret::Secret;
 use corediscover_client::{Address, Client};
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_host::tls::{Authorities, Identity, Trust, self};
-use corediscover_base::secret::Secret;
+use corediscover_host::tls::{self, Authorities, Identity, Trust};
 
 use super::arguments::path_or_nothing;
 use super::registrator::go_bool;

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use anyhow::Context as _;
-use rustix::process::geteuid;
+use corediscover_base::installation::{DATA_DIR, DATA_DIR_VARIABLE};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::MachineToken;
 use corediscover_client::{Client, MachineTokenSource, read_token_file};
 use corediscover_host::sockets;
-use corediscover_catalog::acl::MachineToken;
-use corediscover_base::secret::Secret;
-use corediscover_base::installation::{DATA_DIR, DATA_DIR_VARIABLE};
+use rustix::process::geteuid;
 
 use super::Output;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::json;
+use corediscover_base::duration;
 use corediscover_client::Reply;
 use corediscover_host::hint::fault;
-use corediscover_base::duration;
+use serde::Deserialize;
+use serde_json::json;
 
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on};

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use corediscover_host::hint::WithHint as _;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::hint::WithHint as _;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::etcd::Url;
 use corediscover_provision::model::format::Format;

@@ -1,7 +1,7 @@
 //! The options for federation that the provisioning commands and `fleet up` share.
 
-use corediscover_base::names::Datacenter;
 use corediscover_base::address::AddressSource;
+use corediscover_base::names::Datacenter;
 use corediscover_provision::model::wan::{Wan, WanPeer};
 
 #[derive(clap::Args, Clone)]

@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
-use serde_json::{Value, json};
-use corediscover_config::{Dialect, Fragment, parse_file};
+use corediscover_agent::config::{Dialect, Fragment, parse_file};
 use corediscover_host::hint::{causes, fault};
 use corediscover_provision::model::wan::{CLOSED_VARIABLE, VARIABLE, Wan};
+use serde_json::{Value, json};
 
 use super::arguments::path_or_nothing;
 use super::settings_file;
@@ -119,8 +119,8 @@ impl WanFlags {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use serde_json::{Value, json};
     use corediscover_provision::model::spec_file;
+    use serde_json::{Value, json};
 
     use super::WanFlags;
 

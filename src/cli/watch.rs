@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use rustix::process::Signal;
 use corediscover_agent::watches::{INDEX_VARIABLE, Post, input};
-use corediscover_client::{Client, ClientError, Reply};
-use corediscover_host::hint::{HINT_PREFIX, causes};
-use corediscover_host::handler::{GRACE, Handler, Line, self};
 use corediscover_catalog::encoding::go;
 use corediscover_catalog::watch::{Answer, Change, Follower, Parameters, Watch, WatchError};
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::handler::{self, GRACE, Handler, Line};
+use corediscover_host::hint::{HINT_PREFIX, causes};
+use rustix::process::Signal;
 
 use super::connection::{ConnectionArgs, explain};
 use super::signals::ForwardedSignals;

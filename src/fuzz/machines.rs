@@ -7,9 +7,11 @@ use corediscover_agent_core::codec;
 use corediscover_bootstrap::etcd_v2::view_of_answer;
 use corediscover_bootstrap::keys::{Pair, view_of};
 use corediscover_bootstrap::version::Version;
-use corediscover_election::store_bootstrap::BootstrapTimeouts;
 use corediscover_election::gossip_bootstrap::GossipEvent;
-use corediscover_election::{Birth, BirthRecord, Event, GossipBirth, Incarnation, LocalState, Machine, SeenServer, View};
+use corediscover_election::store_bootstrap::BootstrapTimeouts;
+use corediscover_election::{
+    Birth, BirthRecord, Event, GossipBirth, Incarnation, LocalState, Machine, SeenServer, View,
+};
 use corediscover_gossip::{Config, DATAGRAM_BYTES_MAX, Input, Output, Swim, Tags};
 
 use super::take_part;

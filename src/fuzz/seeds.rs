@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use corediscover_raft::{consensus, rpc};
 use corediscover_agent_core::codec;
 use corediscover_base::dns::wire::encode_query;
 use corediscover_base::dns::{Name, RecordType};
-use corediscover_election::{Certificate, BirthRequest, Claim, ClaimDetails, ClusterTag, Incarnation};
-use corediscover_election::certificate::{bind, form, freeze};
-use corediscover_gossip::{Config, Input, Output, Swim, Tags};
 use corediscover_base::names::ClusterId;
-use corediscover_provision::model::cloud_config::cloud_config;
+use corediscover_election::certificate::{bind, form, freeze};
+use corediscover_election::{BirthRequest, Certificate, Claim, ClaimDetails, ClusterTag, Incarnation};
+use corediscover_gossip::{Config, Input, Output, Swim, Tags};
 use corediscover_provision::model::Spec;
+use corediscover_provision::model::cloud_config::cloud_config;
 use corediscover_provision::model::units::{Manager, unit_files};
+use corediscover_raft::{consensus, rpc};
 
 /// The seeds of a target with their file names.
 pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {

@@ -3,32 +3,34 @@
 
 use std::hint::black_box;
 
-use corediscover_config::{Dialect, parse_file};
+use corediscover_agent::config::{Dialect, parse_file};
+use corediscover_base::address::{AddressSource, Flags, InterfaceAddress, template, variables};
+use corediscover_base::dns::Name;
+use corediscover_base::glob::glob;
+use corediscover_base::{address, hcl, protocol};
 use corediscover_catalog::acl::templates::TEMPLATES;
 use corediscover_catalog::acl::{Access, DefaultPolicy, Permissions, Resource, rules};
-use corediscover_base::{hcl, protocol};
-use corediscover_base::address::{AddressSource, Flags, InterfaceAddress, template, variables, self};
-use corediscover_catalog::api::{acl, agent, catalog, config_entry, decode_check, decode_service, session, txn};
+use corediscover_catalog::api::{
+    acl, agent, catalog, config_entry, decode_check, decode_service, session, txn,
+};
 use corediscover_catalog::encoding::{go, json, syntax};
+use corediscover_catalog::remote_exec::{Announcement, Job};
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::{signer, validation};
 use corediscover_catalog::state::{Catalog, Command, Reply};
-use corediscover_base::dns::Name;
-use corediscover_ssh::model::certificate::Certificate;
+use corediscover_catalog::watch::{Answer, Follower, Parameters, Watch};
 use corediscover_fleet::model::examination::{Clock, together};
 use corediscover_fleet::model::formation::{Facts, RequestedSettings, architecture_of, plan};
+use corediscover_fleet::model::survey;
+use corediscover_provision::model::lint::Language;
+use corediscover_provision::model::{lint, spec_file};
+use corediscover_resolver::model::docker;
+use corediscover_scheduler::model::warnings;
+use corediscover_scheduler::signature::signer_of;
+use corediscover_ssh::model::certificate::Certificate;
 use corediscover_ssh::model::known_hosts::{KnownHosts, kind_of, new_line};
 use corediscover_ssh::model::offers::Offers;
-use corediscover_catalog::schedule::requirements::Requirements;
-use corediscover_base::glob::glob;
-use corediscover_scheduler::signature::signer_of;
 use corediscover_ssh::model::{key_file, machines, ssh_config};
-use corediscover_fleet::model::survey;
-use corediscover_provision::model::spec_file;
-use corediscover_provision::model::lint::{Language, self};
-use corediscover_catalog::remote_exec::{Announcement, Job};
-use corediscover_resolver::model::docker;
-use corediscover_catalog::schedule::{signer, validation};
-use corediscover_scheduler::model::warnings;
-use corediscover_catalog::watch::{Answer, Follower, Parameters, Watch};
 
 /// A body of `PUT /v1/…`, parsed as each kind of request. Accepted requests are stored in a catalog and read back.
 pub(super) fn http_body(bytes: &[u8]) {

@@ -8,8 +8,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use corediscover_host::files::write_atomic;
 use corediscover_base::version::VERSION;
+use corediscover_host::files::write_atomic;
 use serde_json::Value;
 
 use crate::growing::{CONTAINER, NAME, SERVICE};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use corediscover::agent::http::routes;
+use corediscover_http::routes;
 
 /// These routes change the cluster's members or its mode, so a benchmark cannot repeat them.
 const NOT_REPEATABLE: &[&str] = &[

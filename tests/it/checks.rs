@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corediscover_host::files::write_atomic;
-use corediscover_host::tls::{Identity, Requirements, SharedServerConfig, self};
+use corediscover_host::tls::{self, Identity, Requirements, SharedServerConfig};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use hyper::header::HeaderValue;

@@ -1,6 +1,6 @@
 //! Tests the cache of `.ci/run` (`tests/cache.sh`) with Cargo and a small package.
 
-use std::fs::{File, self};
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, SystemTime};

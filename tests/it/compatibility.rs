@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corediscover_config::{Dialect, Fragment, KEYS, Settings, parse_file};
+use corediscover_agent::config::{Dialect, Fragment, KEYS, Settings, parse_file};
 use corediscover_base::configuration::table::Support;
-use corediscover::agent::http::routes;
+use corediscover_http::routes;
 use corediscover_registrator::{RegistryUri, RegistryUriError};
 use serde_json::json;
 

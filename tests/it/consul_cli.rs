@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
+use Difference::{Effect, Stderr, Stdout};
 use corediscover_base::version::CONSUL_VERSION;
 use regex::Regex;
-use Difference::{Effect, Stderr, Stdout};
 
 use crate::support::machine::{Machine, exchange, formed};
 use crate::support::{TIMEOUT, binary, decode_output, eventually, loopback};

@@ -6,11 +6,11 @@ use std::os::unix::net::UnixListener;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_base::address as machine;
 use corediscover_base::address::{Flags, InterfaceAddress};
 use corediscover_doctor::model::address::{Advertise, Facts, judge};
 use corediscover_fleet::model::formation;
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_provision::model::Spec;
 use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::units::{AGENT, Place, unit_files_at};

@@ -7,16 +7,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use corediscover_raft::consensus::{Peer, Server, Settings};
 use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, ServerRead};
-use corediscover_raft::replica::{Client, self};
-use corediscover_raft::rpc::{Identity, Listener, Router};
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{
+    Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery,
+};
+use corediscover_election::Incarnation;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::platform::HostPlatform;
-use corediscover_catalog::state::{Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery};
-use corediscover_election::Incarnation;
-use corediscover_base::names::ClusterId;
 use corediscover_host::tasks::Tasks;
+use corediscover_raft::consensus::{Peer, Server, Settings};
+use corediscover_raft::replica::{self, Client};
+use corediscover_raft::rpc::{Identity, Listener, Router};
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::operation::Token;
-use crate::http::{Connection, self};
+use crate::http::{self, Connection};
 use crate::lookup::{Transport, lookup};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

@@ -4,13 +4,17 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
-use corediscover_config::Settings;
+use corediscover_election::{INCARNATION_FILE, Incarnation};
 use corediscover_host::data_dir::refuse_consul_server;
 use corediscover_host::disk::{Disk, FileLock, HostDisk};
-use corediscover_host::files::{MODE_PRIVATE, create_private_folder, create_private_folder_on, lock as lock_dir, read_if_there_on, write_atomic_on};
+use corediscover_host::files::{
+    MODE_PRIVATE, create_private_folder, create_private_folder_on, lock as lock_dir, read_if_there_on,
+    write_atomic_on,
+};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::site::Site;
-use corediscover_election::{INCARNATION_FILE, Incarnation};
+
+use crate::config::Settings;
 
 /// File that is locked while an agent uses the data directory.
 pub(crate) const LOCK_FILE: &str = "agent.lock";

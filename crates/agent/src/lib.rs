@@ -4,6 +4,7 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | [`config`] | merges flags and files, and validates them into settings |
 //! | `startup` | builds the agent from its settings, and handles reloads |
 //! | [`federation`] | the connections to other datacenters, their lookups, and ACL replication |
 //! | `formation` | forming and joining a cluster; `cluster_node.rs` holds the cluster logic that simulated machines also run |
@@ -40,6 +41,7 @@
 //! and josekit enables `preserve_order` in `serde_json`. The checks of claims are our own, because they follow
 //! Consul's leeways and take the time as a value.
 
+pub mod config;
 mod data_dir;
 pub mod federation;
 mod formation;
@@ -60,14 +62,13 @@ use std::sync::Arc;
 
 use corediscover_agent_core::acl::Acl;
 use corediscover_agent_core::handle::{ClusterKeys, Leaving};
-use corediscover_config::{Settings, Source};
+use corediscover_base::key_ring::KeyRing;
+use corediscover_base::names::ClusterId;
+use corediscover_election::Certificate;
 use corediscover_host::disk::{FileLock, HostDisk};
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::tasks::{StopRequest, Tasks};
 use corediscover_local::local::LocalState;
-use corediscover_election::Certificate;
-use corediscover_base::key_ring::KeyRing;
-use corediscover_base::names::ClusterId;
 use tokio::sync::watch;
 
 pub use self::formation::bootstrap::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
@@ -76,7 +77,7 @@ pub use self::keys::key_store::{KEY_RING_FILE, KEY_RING_FORMAT, NextKey};
 use self::role::Roles;
 use self::sockets::Sockets;
 pub use self::startup::data_reset::reset as reset_data;
-pub use self::startup::preflight::preflight;
+use crate::config::{Settings, Source};
 
 /// How this agent finds or bootstraps its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -219,9 +220,9 @@ mod tests {
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
-    use corediscover_config::{Dialect, Fragment, parse_file};
 
     use super::{Agent, Birth, Settings, Source};
+    use crate::config::{Dialect, Fragment, parse_file};
 
     /// Generous timeout, reached only if the test hangs.
     const DEADLINE: Duration = Duration::from_mins(1);

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use corediscover_agent_core::protection::{Inspector, LoadedFiles};
-use corediscover_config::{HttpAddress, Settings};
-use corediscover_host::tls::TlsFiles;
 use corediscover_base::protection::{Listener, Service};
+use corediscover_host::tls::TlsFiles;
 use corediscover_raft::rpc::Encryption;
 
+use crate::config::{HttpAddress, Settings};
 use crate::sockets::Sockets;
 
 /// Returns the TLS files that an agent with these settings depends on.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use async_trait::async_trait;
-use corediscover_election::{Certificate, ClaimDetails, Revision, View};
 use corediscover_base::names::MachineId;
+use corediscover_election::{Certificate, ClaimDetails, Revision, View};
 
 /// A claim to be written.
 #[derive(Debug, Clone, Copy)]

@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_election::{INCARNATION_FILE, Incarnation, LocalState};
 use corediscover_host::data_dir::refuse_consul_server;
 use corediscover_host::disk::{FileLock, HostDisk};
-use corediscover_host::files::{MODE_PRIVATE, self};
+use corediscover_host::files::{self, MODE_PRIVATE};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::versioned::Format;
-use corediscover_election::{INCARNATION_FILE, Incarnation, LocalState};
 
 pub(super) const STATE_FILE: &str = "birth.json";
 pub(super) const STATE_FORMAT: Format = Format::new(1);

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
-use corediscover_host::runtime;
-use corediscover_host::files::{MODE_PRIVATE, self};
-use corediscover_host::versioned::Format;
-use corediscover_election::{Certificate, Claim, ClaimDetails, Revision, View};
 use corediscover_base::names::MachineId;
+use corediscover_election::{Certificate, Claim, ClaimDetails, Revision, View};
+use corediscover_host::files::{self, MODE_PRIVATE};
+use corediscover_host::runtime;
+use corediscover_host::versioned::Format;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
-use corediscover_host::hint::fault;
 use corediscover_election::{Certificate, Claim, Revision, View};
+use corediscover_host::hint::fault;
 use parking_lot::Mutex;
 use tracing::debug;
 

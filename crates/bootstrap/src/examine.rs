@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::Result;
+use corediscover_election::{INCARNATION_FILE, Incarnation, LocalState, View};
 use corediscover_host::files::read_if_there;
 use corediscover_host::hint::causes;
-use corediscover_election::{INCARNATION_FILE, Incarnation, LocalState, View};
 use futures_util::future::join_all;
 
 use super::disk;
@@ -25,7 +25,6 @@ pub struct EndpointStatus {
     /// Seconds by which this machine's clock is ahead of the endpoint's, if it sends the time.
     pub ahead_seconds: Option<i64>,
 }
-
 
 /// The keys below the prefix.
 #[derive(Debug, Clone)]

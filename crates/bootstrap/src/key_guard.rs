@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use corediscover_host::hint::fault;
 use corediscover_election::View;
+use corediscover_host::hint::fault;
 use parking_lot::Mutex;
 
 use super::claims::ClaimStore;

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use corediscover_host::hint::WithHint as _;
-use corediscover_election::{Claim, ClaimDetails, Revision, View};
 use corediscover_base::names::MachineId;
+use corediscover_election::{Claim, ClaimDetails, Revision, View};
+use corediscover_host::hint::WithHint as _;
 use serde::{Deserialize, Serialize};
 
 /// The default prefix, the same as that of the original scripts.

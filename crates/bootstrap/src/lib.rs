@@ -33,14 +33,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::names::{ClusterId, MachineId};
+use corediscover_election::store_bootstrap::BootstrapTimeouts;
+use corediscover_election::{Action, Birth, Event, LocalState, Machine};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::machine_id;
 use corediscover_host::new_key::new_key;
 use corediscover_host::tasks::Spawner;
-use corediscover_election::store_bootstrap::BootstrapTimeouts;
-use corediscover_election::{Action, Birth, Event, LocalState, Machine};
-use corediscover_base::cluster_key::ClusterKey;
-use corediscover_base::names::{ClusterId, MachineId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
-use corediscover_election::{Plan, Role};
 use corediscover_base::key_ring::KeyRing;
 use corediscover_base::names::ClusterId;
+use corediscover_election::{Plan, Role};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

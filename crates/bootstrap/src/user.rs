@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::Result;
+use corediscover_base::url::unescape;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::fault;
-use corediscover_base::url::unescape;
 
 /// The credentials of an etcd user.
 #[derive(Clone, PartialEq, Eq)]

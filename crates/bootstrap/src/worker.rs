@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::hint::{HINT_PREFIX, self};
-use corediscover_election::{Certificate, ClaimDetails, Event, Revision, View};
 use corediscover_base::names::MachineId;
+use corediscover_election::{Certificate, ClaimDetails, Event, Revision, View};
+use corediscover_host::hint::{self, HINT_PREFIX};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;

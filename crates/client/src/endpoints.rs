@@ -9,7 +9,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{AgentCheck, AgentService, Bytes, Client, ClientError, Member, Method, Query, REQUEST_TIME_MAX, Reply, SNAPSHOT_TIME_MAX, escape};
+use super::{
+    AgentCheck, AgentService, Bytes, Client, ClientError, Member, Method, Query, REQUEST_TIME_MAX, Reply,
+    SNAPSHOT_TIME_MAX, escape,
+};
 
 /// The endpoint for the cluster's encryption keys.
 pub(super) const KEYRING_PATH: &str = "/v1/operator/keyring";

@@ -1,7 +1,7 @@
 //! The errors of requests to the agent.
 
-use corediscover_host::tls;
 use corediscover_catalog::acl::MachineToken;
+use corediscover_host::tls;
 
 use super::Address;
 

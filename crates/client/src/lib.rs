@@ -29,10 +29,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use corediscover_host::names;
-use corediscover_host::tls::{Trust, self};
 use corediscover_base::secret::Secret;
 pub use corediscover_base::url::escape;
+use corediscover_host::names;
+use corediscover_host::tls::{self, Trust};
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -45,7 +45,7 @@ pub use self::machine::MachineTokenSource;
 pub use self::stream::Parts;
 use self::token::Token;
 pub use self::token::read_token_file;
-pub use self::types::{null_is_default, AgentCheck, AgentService, Member};
+pub use self::types::{AgentCheck, AgentService, Member, null_is_default};
 
 /// Timeout for connecting; the agent is usually on this machine or nearby.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 
-use corediscover_host::interfaces;
-use corediscover_host::listener::{Socket, self};
 use corediscover_base::installation::DATA_DIR_VARIABLE;
+use corediscover_host::interfaces;
+use corediscover_host::listener::{self, Socket};
 use tower::{BoxError, Service};
 
 use super::{Address, Client, ClientError};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use corediscover_host::machine_tokens::{Credential, self};
 use corediscover_catalog::acl::{MachineToken, SECURITY_PATH, SecurityMode, SecurityStatus};
+use corediscover_host::machine_tokens::{self, Credential};
 use reqwest::header::HeaderValue;
 use reqwest::{RequestBuilder, Response, StatusCode};
 

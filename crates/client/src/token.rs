@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context as _;
-use corediscover_host::files::read_at_most;
-use corediscover_host::hint::fault;
 use corediscover_base::secret::Secret;
 use corediscover_base::text;
+use corediscover_host::files::read_at_most;
+use corediscover_host::hint::fault;
 use reqwest::header::HeaderValue;
 
 use super::ClientError;

@@ -5,8 +5,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use corediscover_base::dns::wire::{HEADER_BYTES, Query};
 use corediscover_base::dns::RecursorQuery;
+use corediscover_base::dns::wire::{HEADER_BYTES, Query};
 
 use crate::model::{Target, Transport};
 use crate::responder::{Dependency, Responder};

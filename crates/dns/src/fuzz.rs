@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use corediscover_catalog::state::{Catalog, Command, NodeRegistration, Registration, Service};
 use corediscover_base::dns::wire::{Head, encode_query, parse_query};
 use corediscover_base::dns::{Name, Rcode, RecordType};
+use corediscover_catalog::state::{Catalog, Command, NodeRegistration, Registration, Service};
 use hickory_proto::op::Message;
 
 use crate::model::{Policy, Question, Transport, View, Zones, answer, bytes_max, fit};

@@ -47,16 +47,16 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_agent_core::handle::AgentHandle;
+use corediscover_base::dns::Name;
 use corediscover_host::interfaces;
 use corediscover_host::tasks::Spawner;
-use corediscover_base::dns::Name;
 use tokio::sync::mpsc;
 
-use crate::model::{Policy, Zones};
 pub use self::bind::{Bound, bind};
 pub use self::forward::Strategy;
 use self::responder::Responder;
 use self::slow::{SlowPath, UNUSUAL_WAITING_MAX};
+use crate::model::{Policy, Zones};
 
 #[derive(Debug, Clone)]
 pub struct DnsSettings {

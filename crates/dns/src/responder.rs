@@ -8,12 +8,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use arc_swap::ArcSwap;
 use corediscover_agent_core::acl::{DnsFilter, DnsView};
 use corediscover_agent_core::handle::Replica;
-use corediscover_catalog::state::Catalog;
-use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
 use corediscover_base::dns::wire::{Edns, Head};
 use corediscover_base::dns::{Answer, Name, Rcode, RecordType, RecursorQuery};
+use corediscover_catalog::state::Catalog;
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
 
-use crate::model::{LargeService, Policy, Queries, Question, Target, Transport, View, Zones, answer, answer_remote, datacenter_in, depends_on_client, fit, records_needed};
+use crate::model::{
+    LargeService, Policy, Queries, Question, Target, Transport, View, Zones, answer, answer_remote,
+    datacenter_in, depends_on_client, fit, records_needed,
+};
 use crate::remote::{RemoteName, RemoteNames, State};
 use crate::searches::Searches;
 

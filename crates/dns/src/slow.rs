@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use corediscover_agent_core::telemetry::{DNS_DOMAIN_QUERY, DNS_PTR_QUERY};
-use corediscover_host::tasks::Spawner;
 use corediscover_base::dns::wire::{encode_query, parse_query};
 use corediscover_base::dns::{Name, Rcode, RecordType, RecursorQuery};
+use corediscover_host::tasks::Spawner;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::model::{Transport, bytes_max};
 use crate::Counters;
 use crate::forward::Forwarder;
+use crate::model::{Transport, bytes_max};
 use crate::remote::RemoteName;
 use crate::reply_to::ReplyTo;
 use crate::responder::{Dependency, Responder};

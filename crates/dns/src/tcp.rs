@@ -21,8 +21,8 @@ use hickory_server::server::TimeoutStream;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
-use crate::model::Transport;
 use crate::Counters;
+use crate::model::Transport;
 use crate::slow::SlowPath;
 
 /// Maximum number of concurrent connections per listener.

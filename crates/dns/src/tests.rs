@@ -12,16 +12,22 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use corediscover_agent_core::acl::{Acl, Setup};
-use corediscover_agent_core::handle::{AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance, Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead};
-use corediscover_host::runtime;
-use corediscover_host::tasks::Tasks;
-use corediscover_catalog::acl::{DefaultPolicy, self};
-use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
-use corediscover_catalog::state::{Catalog, Check, Command, NodeRegistration, Registration, Reply, ServerAnswer, Service, Status, TableCommand};
+use corediscover_agent_core::handle::{
+    AgentHandle, Consensus, ConsensusStatus, Freshness, Identity, JoinReport, Local, LocalError, Maintenance,
+    Members, NoLeader, NoSuchMember, ProposeError, ReadError, ReadMode, Replica, ServerRead,
+};
 use corediscover_base::dns::wire::encode_query;
 use corediscover_base::dns::{Name, RecordType};
-use corediscover_gossip::{MemberList, OtherCluster};
+use corediscover_catalog::acl::{self, DefaultPolicy};
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
+use corediscover_catalog::state::{
+    Catalog, Check, Command, NodeRegistration, Registration, Reply, ServerAnswer, Service, Status,
+    TableCommand,
+};
 use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_gossip::{MemberList, OtherCluster};
+use corediscover_host::runtime;
+use corediscover_host::tasks::Tasks;
 use hickory_proto::op::{Message, MessageType, OpCode, Query as HickoryQuery, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name as HickoryName, RData, Record as HickoryRecord, RecordType as HickoryType};

@@ -10,9 +10,9 @@ use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 use corediscover_agent_core::telemetry::DNS_DOMAIN_QUERY;
-use corediscover_host::tasks::Spawner;
 use corediscover_base::dns::Rcode;
 use corediscover_base::dns::wire::parse_query;
+use corediscover_host::tasks::Spawner;
 use futures_util::future::{join_all, select_all};
 use nix::errno::Errno;
 use nix::libc::{in_pktinfo, in6_pktinfo};

@@ -4,9 +4,9 @@
 use std::fmt::Debug;
 use std::path::Path;
 
+use corediscover_base::secret::Secret;
 use corediscover_bootstrap::{Etcd, Tls, User};
 use corediscover_client::{Address, Client};
-use corediscover_base::secret::Secret;
 
 /// Builds clients for the agent.
 pub trait AgentAccess: Sync {

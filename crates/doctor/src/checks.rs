@@ -1,10 +1,10 @@
 //! Passes the collected facts to each check.
 
-use corediscover_config::ConsulImage;
+use corediscover_agent::config::ConsulImage;
 use corediscover_base::address::AddressSource;
+use corediscover_base::host_facts::{Listener, Protocol};
 use corediscover_base::key_ring::PlainText;
 use corediscover_provision::model::units::AGENT;
-use corediscover_base::host_facts::{Listener, Protocol};
 
 use crate::collect::Observations;
 use crate::gaps::{is_root, unreadable};
@@ -12,8 +12,11 @@ use crate::installation::Installation;
 use crate::model::coverage::{Inputs, Reason};
 use crate::model::diagnosis::Diagnosis;
 use crate::model::docker::Engine;
-use crate::model::{Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, files, identity, keys, open_docker, ports, resolver, scheduler, security, tokens, units, exposure};
 use crate::model::exposure::OpenPort;
+use crate::model::{
+    Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, exposure, files,
+    identity, keys, open_docker, ports, resolver, scheduler, security, tokens, units,
+};
 
 /// The name of the check that all settings could be read.
 const SETTINGS: &str = "settings";

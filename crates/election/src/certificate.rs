@@ -90,7 +90,6 @@ pub enum TransitionError {
     TooManyEpochs,
 }
 
-
 impl Certificate {
     /// Number of initial servers that make a majority.
     pub fn majority(&self) -> usize {

@@ -1,7 +1,7 @@
 //! Reads the changes that an operator has made to corediscover's units on a machine.
 
-use corediscover_provision::model::proxy::PROXY;
 use corediscover_doctor::model::proxy_exposure::ProxyCommand;
+use corediscover_provision::model::proxy::PROXY;
 
 use super::Machine;
 use crate::model::formation::Customisation;

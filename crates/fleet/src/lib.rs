@@ -37,16 +37,16 @@ mod wan;
 use std::net::IpAddr;
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::shell::quote;
+use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::units::AGENT;
+use corediscover_scheduler::fleetctl::tables::Place;
 use corediscover_ssh::model::machines::Target;
 use corediscover_ssh::{Answer, Connection, Settings};
-use corediscover_scheduler::fleetctl::tables::Place;
 
 pub use self::parallel::on_all;
-use crate::model::survey::{Survey, self};
+use crate::model::survey::{self, Survey};
 
 /// Possible paths of the binary: the first is used by `fleet up` and user-data, the second by packages, and
 /// the third by user-data for Fedora CoreOS.

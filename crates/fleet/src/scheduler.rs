@@ -1,9 +1,9 @@
 //! Sets up the scheduler's executor on a machine, and edits the machine's allowed signers.
 
-use corediscover_host::hint::fault;
 use corediscover_catalog::schedule::{METADATA_FILE, SIGNERS_FILE};
+use corediscover_host::hint::fault;
 use corediscover_provision::model::Spec;
-use corediscover_provision::model::scheduler::{SCHEDULER, self};
+use corediscover_provision::model::scheduler::{self, SCHEDULER};
 use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::units::Manager;
 

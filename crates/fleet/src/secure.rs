@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, fault, split_answer};
+use corediscover_base::protocol;
 use corediscover_catalog::acl::audit::AuditReport;
 use corediscover_catalog::acl::{Level, MachineToken, SecurityMode, SecurityStatus};
-use corediscover_base::protocol;
+use corediscover_host::hint::{WithHint as _, fault, split_answer};
 use corediscover_provision::model::Spec;
 use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::system::Systemd;
-use corediscover_provision::model::tokens::{TOKENS, self};
+use corediscover_provision::model::tokens::{self, TOKENS};
 use corediscover_provision::model::units::{AGENT, Manager};
 use serde::de::DeserializeOwned;
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use corediscover_base::unit_file::unit_options;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::executor::detaches;
-use corediscover_base::unit_file::unit_options;
 
 use super::Machine;
 use super::units::Step;

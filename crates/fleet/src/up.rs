@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::cluster_key::ClusterKey;
+use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::proxy::PROXY;
@@ -87,7 +87,6 @@ pub struct InstallReport {
     /// Whether its units still run the old binary and have to be restarted.
     pub to_restart: bool,
 }
-
 
 impl Machine {
     /// Like [`Machine::read_facts`], for a machine that must have this architecture.

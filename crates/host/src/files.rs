@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use corediscover_base::text;
 
-use super::disk::{Disk, FileLock, HostDisk, self};
+use super::disk::{self, Disk, FileLock, HostDisk};
 use crate::bounded;
 use crate::hint::{WithHint as _, fault};
 

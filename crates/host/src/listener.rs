@@ -1,7 +1,7 @@
 //! Finds the owner of the socket that accepts connections to a local address. This needs no privileges.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, ErrorKind, self};
+use std::io::{self, BufRead as _, BufReader, ErrorKind};
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;

@@ -4,13 +4,13 @@
 //! to make root read another file, block, or run out of memory.
 
 use std::fs::{OpenOptions, Permissions};
-use std::io::{ErrorKind, Write as _, self};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_catalog::acl::MachineToken;
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::MachineToken;
 
 use crate::agent_user;
 use crate::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there};

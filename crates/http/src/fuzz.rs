@@ -1,7 +1,7 @@
 //! Fuzz target for `corediscover::fuzz`: parses arbitrary bytes as a query string.
 
-use corediscover_catalog::fuzz::filter_text;
 use corediscover_agent_core::handle::Identity;
+use corediscover_catalog::fuzz::filter_text;
 
 use crate::message::request::{Query, Request, decode};
 

@@ -73,7 +73,7 @@ mod tests;
 mod transport;
 mod ui;
 
-pub use self::message::request::{BlockingLimits};
+pub use self::message::request::BlockingLimits;
 pub use self::route::{Permission, Route};
 pub use self::router::routes;
 pub use self::settings::Settings;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_client::{Client, ClientError};
 use corediscover_catalog::watch::Question;
+use corediscover_client::{Client, ClientError};
 use serde::Deserialize;
 use tokio::time::sleep;
 
@@ -111,8 +111,8 @@ fn is_transient(error: &ClientError) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_client::{Address, Client};
     use corediscover_base::secret::Secret;
+    use corediscover_client::{Address, Client};
     use tokio::net::TcpListener;
     use tokio::time::Instant;
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_catalog::state::{CONSUL_SERVICE, Command, Registration};
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::hint::{WithHint as _, advise, fault, split_answer};
 use corediscover_host::runtime::spawn_blocking;
-use corediscover_catalog::state::{CONSUL_SERVICE, Command, Registration};
 use corediscover_snapshot::import::NodeRows;
-use corediscover_snapshot::snapshot_file::{SnapshotFile, self};
+use corediscover_snapshot::snapshot_file::{self, SnapshotFile};
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Map, Value, json};
 

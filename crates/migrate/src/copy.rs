@@ -1,10 +1,10 @@
 //! Reads the stored data of both clusters, and writes the differences to the new one.
 
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{DefaultPolicy, ResolveToken};
+use corediscover_catalog::state::{Catalog, Command};
 use corediscover_host::hint::fault;
 use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_catalog::acl::{DefaultPolicy, ResolveToken};
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::{Catalog, Command};
 use corediscover_snapshot::import::{COMMANDS_MAX, ROUTE, Rejection, Report};
 
 use crate::cluster::{Cluster, same_cluster};

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::cluster::SameCluster;
 use crate::copy::{Comparison, Migration};
-use crate::mirroring::{Outage, self};
+use crate::mirroring::{self, Outage};
 use crate::model::{Kind, Problem, Step};
 use crate::state_file::StateFile;
 

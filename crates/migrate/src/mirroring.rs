@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use corediscover_host::hint::{answer, causes, fault};
-use corediscover_catalog::state::Command;
 use corediscover_base::count::counted;
+use corediscover_catalog::state::Command;
+use corediscover_host::hint::{answer, causes, fault};
 use corediscover_snapshot::import::NodeRows;
 use tokio::sync::watch;
 use tokio::time::sleep;

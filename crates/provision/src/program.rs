@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use corediscover_host::hint;
 use corediscover_base::architecture::{Architecture, NotAProgram};
+use corediscover_host::hint;
 use parking_lot::Mutex;
 use ring::digest::{SHA512, digest};
 

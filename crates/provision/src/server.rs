@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_host::runtime;
-use corediscover_host::hint::{WithHint as _, self};
 use corediscover_base::architecture::Architecture;
+use corediscover_host::hint::{self, WithHint as _};
+use corediscover_host::runtime;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};

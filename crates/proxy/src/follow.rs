@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_catalog::watch::Question;
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::hint::causes;
-use corediscover_catalog::watch::Question;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;

@@ -53,7 +53,6 @@ pub struct DesiredService {
     pub started_at: String,
 }
 
-
 impl DesiredService {
     /// Adapts the service to a registry that has no checks. Returns `None` if its container is stopping,
     /// because such a registry can only hide a service by removing it. As in gliderlabs/registrator, the

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
-use corediscover_client::{Client, ClientError};
 use corediscover_catalog::acl::{SECURITY_PATH, SecurityMode, SecurityStatus};
+use corediscover_client::{Client, ClientError};
 use corediscover_registration::confinement::RegistryState;
 use corediscover_registration::{Command, Registered, RegisteredCheck, RegisteredService};
 

@@ -55,7 +55,6 @@ pub struct FakeEngine {
     is_down: Mutex<bool>,
 }
 
-
 impl FakeEngine {
     /// Adds or replaces a container.
     pub fn put(&self, facts: Facts) {

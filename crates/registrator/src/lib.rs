@@ -47,6 +47,8 @@ use tokio::time::Instant;
 
 pub use self::consul::Consul;
 pub use self::consul_keys::ConsulKeys;
+#[cfg(any(test, feature = "testing"))]
+pub use self::docker::fuzz;
 pub use self::docker::{DockerEngine, EngineVersion, SOCKET_DEFAULT, a_container, bridge_address, version};
 pub use self::engine::{Engine, FakeEngine, Identity, Listing};
 pub use self::keys::{KeyRegistry, KeyStore};
@@ -56,8 +58,6 @@ pub use self::registry::{CommandError, Registry};
 pub use self::rules::survey;
 pub use self::units::with_units;
 pub use self::uri::{RegistryUri, RegistryUriError};
-#[cfg(any(test, feature = "testing"))]
-pub use self::docker::fuzz;
 
 /// Interval between reconciliations when no event arrives. If an agent loses its state, its services are
 /// missing for at most this long.

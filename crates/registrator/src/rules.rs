@@ -3,8 +3,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_host::names;
 use corediscover_catalog::acl::SecurityMode;
+use corediscover_host::names;
 use corediscover_registration::{Ownership, Rules, Survey, confinement};
 
 use super::Settings;

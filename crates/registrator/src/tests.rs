@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use corediscover_registration::service::{META_HOSTNAME, META_OWNER};
 use corediscover_base::container::facts::{Binding, Facts};
+use corediscover_registration::service::{META_HOSTNAME, META_OWNER};
 use corediscover_registration::{Command, Registered, RegisteredService};
 use parking_lot::Mutex;
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use corediscover_host::unit_files::{FOLDERS, UnitFile, services_with, systemd_runs};
-use corediscover_host as host;
-use corediscover_host::program;
 use corediscover_base::container::facts::Facts;
 use corediscover_base::container::unit;
 use corediscover_base::unit_file::template_of;
+use corediscover_host as host;
+use corediscover_host::program;
+use corediscover_host::unit_files::{FOLDERS, UnitFile, services_with, systemd_runs};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -22,7 +22,6 @@ pub struct ContainerQuery {
     pub behind: Option<Lookup>,
 }
 
-
 /// Queries the first server in the `resolv.conf` of the container that runs process `pid`. In user-defined
 /// networks, that is Docker's embedded DNS server on the container's loopback, which forwards to
 /// systemd-resolved from the container's namespace.

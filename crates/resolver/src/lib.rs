@@ -50,7 +50,6 @@ pub struct DesiredSetup {
     pub containers: Option<Containers>,
 }
 
-
 /// How containers are served.
 #[derive(Debug, Clone, Copy)]
 pub struct Containers {
@@ -70,7 +69,6 @@ pub struct ApplyReport {
     /// Notes for the user.
     pub notes: Vec<String>,
 }
-
 
 /// Configures the resolver to forward queries for the agent's domain to the agent.
 ///

@@ -3,12 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use corediscover_base::dns::Rcode;
 use corediscover_host::files::read_if_there;
 use corediscover_host::hint::causes;
-use corediscover_base::dns::Rcode;
 
 use super::{docker, link, probe, system};
-use crate::model::{CONTAINERS, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, STANDARD_PORT, Target, container_addresses};
+use crate::model::{
+    CONTAINERS, DELEGATE, DROP_IN, LINK, LINK_ADDRESS, Mode, STANDARD_PORT, Target, container_addresses,
+};
 
 /// First version of systemd with `resolvectl`.
 const RESOLVECTL_SINCE: u32 = 239;

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_doctor::status::Status;
 use corediscover_base::count::counted;
+use corediscover_doctor::status::Status;
 use serde_json::json;
 use tokio::time::Instant;
 

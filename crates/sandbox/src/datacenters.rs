@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
+use corediscover_base::count::counted;
 use corediscover_bootstrap::keys::DEFAULT_PREFIX;
 use corediscover_host::hint::fault;
 use corediscover_host::key_file;
-use corediscover_base::count::counted;
 
 use crate::data_directory::DataDirectory;
 

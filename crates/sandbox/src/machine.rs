@@ -8,18 +8,18 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use corediscover_base::installation::DATA_DIR_VARIABLE;
+use corediscover_base::secret::Secret;
 use corediscover_client::{Address, Client, ClientError};
 use corediscover_host::console::Console;
 use corediscover_host::files::create_private_folder;
 use corediscover_host::hint::WithHint as _;
-use corediscover_base::secret::Secret;
-use corediscover_base::installation::DATA_DIR_VARIABLE;
 use corediscover_registrator::SOCKET_DEFAULT;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use crate::data_directory::DataDirectory;
-use crate::datacenters::{Datacenter, self};
+use crate::datacenters::{self, Datacenter};
 
 /// Time for a machine to stop before it is killed.
 const STOP_WAIT: Duration = Duration::from_secs(10);

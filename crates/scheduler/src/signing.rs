@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
-use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_base::unit_file::template_of;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::signer::{NAMESPACE, Signer, SignerError};
 use corediscover_catalog::schedule::validation::check_name;
-use corediscover_base::unit_file::template_of;
+use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
+use corediscover_host::hint::{WithHint as _, fault};
 
 use crate::signature::signer_of;
 

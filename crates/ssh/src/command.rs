@@ -5,12 +5,14 @@ use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::shell::command_line;
+use corediscover_host::hint::{WithHint as _, fault};
 use rustix::event::PollFlags;
 use ssh2::{Channel, ErrorCode};
 
-use super::channel::{CHUNK_BYTES, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait};
+use super::channel::{
+    CHUNK_BYTES, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait,
+};
 use super::input::Input;
 use super::{Answer, Connection};
 

@@ -4,9 +4,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_base::text::decode;
 use corediscover_host::bounded;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_base::text::decode;
 use glob::MatchOptions;
 
 use crate::model::machines::Target;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, advise, fault};
 use corediscover_base::secret::Secret;
+use corediscover_host::hint::{WithHint as _, advise, fault};
 use parking_lot::Mutex;
 use ssh2::{ErrorCode, Session};
 

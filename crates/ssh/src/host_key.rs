@@ -6,10 +6,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_base::shell::quote;
 use corediscover_host::bounded;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_if_there};
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_base::shell::quote;
 use parking_lot::Mutex;
 use ssh2::{MethodType, Session};
 
@@ -17,7 +17,9 @@ use super::Settings;
 use super::config::SYSTEM_DIRECTORY;
 use super::identity::seconds_since_1970;
 use crate::model::certificate::{Certificate, SUFFIX, blob_of};
-use crate::model::known_hosts::{KnownHosts, Verdict, entry_name, fingerprint, kind_of, new_line, preferred_algorithms};
+use crate::model::known_hosts::{
+    KnownHosts, Verdict, entry_name, fingerprint, kind_of, new_line, preferred_algorithms,
+};
 use crate::model::route::{HostKeys, Route};
 
 /// Serialises appends to `known_hosts`, because machines are checked concurrently.

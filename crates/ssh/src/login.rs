@@ -2,8 +2,8 @@
 //! supported.
 
 use anyhow::Context as _;
-use corediscover_host::hint::{WithHint as _, advise, fault};
 use corediscover_base::shell::quote;
+use corediscover_host::hint::{WithHint as _, advise, fault};
 use ssh2::{ErrorCode, Session};
 
 use super::identity::{CertificateFile, Identity, Keys, seconds_since_1970};

@@ -6,9 +6,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_host::handler::{GRACE, Handler, Line, Signals, self};
 use corediscover_base::glob::glob;
 use corediscover_base::shell::quote;
+use corediscover_host::handler::{self, GRACE, Handler, Line, Signals};
 use rustix::process::Signal;
 use tokio::time::timeout;
 

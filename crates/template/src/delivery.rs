@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_host::hint::causes;
 use corediscover_base::diff::unified_exact;
+use corediscover_host::hint::causes;
 
 use super::file::{DestinationState, Draft, FileSettings, locate, write_to_stream};
 use super::location::Location;

@@ -250,9 +250,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use corediscover_base::secret::Secret;
     use corediscover_client::{Address, Client};
     use corediscover_host::files::{MODE_PUBLIC, write_atomic};
-    use corediscover_base::secret::Secret;
     use tokio::sync::mpsc;
 
     use super::{Follower, NO_LEADER, POLL_INTERVAL, QueryName, Response};

@@ -79,7 +79,6 @@ pub struct QuerySettings {
     pub retry: Retry,
 }
 
-
 /// The defaults of consul-template.
 impl Default for QuerySettings {
     fn default() -> Self {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use corediscover_host::hint::causes;
+use corediscover_base::address;
 use corediscover_host as host;
 use corediscover_host::handler;
-use corediscover_base::address;
+use corediscover_host::hint::causes;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;

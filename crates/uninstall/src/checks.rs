@@ -2,23 +2,23 @@
 
 use std::path::Path;
 
-use corediscover_config::PEERS_FILE;
-use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
-use corediscover_client::{Address, Client};
-use corediscover_doctor::status;
-use corediscover_doctor::model::cluster::Disagreement;
-use corediscover_fleet::model::departure::{Departure, departure};
+use corediscover_agent::config::PEERS_FILE;
 use corediscover_base::shell::quote;
+use corediscover_client::{Address, Client};
+use corediscover_doctor::model::cluster::Disagreement;
+use corediscover_doctor::status;
+use corediscover_election::INCARNATION_FILE;
+use corediscover_fleet::model::departure::{Departure, departure};
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_host::runtime::block_on;
 use corediscover_host::{interfaces, names};
-use corediscover_election::INCARNATION_FILE;
 use corediscover_provision::model::units::AGENT;
+use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
 
 use crate::installation::{DATA, data_dir, node_name, systemctl};
-use crate::leave::ExplainError;
 use crate::leave;
+use crate::leave::ExplainError;
 use crate::options::UninstallOptions;
 
 /// An agent that can leave its cluster.

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use corediscover_agent::reset_data;
+use corediscover_election::INCARNATION_FILE;
 use corediscover_fleet::cluster_key::KEY_FILE;
 use corediscover_host::console::Console;
 use corediscover_host::hint::WithHint as _;
-use corediscover_election::INCARNATION_FILE;
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::{DROP_IN, FILE, NEW_FILE, READING_UNITS};
 use corediscover_provision::model::units::KNOWN;

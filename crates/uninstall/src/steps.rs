@@ -3,17 +3,17 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
+use corediscover_base::shell::quote;
+use corediscover_catalog::schedule::{MACHINE_PATH, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use corediscover_client::Client;
 use corediscover_fleet::cluster_key::KEY_FILE;
-use corediscover_base::shell::quote;
 use corediscover_fleet::model::survey as fleet;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_host::runtime::block_on;
-use corediscover_catalog::schedule::{MACHINE_PATH, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use corediscover_provision::model::scheduler::SCHEDULER;
 use corediscover_provision::model::units::REGISTRATOR;
+use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
 use corediscover_resolver::model::LINK_ADDRESS;
 use corediscover_resolver::withdraw;
 

@@ -1,7 +1,7 @@
 //! `corediscover acl audit`: lists the requests to one agent that security mode `on` would refuse or filter.
 
-use serde_json::Value;
 use corediscover_catalog::acl::audit::{AuditReport, AuditedRequest};
+use serde_json::Value;
 
 use super::Agent;
 use crate::cli::connection::ConnectionArgs;

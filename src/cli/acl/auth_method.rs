@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use serde_json::Value;
+use corediscover_base::text;
 use corediscover_base::url::escape;
-use corediscover_host::hint::WithHint as _;
 use corediscover_catalog::acl::jwt::JwtConfig;
 use corediscover_catalog::api::acl::AuthMethodRow;
-use corediscover_base::text;
+use corediscover_host::hint::WithHint as _;
+use serde_json::Value;
 
 use super::rows::{Pretty, labelled};
 use super::{Agent, CommonArgs};

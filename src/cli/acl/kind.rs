@@ -1,7 +1,7 @@
 //! Operations shared by `acl policy`, `acl role` and `acl token`: find, read, list and delete.
 
-use serde::de::DeserializeOwned;
 use corediscover_base::url::escape;
+use serde::de::DeserializeOwned;
 
 use super::rows::{Grants, Link, Policy, Role, Token};
 use super::{Agent, ID_LENGTH, Selector, failed, whole_id};

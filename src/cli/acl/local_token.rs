@@ -2,10 +2,10 @@
 
 use std::io::ErrorKind;
 
+use corediscover_base::installation::DATA_DIR_VARIABLE;
+use corediscover_catalog::acl::MachineToken;
 use corediscover_host::hint::fault;
 use corediscover_host::machine_tokens;
-use corediscover_catalog::acl::MachineToken;
-use corediscover_base::installation::DATA_DIR_VARIABLE;
 
 use crate::cli::{EXIT_SUCCESS, Output, token};
 

@@ -14,12 +14,12 @@ mod templated;
 mod token;
 
 use clap::ValueEnum;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use corediscover_client::{Client, ClientError, Query, Reply};
 use corediscover_base::url::escape;
 use corediscover_catalog::acl::rules;
 use corediscover_catalog::encoding::go;
+use corediscover_client::{Client, ClientError, Query, Reply};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use self::rows::{Pretty, Token};
 use super::connection::{ConnectionArgs, explain};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use corediscover_host::hint::HINT_PREFIX;
 use corediscover_catalog::acl::rules;
+use corediscover_host::hint::HINT_PREFIX;
 
 use super::kind::{path, refuse_no_name};
 use super::rows::{Policy, PolicySummary};

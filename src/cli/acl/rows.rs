@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use corediscover_client::null_is_default;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use corediscover_client::null_is_default;
 
 use crate::cli::table::visible;
 
@@ -344,8 +344,8 @@ fn text(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use corediscover_catalog::encoding::go;
+    use serde_json::json;
 
     use super::{Policy, Pretty as _, Role, Token};
 

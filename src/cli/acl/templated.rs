@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use corediscover_base::url::escape;
 use corediscover_catalog::api::acl::preview;
+use serde::{Deserialize, Serialize};
 
 use super::grants::variable;
 use super::rows::{Policy, Pretty};

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use corediscover_base::installation::DATA_DIR_VARIABLE;
+use corediscover_base::secret::Secret;
+use corediscover_bootstrap::{Etcd, Tls, User};
+use corediscover_catalog::acl::MachineToken;
+use corediscover_client::{Address, Client, MachineTokenSource};
 use corediscover_doctor::access::{AgentAccess, EtcdAccess, EtcdFiles};
 use rustix::process::geteuid;
-use corediscover_bootstrap::{Etcd, Tls, User};
-use corediscover_client::{Address, Client, MachineTokenSource};
-use corediscover_catalog::acl::MachineToken;
-use corediscover_base::secret::Secret;
-use corediscover_base::installation::DATA_DIR_VARIABLE;
 
 use crate::cli::bootstrap::{EtcdArgs, etcd};
 use crate::cli::tls_options::TlsArgs;

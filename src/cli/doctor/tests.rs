@@ -2,20 +2,22 @@
 
 use std::path::Path;
 
+use corediscover_base::host_facts::{Holder, Listener, Protocol};
 use corediscover_doctor::installation::{CONFIG_DIR_VARIABLE, Installation};
 use corediscover_doctor::model::address::Advertise;
 use corediscover_doctor::model::missing_units::UnitSettings;
-use corediscover_base::host_facts::{Holder, Listener, Protocol};
 use corediscover_doctor::model::ports::judge;
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_host::unit_files::UnitFile;
-use corediscover_provision::model::{Spec, wan};
 use corediscover_provision::model::draft::Draft;
-use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::endpoint::TlsFiles;
+use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::format::Format;
 use corediscover_provision::model::in_force::VARIABLE;
-use corediscover_provision::model::units::{AGENT, CONTAINERS, Manager, Place, REGISTRATOR, RESOLVED, UnitFile as Text, unit_files, unit_files_at};
+use corediscover_provision::model::units::{
+    AGENT, CONTAINERS, Manager, Place, REGISTRATOR, RESOLVED, UnitFile as Text, unit_files, unit_files_at,
+};
+use corediscover_provision::model::{Spec, wan};
 
 use super::PARSERS;
 

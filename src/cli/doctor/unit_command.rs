@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use clap::Parser as _;
+use corediscover_agent::config::Fragment;
 use corediscover_doctor::installation::AgentCommand;
-use corediscover_config::Fragment;
 
 use super::access;
 use crate::cli::local_agent::CheckedFlags;

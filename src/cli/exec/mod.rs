@@ -8,13 +8,13 @@ mod responses;
 use std::time::Duration;
 
 use anyhow::bail;
+use corediscover_base::duration;
+use corediscover_catalog::remote_exec::{Announcement, EVENT, Job, PREFIX};
+use corediscover_client::{ClientError, Reply};
+use corediscover_host::handler::GRACE;
 use corediscover_lock::{Keys, Session};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
-use corediscover_client::{ClientError, Reply};
-use corediscover_host::handler::GRACE;
-use corediscover_base::duration;
-use corediscover_catalog::remote_exec::{Announcement, EVENT, Job, PREFIX};
 
 use self::responses::Responses;
 use super::connection::{ConnectionArgs, explain};

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use corediscover_lock::Keys;
-use tokio::time::{Instant, timeout_at};
+use corediscover_catalog::remote_exec::{Announcement, Answer};
 use corediscover_client::Reply;
 use corediscover_host::hint::HINT_PREFIX;
-use corediscover_catalog::remote_exec::{Announcement, Answer};
+use corediscover_lock::Keys;
+use tokio::time::{Instant, timeout_at};
 
 use crate::cli::connection::explain;
 use crate::cli::{EXIT_SUCCESS, Output};

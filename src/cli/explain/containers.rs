@@ -9,10 +9,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Parser as _;
 use corediscover_client::{Address, Client};
-use corediscover_host::{docker_socket, interfaces, sockets};
+use corediscover_dns::explain::containers::{self, Machine};
 use corediscover_dns::explain::{Explanation, Kind};
-use corediscover_dns::explain::containers::{Machine, self};
-use corediscover_registrator::{Consul, DockerEngine, RegistryUri, SOCKET_DEFAULT, Settings, survey, with_units};
+use corediscover_host::{docker_socket, interfaces, sockets};
+use corediscover_registrator::{
+    Consul, DockerEngine, RegistryUri, SOCKET_DEFAULT, Settings, survey, with_units,
+};
 
 use crate::cli::{Command, CommandLine, arguments, registrator as command};
 

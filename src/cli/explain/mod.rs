@@ -6,16 +6,16 @@ mod units;
 
 use std::collections::BTreeMap;
 
-use corediscover_doctor::status::instances::EXPLAIN_PATH;
-use corediscover_client::{Client, ClientError};
 use corediscover_base::url::escape;
-use corediscover_host::hint::{advise, causes};
-use corediscover_dns::explain::{Explanation, Kind, Link, State, Step};
-use corediscover_fleet::model::schedule::whole_name;
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
+use corediscover_client::{Client, ClientError};
+use corediscover_dns::explain::{Explanation, Kind, Link, State, Step};
+use corediscover_doctor::status::instances::EXPLAIN_PATH;
+use corediscover_fleet::model::schedule::whole_name;
+use corediscover_host::hint::{advise, causes};
 
+use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
-use super::connection::{ConnectionArgs, READ_INSTANCES, note_filtering, self};
 
 /// Hint for a name that is not registered.
 const ELSEWHERE: &str =

@@ -1,8 +1,8 @@
 //! Renders an explanation for the terminal. Names and check output are untrusted, so control characters are
 //! escaped.
 
-use corediscover_doctor::status::instances::title;
 use corediscover_dns::explain::{Explanation, Link, State};
+use corediscover_doctor::status::instances::title;
 
 use crate::cli::table::visible;
 

@@ -1,11 +1,11 @@
 //! Finds the scheduler's units that belong to the name being explained.
 
-use corediscover_doctor::status::{read_scheduler, units};
-use corediscover_client::{Client, ClientError};
-use corediscover_fleet::model::schedule::whole_name;
+use corediscover_base::unit_name::is_template;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
-use corediscover_base::unit_name::is_template;
+use corediscover_client::{Client, ClientError};
+use corediscover_doctor::status::{read_scheduler, units};
+use corediscover_fleet::model::schedule::whole_name;
 
 /// Returns the overview with only the units that have this name or provide the service `subject`. Without a
 /// name, it has the units with a problem.

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use corediscover_fleet::commands::machines::{Credentials, MACHINES_VARIABLE, MachineOptions, TOKEN_VARIABLE, parse_duration};
 use corediscover_base::secret::Secret;
+use corediscover_fleet::commands::machines::{
+    Credentials, MACHINES_VARIABLE, MachineOptions, TOKEN_VARIABLE, parse_duration,
+};
 use corediscover_scheduler::operations::transport::AgentTransport;
 
 use super::fleetctl::{FleetctlArgs, TUNNEL_VARIABLE};

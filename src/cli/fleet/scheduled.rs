@@ -1,8 +1,8 @@
 //! The flags of `fleet drain`, `undrain`, `grace`, `unpin` and `signers`.
 
-use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
-use corediscover_fleet::commands::scheduled::{signers, self};
 use corediscover_catalog::schedule::signer::Signer;
+use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
+use corediscover_fleet::commands::scheduled::{self, signers};
 use corediscover_scheduler::operations::{drain, unpin};
 
 use super::units::WaitArgs;

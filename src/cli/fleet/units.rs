@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use corediscover_catalog::schedule::rows::Phase;
 use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
 use corediscover_fleet::commands::scheduled::adopt;
 use corediscover_fleet::commands::units;
 use corediscover_fleet::commands::units::files::read_startable;
-use corediscover_catalog::schedule::rows::Phase;
 use corediscover_scheduler::operations::control::Operation;
 
 use crate::cli::Output;

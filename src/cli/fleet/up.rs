@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
-use corediscover_fleet::commands::up::{Options, self};
-use corediscover_fleet::model::formation::RequestedSettings;
 use corediscover_base::names::Datacenter;
+use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
+use corediscover_fleet::commands::up::{self, Options};
+use corediscover_fleet::model::formation::RequestedSettings;
 use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
 
 use crate::cli::wan_args::WanArgs;

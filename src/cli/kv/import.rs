@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use serde::{Deserialize, Deserializer};
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::text;
+use corediscover_host::hint::{WithHint as _, fault};
+use serde::{Deserialize, Deserializer};
 
 use super::decode_base64;
 use crate::cli::snapshot;

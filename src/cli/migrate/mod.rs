@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use corediscover_base::count::counted;
 use corediscover_client::ClientError;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_migrate::model::{Options, Problem, Side, Step};
 use corediscover_migrate::{Cluster, Comparison, Migration, StateFile};
-use corediscover_base::count::counted;
 
 use super::connection::ConnectionArgs;
 use super::tls_options::TlsArgs;

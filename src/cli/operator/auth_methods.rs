@@ -1,10 +1,10 @@
 //! Auth methods and their binding rules in `operator export` and `operator import`.
 
-use serde::{Deserialize, Serialize};
-use serde_json::json;
-use corediscover_client::{Client, ClientError, Query};
 use corediscover_base::url::escape;
 use corediscover_catalog::api::acl::{AuthMethodRow, BindingRuleRow};
+use corediscover_client::{Client, ClientError, Query};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ExportedMethod {

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use serde_json::Value;
-use corediscover_client::{Client, ClientError, Reply};
 use corediscover_catalog::encoding::go;
+use corediscover_client::{Client, ClientError, Reply};
+use serde_json::Value;
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};

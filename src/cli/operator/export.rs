@@ -4,17 +4,17 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use corediscover_base::count::counted;
+use corediscover_base::url::escape;
+use corediscover_catalog::state::SERF_HEALTH;
+use corediscover_client::{Client, ClientError, Query};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+use corediscover_host::hint::{HINT_PREFIX, fault, split_answer};
+use corediscover_host::versioned::Format;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use corediscover_client::{Client, ClientError, Query};
-use corediscover_base::url::escape;
-use corediscover_host::hint::{HINT_PREFIX, fault, split_answer};
-use corediscover_host::files::{MODE_PRIVATE, write_atomic};
-use corediscover_host::versioned::Format;
-use corediscover_catalog::state::SERF_HEALTH;
-use corediscover_base::count::counted;
 
-use super::auth_methods::{ExportedMethod, self};
+use super::auth_methods::{self, ExportedMethod};
 use crate::cli::connection::{ConnectionArgs, TOKEN_ADVICE, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on};
 
@@ -155,8 +155,8 @@ fn only(object: &Value, fields: &[&str]) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use corediscover_catalog::api::catalog::decode_register;
+    use serde_json::json;
 
     use super::exported_node;
 

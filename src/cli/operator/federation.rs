@@ -1,8 +1,8 @@
 //! `operator federation`: shows the datacenters, and opens or closes the WAN port of all servers.
 
-use corediscover_doctor::status::datacenters::{describe, table};
-use corediscover_client::Reply;
 use corediscover_catalog::federation::{PATH, Report};
+use corediscover_client::Reply;
+use corediscover_doctor::status::datacenters::{describe, table};
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::output::Output;

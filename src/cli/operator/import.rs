@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde_json::Value;
-use corediscover_client::Reply;
 use corediscover_base::count::counted;
+use corediscover_client::Reply;
+use serde_json::Value;
 
 use super::auth_methods;
 use super::export::{ExportFile, FORMAT};
@@ -29,8 +29,8 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let path = &args.file;
-    let bytes =
-        corediscover_host::bounded::read_bulk(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes = corediscover_host::bounded::read_bulk(path)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     snapshot::reject_as_export(&bytes)?;
     let exported: ExportFile = FORMAT
         .decode(&bytes)

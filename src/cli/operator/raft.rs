@@ -1,8 +1,8 @@
 //! `operator raft`: lists and changes the Raft peers, with Consul's output format.
 
-use serde_json::Value;
 use corediscover_client::{Client, Reply};
 use corediscover_host::hint::HINT_PREFIX;
+use serde_json::Value;
 
 use super::servers;
 use crate::cli::connection::{ConnectionArgs, explain};

@@ -2,8 +2,8 @@
 //! permanently lost.
 
 use corediscover_client::{ClientError, Reply};
-use corediscover_host::hint::{advise, fault};
 use corediscover_gossip::{ROLE_SERVER, TAG_ROLE};
+use corediscover_host::hint::{advise, fault};
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, Usage, block_on};

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use corediscover_agent::membership::PORT;
 use corediscover_agent::{NextKey, reset_data};
-use corediscover_host::hint::fault;
-use corediscover_gossip::other_cluster::NO_KEY;
 use corediscover_base::cluster_key::ClusterKey;
+use corediscover_gossip::other_cluster::NO_KEY;
+use corediscover_host::hint::fault;
 
 use crate::cli::{EXIT_SUCCESS, Output, source};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use serde_json::json;
-use tokio::time::{Instant, sleep};
+use corediscover_catalog::acl::{Level, SECURITY_PATH, SecurityMode, SecurityStatus};
 use corediscover_client::{Client, Reply};
 use corediscover_host::hint::fault;
-use corediscover_catalog::acl::{Level, SECURITY_PATH, SecurityMode, SecurityStatus};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on};

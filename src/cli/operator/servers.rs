@@ -1,8 +1,8 @@
 //! `operator servers`: shows and sets the number of servers, and replaces dead ones.
 
+use corediscover_client::{Client, ClientError, Reply};
 use corediscover_doctor::status::servers::lines;
 use serde_json::Value;
-use corediscover_client::{Client, ClientError, Reply};
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on};

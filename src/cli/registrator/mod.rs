@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_host::hint::WithHint as _;
+use corediscover_host::tasks::Tasks;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_registration::address::bare_address;
 use corediscover_registration::confinement::Trust;
 use corediscover_registration::naming::split_tags;
 use corediscover_registration::{Compat, Drain};
 use corediscover_registrator::{Deregister, RegistryUri, Settings};
-use corediscover_host::tasks::Tasks;
 
 use super::arguments::path_or_nothing;
 use super::{EXIT_SUCCESS, Output, Usage, settings_file, signals};

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use corediscover_bootstrap::{CLAIM_TTL, Etcd, PlainKeys};
+use corediscover_catalog::acl::MachineToken;
 use corediscover_client::{Address, Client};
 use corediscover_host::hint::fault;
-use corediscover_catalog::acl::MachineToken;
 use corediscover_registration::Layout;
 use corediscover_registrator::{Consul, ConsulKeys, KeyRegistry, KeyStore, Registry, RegistryUri};
 

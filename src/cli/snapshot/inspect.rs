@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use corediscover_catalog::schedule::Schedule;
 use corediscover_catalog::state::tables::acl::AclAuthMethods;
 use corediscover_catalog::state::{Catalog, KvQuery, KvRows, ServerQuery};
 use corediscover_snapshot::import::{LeftOut, Report};
-use corediscover_catalog::schedule::Schedule;
-use corediscover_snapshot::snapshot_file::{Meta, SnapshotFile, self};
+use corediscover_snapshot::snapshot_file::{self, Meta, SnapshotFile};
+use serde::Serialize;
 
 use super::{only, open};
 use crate::cli::migrate::report::left_out;

@@ -9,9 +9,9 @@ mod units;
 use std::path::Path;
 
 use bytes::Bytes;
-use corediscover_host::hint::fault;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
-use corediscover_snapshot::snapshot_file::{SnapshotFileError, self};
+use corediscover_host::hint::fault;
+use corediscover_snapshot::snapshot_file::{self, SnapshotFileError};
 
 use self::file_name::NamePart;
 use super::connection::{ConnectionArgs, accepted};

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use corediscover_catalog::acl::ANONYMOUS;
+use corediscover_catalog::schedule::Schedule;
+use corediscover_catalog::state::Catalog;
+use corediscover_catalog::state::tables::acl::{AclMachines, AclTokens, Token};
 use corediscover_client::{Client, Query, Reply};
 use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
 use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_catalog::acl::ANONYMOUS;
-use corediscover_catalog::state::Catalog;
-use corediscover_catalog::state::tables::acl::{AclMachines, AclTokens, Token};
-use corediscover_catalog::schedule::Schedule;
 use corediscover_scheduler::model::restore;
 use corediscover_snapshot::snapshot_file;
 

@@ -1,11 +1,11 @@
 //! Reports and submits the units that a restore skips in a cluster that has units of its own.
 
 use anyhow::Context as _;
-use corediscover_client::{Client, Reply};
-use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
 use corediscover_base::count::counted;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::{CHANGES_PATH, Schedule};
+use corediscover_client::{Client, Reply};
+use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
 use corediscover_scheduler::model::restore::UnitRestore;
 
 use crate::cli::table::visible;

@@ -5,13 +5,13 @@ mod flags;
 
 use std::path::PathBuf;
 
+use corediscover_base::version::{CONSUL_TEMPLATE_VERSION, REVISION};
+use corediscover_catalog::acl::MachineToken;
 use corediscover_client::Client;
 use corediscover_host::hint::{WithHint as _, fault, report};
-use corediscover_catalog::acl::MachineToken;
-use corediscover_base::version::{CONSUL_TEMPLATE_VERSION, REVISION};
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_template::config::{AgentConnection, AgentTls};
-use corediscover_template::daemon::{DaemonOptions, Failure, self};
+use corediscover_template::daemon::{self, DaemonOptions, Failure};
 
 pub(crate) use self::flags::Args;
 use super::tls_options::TlsArgs;

@@ -1,7 +1,7 @@
 //! Provisions clusters in which some machines are aarch64. Such a machine is an x86-64 container whose `uname`
 //! reports aarch64, and the kernel runs its aarch64 binary under qemu-user.
 
-use std::fs::{OpenOptions, self};
+use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;

@@ -73,7 +73,11 @@ const PLACES: &[(&str, &[&str])] = &[
     ),
     (
         "TcpListener::bind(",
-        &["crates/agent/src/http/transport/listeners.rs", "crates/provision/src/server.rs", "crates/proxy/src/"],
+        &[
+            "crates/agent/src/http/transport/listeners.rs",
+            "crates/provision/src/server.rs",
+            "crates/proxy/src/",
+        ],
     ),
     (
         "UdpSocket::bind(",

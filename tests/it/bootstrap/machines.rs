@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use corediscover_base::names::ClusterId;
 use corediscover_bootstrap::version::Space;
 use corediscover_bootstrap::{AgentHandle, AgentRunner, AgentStatus, Api, ClaimStore, Settings};
 use corediscover_election::store_bootstrap::BootstrapTimeouts;
 use corediscover_election::{Plan, Role};
-use corediscover_base::names::ClusterId;
 use corediscover_host::tasks::Tasks;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +34,8 @@ impl World {
     }
 
     pub(super) fn store_at(&self, prefix: &str, ttl: Duration) -> corediscover_bootstrap::Etcd {
-        corediscover_bootstrap::Etcd::new(vec![self.etcd.url()], prefix, None, ttl, Api::Only(self.space)).unwrap()
+        corediscover_bootstrap::Etcd::new(vec![self.etcd.url()], prefix, None, ttl, Api::Only(self.space))
+            .unwrap()
     }
 
     pub(super) fn pairs(&self, prefix: &str) -> Vec<(String, String)> {

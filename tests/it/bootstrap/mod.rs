@@ -144,7 +144,9 @@ async fn seven_concurrent_machines_always_choose_three_initial_servers(world: Wo
 async fn exactly_three_of_seven_may_initialise_until_the_cluster_forms(world: World) {
     let dir = tempfile::tempdir().unwrap();
     let machines: Vec<Machine> = (1..=7)
-        .map(|number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), false))
+        .map(|number| {
+            Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), false)
+        })
         .collect();
     until(&world, "three machines are bound", |pairs| {
         pairs.iter().any(|(key, value)| {
@@ -174,7 +176,8 @@ async fn exactly_three_of_seven_may_initialise_until_the_cluster_forms(world: Wo
 async fn machines_need_etcd_to_bootstrap_but_not_to_restart(mut world: World) {
     world.etcd.kill();
     let dir = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
+    let start =
+        |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     assert!(
         machines.iter().all(|machine| machine.seen.borrow().plans.is_empty()),
@@ -192,7 +195,8 @@ async fn machines_need_etcd_to_bootstrap_but_not_to_restart(mut world: World) {
     for machine in machines {
         machine.stop().await;
     }
-    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
+    let start =
+        |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     for machine in &mut machines {
         let plan = machine.plan().await;
@@ -255,7 +259,8 @@ async fn claim_is_recreated_after_its_lease_expires(mut world: World) {
 
 async fn wiped_etcd_keys_are_restored_and_a_new_machine_joins(world: World) {
     let dir = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
+    let start =
+        |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
     until(&world, "the certificate is marked as formed", is_formed).await;
@@ -290,7 +295,8 @@ async fn cloned_machine_id_is_rejected_with_both_boot_ids(world: World) {
 
 async fn a_machine_that_lost_its_disk_joins_and_never_initialises(world: World) {
     let dir = tempfile::tempdir().unwrap();
-    let start = |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
+    let start =
+        |number| Machine::start(number, dir.path(), world.store(corediscover_bootstrap::CLAIM_TTL), true);
     let mut machines: Vec<Machine> = (1..=3).map(start).collect();
     let cluster = machines[0].plan().await.cluster_id;
     until(&world, "the certificate is marked as formed", is_formed).await;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use corediscover_base::names::ClusterId;
 use corediscover_bootstrap::ClaimStore;
 use corediscover_bootstrap::embedded::Clock;
 use corediscover_election::certificate::{bind, form, freeze};
 use corediscover_election::{Certificate, ClaimDetails, Incarnation, View};
-use corediscover_base::names::ClusterId;
 
 use super::DEADLINE;
 

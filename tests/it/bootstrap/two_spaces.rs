@@ -1,11 +1,11 @@
 //! Tests that a cluster is never bootstrapped in both of the separate key spaces of etcd's v2 and v3 APIs.
 
+use corediscover_base::names::ClusterId;
 use corediscover_bootstrap::version::Space;
 use corediscover_bootstrap::{Api, CLAIM_TTL, ClaimStore as _, EtcdV2, EtcdV3};
-use corediscover_host::hint;
-use corediscover_election::{Role, Certificate, Claim, Incarnation};
 use corediscover_election::certificate::{bind, form, freeze};
-use corediscover_base::names::ClusterId;
+use corediscover_election::{Certificate, Claim, Incarnation, Role};
+use corediscover_host::hint;
 
 use super::{DEADLINE, Machine, PREFIX, details};
 use crate::support::etcd::Etcd;
@@ -98,7 +98,8 @@ async fn machines_with_different_apis_never_form_two_clusters() {
     let etcd = Etcd::start_with_v2();
     for round in 0..100 {
         let prefix = format!("/round/{round}");
-        let open = |api| corediscover_bootstrap::Etcd::new(vec![etcd.url()], &prefix, None, CLAIM_TTL, api).unwrap();
+        let open =
+            |api| corediscover_bootstrap::Etcd::new(vec![etcd.url()], &prefix, None, CLAIM_TTL, api).unwrap();
         let stores = (open(Api::Only(Space::V2)), open(Api::Only(Space::V3)));
         let (v2, v3) = tokio::join!(try_bootstrap(&stores.0, 2), try_bootstrap(&stores.1, 3));
         assert!(!(v2 && v3), "two clusters in round {round}");

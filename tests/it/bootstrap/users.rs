@@ -30,7 +30,8 @@ pub(super) fn with_users() -> Etcd {
 
 fn open(etcd: &Etcd, user: Option<(&str, &str)>) -> corediscover_bootstrap::Etcd {
     let user = user.map(|(name, password)| User { name: name.to_owned(), password: password.to_owned() });
-    corediscover_bootstrap::Etcd::new_as(user, &[etcd.url()], PREFIX, None, CLAIM_TTL, Api::Only(Space::V3)).unwrap()
+    corediscover_bootstrap::Etcd::new_as(user, &[etcd.url()], PREFIX, None, CLAIM_TTL, Api::Only(Space::V3))
+        .unwrap()
 }
 
 #[tokio::test]

@@ -165,7 +165,9 @@ async fn using_etcd_2_through_v3_is_rejected_with_a_hint() {
     let etcd = Etcd::start_with_v2();
     let proxy = Proxy::start_as(etcd.socket(), "2.3.8");
     let v3 = Api::Only(corediscover_bootstrap::version::Space::V3);
-    let store = corediscover_bootstrap::Etcd::new(vec![proxy.url()], PREFIX, None, Duration::from_mins(1), v3).unwrap();
+    let store =
+        corediscover_bootstrap::Etcd::new(vec![proxy.url()], PREFIX, None, Duration::from_mins(1), v3)
+            .unwrap();
     assert_reports(
         &store.snapshot().await.unwrap_err(),
         &["etcd 2.3.8", "no v3 API", "hint: ", "--etcd-api v2"],

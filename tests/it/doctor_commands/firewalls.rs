@@ -1,11 +1,11 @@
 //! Tests the rules that `doctor` prints for each firewall.
 
-use corediscover_doctor::model::open_docker;
-use corediscover_doctor::model::cluster::{Disagreement, self};
-use corediscover_doctor::model::gossip_port::CutOff;
-use corediscover_doctor::model::resolver::{Answer, ContainerLookup, self};
-use corediscover_resolver::model::firewall::Firewall;
 use corediscover_catalog::sync::Blocked;
+use corediscover_doctor::model::cluster::{self, Disagreement};
+use corediscover_doctor::model::gossip_port::CutOff;
+use corediscover_doctor::model::open_docker;
+use corediscover_doctor::model::resolver::{self, Answer, ContainerLookup};
+use corediscover_resolver::model::firewall::Firewall;
 
 use super::{assert_fixes_run, names, on_m1, view_with};
 

@@ -10,17 +10,19 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use corediscover_doctor::model::cluster::{AgentUnavailable, AgentView, Disagreement, self};
+use corediscover_base::host_facts::{Entry, Holder, Listener, Protocol, Purpose, Socket};
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::sync::Blocked;
+use corediscover_doctor::model::cluster::{self, AgentUnavailable, AgentView, Disagreement};
 use corediscover_doctor::model::gossip_port::{CutOff, LocalMachine};
-use corediscover_gossip::other_cluster::Place;
-use corediscover_doctor::model::resolver::{Answer, ContainerLookup, self};
-use corediscover_doctor::model::{Check, Finding, Report, clock, docker, etcd, files, identity, keys, ports, units};
-use corediscover_base::host_facts::{Socket, Entry, Purpose, Holder, Protocol, Listener};
+use corediscover_doctor::model::resolver::{self, Answer, ContainerLookup};
+use corediscover_doctor::model::{
+    Check, Finding, Report, clock, docker, etcd, files, identity, keys, ports, units,
+};
 use corediscover_election::{Certificate, View};
 use corediscover_gossip::OtherCluster;
-use corediscover_base::names::ClusterId;
+use corediscover_gossip::other_cluster::Place;
 use corediscover_resolver::model::firewall::Firewall;
-use corediscover_catalog::sync::Blocked;
 
 /// A name with characters that a shell would split, execute or treat as a comment.
 const NAME: &str = "a b;$(reboot) # it's";
@@ -133,8 +135,7 @@ fn names() -> resolver::Facts {
 
 #[test]
 fn fixes_pass_special_characters_to_programs_unchanged() {
-    let file =
-        Entry { path: format!("/{NAME}"), purpose: Purpose::State, mode: 0o602, folder: false };
+    let file = Entry { path: format!("/{NAME}"), purpose: Purpose::State, mode: 0o602, folder: false };
     let address = [127, 0, 0, 1].into();
     let unit = Some(r"dev-disk\x2dby.service".to_owned());
     let holder = Holder { pid: 1, name: "other".to_owned(), program: None, unit };

@@ -3,12 +3,12 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_base::address::{Facts as Addresses, Flags, InterfaceAddress};
+use corediscover_base::host_facts::{Holder, Listener, Protocol, Socket};
 use corediscover_doctor::model::missing_units::UnitSettings;
-use corediscover_doctor::model::resolver::{Answer, self};
+use corediscover_doctor::model::resolver::{self, Answer};
 use corediscover_doctor::model::{Check, address, docker, ports, units};
-use corediscover_base::host_facts::{Socket, Protocol, Holder, Listener};
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 use super::{AGENT, assert_fixes_run, docker_facts, names, printed, run, socket, stubs, systemctl};
 

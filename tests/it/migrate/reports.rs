@@ -1,6 +1,6 @@
 //! Restores, imports and migrations report what they skip, revive or expose.
 
-use corediscover_snapshot::snapshot_file::{Meta, self};
+use corediscover_snapshot::snapshot_file::{self, Meta};
 use serde_json::json;
 
 use super::{MANAGEMENT, WEB, assert_contains, follow_log, read, run, server, start_following, write};

@@ -1,6 +1,6 @@
 //! `snapshot inspect` and `snapshot restore` with a snapshot of Consul.
 
-use corediscover_snapshot::snapshot_file::{Meta, self};
+use corediscover_snapshot::snapshot_file::{self, Meta};
 
 use super::{SNAPSHOT, assert_contains, assert_has_recorded_data, run, server, write};
 use crate::manual::lines;

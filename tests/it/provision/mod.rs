@@ -13,22 +13,22 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use corediscover_base::address::AddressSource;
 use corediscover_host::docker_bridge;
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_provision::model::Spec;
 use corediscover_provision::model::butane::{Variant, butane};
 use corediscover_provision::model::cloud_config::cloud_config;
 use corediscover_provision::model::cloud_init::cloud_init;
 use corediscover_provision::model::docker_run::{DockerRun, DockerRunError};
-use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::endpoint::TlsFiles;
+use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::explain::explain;
 use corediscover_provision::model::format::Format;
 use corediscover_provision::model::ignition::{Version, ignition};
-use corediscover_provision::model::lint::{Finding, Language, Rule, self};
-use corediscover_base::address::AddressSource;
+use corediscover_provision::model::lint::{self, Finding, Language, Rule};
 use corediscover_provision::model::spec::NodeSource;
 use corediscover_provision::model::units::{Manager, unit_files};
-use corediscover_provision::model::Spec;
 use proptest::prelude::*;
 
 use crate::support::{binary, corediscover};

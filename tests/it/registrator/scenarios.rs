@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use corediscover_base::container::facts::{HealthStatus, Binding, Facts, Health, NetworkMode, Port, State};
+use corediscover_base::container::facts::{Binding, Facts, Health, HealthStatus, NetworkMode, Port, State};
 use corediscover_registration::naming::wanted;
 use corediscover_registration::{DesiredService, Drain, Rules};
 

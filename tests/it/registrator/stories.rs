@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use corediscover_client::Client;
-use corediscover_base::secret::Secret;
 use corediscover_base::container::facts::{Binding, Facts, State};
-use corediscover_registrator::{Consul, DockerEngine, Engine, FakeEngine, Settings};
+use corediscover_base::secret::Secret;
+use corediscover_client::Client;
 use corediscover_host::tasks::Tasks;
+use corediscover_registrator::{Consul, DockerEngine, Engine, FakeEngine, Settings};
 
 use super::agent::Agent;
 use crate::support::docker::{Container, IMAGE, IMAGE_NAME, unique_name};

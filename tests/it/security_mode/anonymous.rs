@@ -1,6 +1,6 @@
 //! Calls every route of a secured agent without a token.
 
-use corediscover::agent::http::routes;
+use corediscover_http::routes;
 use serde_json::{Value, json};
 
 use super::{REGISTER, await_dns, await_mode, call, client, may_reboot, server, token};

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use corediscover_catalog::acl::{ANONYMOUS, Access, Identity, Permissions, Resource};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{ANONYMOUS, Access, Identity, Permissions, Resource};
 use corediscover_catalog::state::{Catalog, Command, Extent, Visible};
 
 use super::audit::Auditor;

@@ -7,11 +7,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use corediscover_host::runtime;
 use corediscover_catalog::acl::{Announcement, Enforcement, SecurityMode, TAG_ACL_POLICY, TAG_SECURE};
 use corediscover_catalog::state::Listed as _;
 use corediscover_catalog::state::tables::acl::{AclEnforcement, AclSecurity};
 use corediscover_gossip::{MemberList, MemberStatus};
+use corediscover_host::runtime;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

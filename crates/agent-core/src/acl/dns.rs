@@ -20,7 +20,6 @@ pub struct DnsFilter {
     current: ArcSwap<VersionedScope>,
 }
 
-
 struct VersionedScope {
     /// Incremented on every change.
     number: u64,
@@ -66,7 +65,6 @@ pub struct DnsView {
     /// The part visible to each prepared query token.
     pub by_token: BTreeMap<String, Arc<Catalog>>,
 }
-
 
 impl DnsView {
     /// An unfiltered view.

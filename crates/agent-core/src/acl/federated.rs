@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use corediscover_catalog::acl::{Identity, ResolveToken};
 use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::acl::{Identity, ResolveToken};
 use futures_util::future::BoxFuture;
 
 use super::known::ResolvedToken;

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use corediscover_catalog::acl::{Identity, Permissions};
+use corediscover_base::names::ClusterId;
 use corediscover_base::secret::SecretHash;
+use corediscover_catalog::acl::{Identity, Permissions};
 use corediscover_catalog::state::tables::acl::Authorization;
 use corediscover_catalog::state::{Catalog, Extent, Visible};
-use corediscover_base::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

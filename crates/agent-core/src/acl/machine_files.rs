@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, write_atomic};
-use corediscover_host::versioned::{Format, VersionedError};
 use corediscover_catalog::acl::{Identity, MachineToken};
 use corediscover_catalog::state::tables::acl::MachineSecrets;
+use corediscover_host::files::{
+    MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, write_atomic,
+};
+use corediscover_host::versioned::{Format, VersionedError};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "machine-tokens.json";

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use corediscover_host::{agent_user, runtime};
-use corediscover_catalog::acl::{Identity, MachineToken, SecurityMode};
-use corediscover_base::secret::TokenGroup;
-use corediscover_catalog::state::tables::acl::{AclMachineCommand, AclQuery, MachineSecrets, TokenIds};
-use corediscover_catalog::state::{Command, Reply, ServerQuery, TableCommand, key_of};
 use corediscover_base::names::uuid_text;
 use corediscover_base::pace;
+use corediscover_base::secret::TokenGroup;
+use corediscover_catalog::acl::{Identity, MachineToken, SecurityMode};
+use corediscover_catalog::state::tables::acl::{AclMachineCommand, AclQuery, MachineSecrets, TokenIds};
+use corediscover_catalog::state::{Command, Reply, ServerQuery, TableCommand, key_of};
+use corediscover_host::{agent_user, runtime};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;

@@ -30,10 +30,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use corediscover_host::runtime;
-use corediscover_catalog::acl::{Enforcement, Level, Settings};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Enforcement, Level, Settings};
 use corediscover_catalog::state::tables::acl::{AclEnforcement, AclSecurity};
+use corediscover_host::runtime;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 

@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
+use corediscover_catalog::acl::{Enforcement, SecurityMode};
 use corediscover_host::data_dir::has_cluster_state;
 use corediscover_host::disk::{Disk, HostDisk};
 use corediscover_host::files::{MODE_PRIVATE, read_if_there, read_if_there_on, write_atomic};
 use corediscover_host::versioned::{Format, VersionedError};
-use corediscover_catalog::acl::{Enforcement, SecurityMode};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "acl-policy.json";

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_catalog::acl::{Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, ResolveToken, Rules};
 use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::acl::{
+    Access, DefaultPolicy, DownPolicy, Identity, Kind, Permissions, ResolveToken, Rules,
+};
 use corediscover_catalog::state::tables::acl::{AclTokens, Authorization};
 use corediscover_catalog::state::{ServerAnswer, ServerQuery, ServerRows};
+use corediscover_host::platform::{HostPlatform, Platform as _};
 use tokio::time::timeout;
 
 use super::Inner;

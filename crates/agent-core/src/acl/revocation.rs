@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use corediscover_host::timers::next_tick;
 use corediscover_catalog::acl::{DownPolicy, SecurityMode};
 use corediscover_catalog::state::Listed as _;
 use corediscover_catalog::state::tables::acl::{AclRevisions, Authorization, TokenChanged};
+use corediscover_host::timers::next_tick;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::known::ResolvedToken;

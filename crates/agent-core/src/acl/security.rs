@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use corediscover_catalog::acl::{DownPolicy, Identity, Level, Permissions, SecurityMode, SecurityStatus};
-use corediscover_base::secret::{Secret, SecretHash};
-use corediscover_catalog::state::tables::acl::TokenIds;
 use corediscover_base::names::uuid_text;
+use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::acl::{DownPolicy, Identity, Level, Permissions, SecurityMode, SecurityStatus};
+use corediscover_catalog::state::tables::acl::TokenIds;
 use parking_lot::Mutex;
 
 use super::known::ResolvedToken;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::acl::Identity;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
 use corediscover_host::versioned::Format;
-use corediscover_catalog::acl::Identity;
-use corediscover_base::secret::{Secret, SecretHash};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

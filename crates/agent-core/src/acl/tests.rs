@@ -6,15 +6,23 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use corediscover_catalog::acl::{Access, DefaultPolicy, DownPolicy, Resource, SecurityMode, Settings, Tokens};
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::acl::{AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token};
-use corediscover_catalog::state::{Catalog, Command, NodeRegistration, Registration, Reply, ServerAnswer, TableCommand};
+use corediscover_catalog::acl::{
+    Access, DefaultPolicy, DownPolicy, Resource, SecurityMode, Settings, Tokens,
+};
+use corediscover_catalog::state::tables::acl::{
+    AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
+};
+use corediscover_catalog::state::{
+    Catalog, Command, NodeRegistration, Registration, Reply, ServerAnswer, TableCommand,
+};
 use tokio::time::{advance, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Acl, Denied, PolicyFile, Setup, TokenKind};
-use crate::cluster::{Consensus, ConsensusStatus, Freshness, NoLeader, ProposeError, ReadError, ReadMode, Replica, ServerRead};
+use crate::cluster::{
+    Consensus, ConsensusStatus, Freshness, NoLeader, ProposeError, ReadError, ReadMode, Replica, ServerRead,
+};
 use crate::testing::poll;
 
 const SECRET: &str = "11111111-1111-4111-8111-111111111111";

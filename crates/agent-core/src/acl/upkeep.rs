@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::runtime;
-use corediscover_catalog::acl::{ANONYMOUS, Identity, Permissions, SecurityMode};
 use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::acl::{ANONYMOUS, Identity, Permissions, SecurityMode};
 use corediscover_catalog::state::tables::acl::{AclPolicies, AclQuery, AclRoles, AclTokens};
 use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
 use corediscover_catalog::state::{Listed as _, ServerQuery};
 use corediscover_catalog::sync::plan_acl;
+use corediscover_host::runtime;
 use futures_util::future::select_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::login::Bindings;
 use corediscover_catalog::acl::jwt::LoginError;
+use corediscover_catalog::login::Bindings;
+use corediscover_catalog::schedule::messages::{Heartbeat, Plan};
 use corediscover_catalog::state::tables::cluster_ca::{SignedCertificate, SigningRequest};
 use corediscover_catalog::state::tables::sessions::Session;
-use corediscover_catalog::schedule::messages::{Heartbeat, Plan};
 use corediscover_catalog::sync::servers::{MembershipStatus, Report};
 use serde::{Deserialize, Serialize};
 
@@ -85,7 +85,6 @@ pub enum ServerSelector {
     Address(String),
 }
 
-
 /// The leader's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OrderReply {
@@ -129,4 +128,3 @@ pub trait AutopilotHandle: Send + Sync {
     /// If some servers do not support that version. The error names them.
     async fn raise_protocol(&self, number: u32) -> Result<(), ProposeError>;
 }
-

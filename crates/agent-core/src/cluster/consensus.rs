@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use corediscover_catalog::state::{CatalogError, Command, Reply, ServerAnswer, ServerQuery};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{CatalogError, Command, Reply, ServerAnswer, ServerQuery};
 use serde::{Deserialize, Serialize};
 
 use super::{Order, OrderError, OrderReply};

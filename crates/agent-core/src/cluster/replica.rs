@@ -318,8 +318,8 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use corediscover_catalog::state::{Catalog, Command, Condition, KvQuery, KvWrite};
     use corediscover_base::names::ClusterId;
+    use corediscover_catalog::state::{Catalog, Command, Condition, KvQuery, KvWrite};
 
     use super::{Replica, Topic, blocking};
 

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_catalog::acl::{Identity, ResolveToken};
 use corediscover_base::secret::{Secret, SecretHash};
+use corediscover_catalog::acl::{Identity, ResolveToken};
+use corediscover_catalog::federation::{Problem, RemoteRows, ReplicationStatus, Report};
 use corediscover_catalog::state::tables::acl::{AclDelta, AclRow, RowId};
 use corediscover_catalog::state::tables::cluster_ca::Intermediate;
 use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
-use corediscover_catalog::state::tables::prepared_queries::ServiceQuery;
-use corediscover_catalog::federation::{Problem, RemoteRows, ReplicationStatus, Report};
 use corediscover_catalog::state::tables::datacenters::Record;
+use corediscover_catalog::state::tables::prepared_queries::ServiceQuery;
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of a forwarded request's body. It leaves room for the rest of the RPC message.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use corediscover_base::secret::Secret;
+use corediscover_catalog::federation::{Problem, ReplicationStatus, Report};
 use corediscover_catalog::state::tables::acl::RowId;
 use corediscover_catalog::state::tables::datacenters::Datacenters;
 use corediscover_catalog::state::tables::prepared_queries::ServiceQuery;
-use corediscover_catalog::federation::{Problem, ReplicationStatus, Report};
 use futures_util::future::BoxFuture;
 
 use super::messages::{Call, Outcome};

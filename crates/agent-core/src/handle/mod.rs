@@ -29,7 +29,11 @@ pub use self::probes::{ProbeBoard, ProbeOrder, ProbeOrders};
 pub use self::round_trips::RoundTrips;
 pub use self::user_events::UserEvents;
 use crate::acl::Acl;
-pub use crate::cluster::{AutopilotHandle, Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode, Replica, ServerRead, ServerSelector, Topic, Watch, blocking};
+pub use crate::cluster::{
+    AutopilotHandle, Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order,
+    OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode, Replica, ServerRead, ServerSelector,
+    Topic, Watch, blocking,
+};
 use crate::federation::Federation;
 
 /// Key in [`Identity::debug_config`]: whether the machines find each other through etcd or a shared file.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::CheckDefinition;
+use corediscover_catalog::state::Status;
 use futures_util::future::BoxFuture;
 use imbl::OrdMap;
 use tokio::sync::watch;

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use corediscover_host::tls::TlsFiles;
 use corediscover_base::protection::{Certificates, Listener, Protection, Service, Validity};
+use corediscover_host::tls::TlsFiles;
 
 pub use self::rejections::Rejections;
 

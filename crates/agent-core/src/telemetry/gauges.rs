@@ -1,14 +1,14 @@
 //! Gauges that are computed on demand: the state of Raft, the catalog, the members and this process.
 
-use corediscover_host::process;
+use corediscover_base::version::CONSUL_VERSION;
+use corediscover_catalog::schedule::rows::Presence;
+use corediscover_catalog::schedule::{Schedule, messages};
 use corediscover_catalog::state::Catalog;
 use corediscover_catalog::state::tables::config_entries::ConfigEntries;
 use corediscover_catalog::state::tables::sessions::Sessions;
-use corediscover_gossip::{Member, MemberStatus};
-use corediscover_catalog::schedule::rows::Presence;
-use corediscover_catalog::schedule::{Schedule, messages};
 use corediscover_catalog::sync::servers::Health;
-use corediscover_base::version::CONSUL_VERSION;
+use corediscover_gossip::{Member, MemberStatus};
+use corediscover_host::process;
 
 use crate::handle::{AgentHandle, ConsensusState, Order, OrderReply};
 use crate::metrics::counted::BLOCKING_QUERIES;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::acl::{DefaultPolicy, DownPolicy, Tokens, self};
-use corediscover_base::secret::Secret;
 use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{self, DefaultPolicy, DownPolicy, Tokens};
 
 const DEFAULT_POLICIES: [(&str, DefaultPolicy); 2] =
     [("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)];
@@ -47,7 +47,7 @@ pub struct Acl {
 impl AclFragment {
     /// Reads a supported key; returns `false` if it is not an ACL key. As in Consul, a current key takes
     /// precedence over the legacy key that it replaces, regardless of their order in the file.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let mut given = Self::default();
         if !given.read_one(name, item)? {
             return Ok(false);
@@ -97,7 +97,7 @@ impl AclFragment {
 
     /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
-    pub(crate) fn merge(self, later: Self) -> Self {
+    pub(super) fn merge(self, later: Self) -> Self {
         let (old, new) = (self.tokens, later.tokens);
         Self {
             enabled: later.enabled.or(self.enabled),
@@ -123,7 +123,7 @@ impl AclFragment {
         }
     }
 
-    pub(crate) fn check(self, warnings: &mut Vec<String>) -> Acl {
+    pub(super) fn check(self, warnings: &mut Vec<String>) -> Acl {
         let usual = acl::Settings::default();
         let enabled = self.enabled.or(self.datacenter).unwrap_or(false);
         let secure = self.secure.unwrap_or(false);
@@ -169,10 +169,10 @@ fn default_policy_warning(secure: bool, default_policy: Option<DefaultPolicy>) -
 mod tests {
     use std::time::Duration;
 
-    use corediscover_catalog::acl::{DefaultPolicy, DownPolicy, Tokens, self};
     use corediscover_base::secret::Secret;
+    use corediscover_catalog::acl::{self, DefaultPolicy, DownPolicy, Tokens};
 
-    use crate::{Dialect, Fragment, Settings, parse_file};
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn acl(dialect: Dialect, text: &str) -> Result<super::Acl, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };

@@ -4,26 +4,26 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use corediscover_agent_core::join_address::join_warning;
-use corediscover_host::hint::{causes, fault};
 use corediscover_base::address::{AddressSource, template};
+use corediscover_host::hint::{causes, fault};
 
-use crate::fragment::Fragment;
-use crate::machine::{HttpAddress, Machine};
+use crate::config::fragment::Fragment;
+use crate::config::machine::{HttpAddress, Machine};
 
 /// The agent's listen and advertise addresses.
-pub(crate) struct Addresses {
-    pub(crate) bind: IpAddr,
-    pub(crate) advertise: IpAddr,
+pub(super) struct Addresses {
+    pub(super) bind: IpAddr,
+    pub(super) advertise: IpAddr,
     /// Why the advertise address was chosen, if it was auto-detected.
-    pub(crate) advertise_reason: Option<String>,
-    pub(crate) http: Vec<HttpAddress>,
-    pub(crate) https: Vec<IpAddr>,
-    pub(crate) dns: Vec<IpAddr>,
+    pub(super) advertise_reason: Option<String>,
+    pub(super) http: Vec<HttpAddress>,
+    pub(super) https: Vec<IpAddr>,
+    pub(super) dns: Vec<IpAddr>,
 }
 
 impl Addresses {
     /// Determines the addresses from `fragment`, appending any warnings to `warnings`.
-    pub(crate) fn of(fragment: &Fragment, dev: bool, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
+    pub(super) fn of(fragment: &Fragment, dev: bool, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
         warnings.extend(fragment.retry_join.iter().filter_map(|text| join_warning(text)));
         let machine = Machine::default();
         let bind = machine.bind(fragment.bind_addr.as_deref(), dev)?;
@@ -68,7 +68,7 @@ impl Addresses {
 impl Fragment {
     /// Replaces each address that cannot be detected on this machine with a placeholder and a warning, so that a
     /// configuration can be validated on a machine that will not run it. Invalid values are kept, for
-    /// [`Settings::check`](crate::Settings::check) to reject.
+    /// [`Settings::check`](crate::config::Settings::check) to reject.
     ///
     /// # Errors
     /// If this machine's addresses cannot be read.

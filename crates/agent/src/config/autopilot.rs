@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_host::hint::WithHint as _;
-use corediscover_catalog::state::Autopilot;
 use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_catalog::state::Autopilot;
+use corediscover_host::hint::WithHint as _;
 
 /// The autopilot keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct AutopilotFragment {
 
 impl AutopilotFragment {
     /// Reads a supported key; returns `false` if it is not an autopilot key.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let Some(key) = name.strip_prefix("autopilot.") else { return Ok(false) };
         match key {
             "cleanup_dead_servers" => self.cleanup_dead_servers = Some(item.boolean()?),
@@ -42,7 +42,7 @@ impl AutopilotFragment {
 
     /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
-    pub(crate) fn merge(self, later: Self) -> Self {
+    pub(super) fn merge(self, later: Self) -> Self {
         Self {
             cleanup_dead_servers: later.cleanup_dead_servers.or(self.cleanup_dead_servers),
             last_contact_threshold: later.last_contact_threshold.or(self.last_contact_threshold),
@@ -56,7 +56,7 @@ impl AutopilotFragment {
     }
 
     /// Validates the settings and fills in Consul's defaults.
-    pub(crate) fn check(self) -> anyhow::Result<Autopilot> {
+    pub(super) fn check(self) -> anyhow::Result<Autopilot> {
         let default = Autopilot::default();
         let millis = |time: Option<Duration>, default: u64| {
             time.map_or(default, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
@@ -92,7 +92,7 @@ fn count(key: &str, number: Option<i64>, default: u64) -> anyhow::Result<u64> {
 mod tests {
     use corediscover_catalog::state::Autopilot;
 
-    use crate::{Dialect, parse_file};
+    use crate::config::{Dialect, parse_file};
 
     #[test]
     fn autopilot_keys_are_parsed_merged_and_validated() {

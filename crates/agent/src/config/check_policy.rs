@@ -1,10 +1,10 @@
 //! Configuration that applies to all health checks.
 
 use anyhow::Context as _;
-use corediscover_host::hint::fault;
 use corediscover_catalog::health::OUTPUT_BYTES_MAX;
+use corediscover_host::hint::fault;
 
-use crate::fragment::Fragment;
+use crate::config::fragment::Fragment;
 
 /// Agent-wide check settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl CheckPolicy {
     ///
     /// # Errors
     /// Fails if a key is invalid, or a file defines a script check while script checks are disabled.
-    pub(crate) fn of(fragment: &Fragment) -> anyhow::Result<Self> {
+    pub(super) fn of(fragment: &Fragment) -> anyhow::Result<Self> {
         let remote_commands = fragment.enable_script_checks.unwrap_or(false);
         let own_commands = remote_commands || fragment.enable_local_script_checks.unwrap_or(false);
         let mut definitions = fragment.services.iter().chain(&fragment.checks);
@@ -52,7 +52,7 @@ impl CheckPolicy {
 #[cfg(test)]
 mod tests {
     use super::CheckPolicy;
-    use crate::{Dialect, Fragment, Settings, parse_file};
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn policy(text: &str) -> Result<CheckPolicy, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };

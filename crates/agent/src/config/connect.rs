@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use corediscover_catalog::acl::DefaultPolicy;
 use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_base::names::is_uuid;
+use corediscover_catalog::acl::DefaultPolicy;
 
 const LEAF_TTL_RANGE: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_hours(8760);
 
@@ -18,7 +18,7 @@ pub struct ConnectFragment {
     cluster_id: Option<String>,
     intention_policy: Option<DefaultPolicy>,
     allow_tls: Option<bool>,
-    pub(crate) tls: Option<bool>,
+    pub(super) tls: Option<bool>,
     dns_san: Vec<String>,
     ip_san: Vec<IpAddr>,
     without_effect: Vec<String>,
@@ -47,7 +47,7 @@ pub struct Connect {
 
 impl ConnectFragment {
     /// Reads a supported key; returns `false` if it belongs to another group.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let switch = || Ok::<_, String>(Some(item.asks_for_something() && item.boolean()?));
         let list = || item.texts().map(|texts| texts.into_iter().filter(|text| !text.is_empty()));
         match name {
@@ -100,7 +100,7 @@ impl ConnectFragment {
     }
 
     #[must_use]
-    pub(crate) fn merge(self, later: Self) -> Self {
+    pub(super) fn merge(self, later: Self) -> Self {
         Self {
             enabled: later.enabled.or(self.enabled),
             leaf_ttl: later.leaf_ttl.or(self.leaf_ttl),
@@ -115,7 +115,7 @@ impl ConnectFragment {
     }
 
     /// `may_request` is false for a server, which needs a certificate before the cluster has a CA.
-    pub(crate) fn check(self, dev: bool, may_request: bool, warnings: &mut Vec<String>) -> Connect {
+    pub(super) fn check(self, dev: bool, may_request: bool, warnings: &mut Vec<String>) -> Connect {
         let Self {
             enabled,
             leaf_ttl,

@@ -5,30 +5,30 @@
 
 use std::fmt::Display;
 
-use corediscover_host::hint::WithHint as _;
+use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::duration;
 use corediscover_catalog::api::check_definition::CHECK;
-use corediscover_catalog::encoding::fields::Table;
 use corediscover_catalog::api::mesh::{CONNECT, LOCALITY, NO_SIDECARS, PROXY, UPSTREAM};
 use corediscover_catalog::api::ports::NAMED_PORT;
 use corediscover_catalog::api::service_definition::{ADDRESS, SERVICE, WEIGHTS};
 use corediscover_catalog::api::{ApiError, decode_check, decode_service};
-use corediscover_base::configuration::item::{Converted, Item};
-use corediscover_base::duration;
+use corediscover_catalog::encoding::fields::Table;
 use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_host::hint::WithHint as _;
 use serde_json::{Map, Value};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(super) enum Kind {
     Service,
     Check,
 }
 
 /// Errors and warnings collected while reading definitions.
 #[derive(Debug, Default)]
-pub(crate) struct Diagnostics {
+pub(super) struct Diagnostics {
     /// Error messages with their line numbers.
-    pub(crate) errors: Vec<(usize, String)>,
-    pub(crate) warnings: Vec<String>,
+    pub(super) errors: Vec<(usize, String)>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// The definition of one service or check.
@@ -41,12 +41,12 @@ pub struct Definition {
     /// The definition, as the HTTP API would receive it.
     value: Value,
     /// Whether any of its checks runs a command.
-    pub(crate) runs_command: bool,
+    pub(super) runs_command: bool,
 }
 
 impl Definition {
     /// Reads the definition under `key`. If it is invalid, adds the errors to `notes` and returns `None`.
-    pub(crate) fn read(
+    pub(super) fn read(
         file: &str,
         kind: Kind,
         key: &str,
@@ -115,7 +115,7 @@ impl Definition {
     }
 
     /// Prefixes an error message with the definition's file and line.
-    pub(crate) fn located(&self, wrong: impl Display) -> String {
+    pub(super) fn located(&self, wrong: impl Display) -> String {
         format!("failed to parse {}: line {}: {wrong}", self.file, self.line)
     }
 }

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use corediscover_host::hint::WithHint as _;
-use corediscover_base::configuration::json::{Repeated, self};
+use corediscover_base::configuration::json::{self, Repeated};
 use corediscover_base::hcl;
 use corediscover_base::lines::Lines;
+use corediscover_host::hint::WithHint as _;
 use serde_json::{Map, Value};
 
 /// The format of a configuration file.
@@ -29,7 +29,7 @@ impl Dialect {
     }
 
     /// Parses `text` into an object and the line numbers of its values. Empty input yields an empty object.
-    pub(crate) fn read(self, name: &str, text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
+    pub(super) fn read(self, name: &str, text: &str) -> anyhow::Result<(Map<String, Value>, Lines)> {
         let begin =
             text.trim_start_matches(|character: char| character.is_whitespace() || character == '\u{feff}');
         if begin.is_empty() {

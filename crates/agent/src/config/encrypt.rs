@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::Context as _;
+use corediscover_base::cluster_key::{ClusterKey, WrongKey};
+use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_host::bounded;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_base::configuration::item::{Converted, Item};
-use corediscover_base::cluster_key::{ClusterKey, WrongKey};
 
 const ADVICE: &str = "generate a key with `corediscover keygen`";
 /// Mode bits that let other users read a file.
@@ -59,7 +59,7 @@ pub struct Encrypt {
 
 impl EncryptFragment {
     /// Reads a supported key; returns `false` if it is not an encryption setting.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         match name {
             "encrypt" => {
                 let text = item.text()?;
@@ -77,7 +77,7 @@ impl EncryptFragment {
 
     /// Records the file and line of `encrypt`, for the error that is reported after merging if the key is
     /// invalid.
-    pub(crate) fn stands_at(&mut self, file: &str, line: usize) {
+    pub(super) fn stands_at(&mut self, file: &str, line: usize) {
         if let Some(given) = &mut self.encrypt {
             given.place = Some(format!("{file} line {line}"));
         }
@@ -85,7 +85,7 @@ impl EncryptFragment {
 
     /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
-    pub(crate) fn merge(self, later: Self) -> Self {
+    pub(super) fn merge(self, later: Self) -> Self {
         Self {
             encrypt: later.encrypt.or(self.encrypt),
             encrypt_file: later.encrypt_file.or(self.encrypt_file),
@@ -96,7 +96,7 @@ impl EncryptFragment {
     }
 
     /// Validates the settings. In development mode the keyring is not written to disk.
-    pub(crate) fn check(self, dev: bool, warnings: &mut Vec<String>) -> anyhow::Result<Encrypt> {
+    pub(super) fn check(self, dev: bool, warnings: &mut Vec<String>) -> anyhow::Result<Encrypt> {
         let key = match (self.encrypt, self.encrypt_file) {
             (Some(GivenKey { key, place }), _) => {
                 let advice = place.map_or_else(|| ADVICE.to_owned(), |place| format!("{place}: {ADVICE}"));
@@ -152,7 +152,7 @@ mod tests {
     use corediscover_host::files::write_atomic;
 
     use super::Encrypt;
-    use crate::{Dialect, Fragment, Settings, parse_file};
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     const KEY: &str = "AAECAwQFBgcICQoLDA0ODw==";
 

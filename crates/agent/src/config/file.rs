@@ -1,4 +1,4 @@
-//! Parses a configuration file into a [`Fragment`]. [`crate::keys`] lists how each key is handled.
+//! Parses a configuration file into a [`Fragment`]. [`crate::config::keys`] lists how each key is handled.
 
 use std::path::PathBuf;
 
@@ -6,11 +6,11 @@ use anyhow::bail;
 use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_base::configuration::table::Support;
 
-use crate::definition::{Definition, self};
-use crate::dialect::Dialect;
-use crate::fragment::{Fragment, Protection};
-use crate::keys::{Row, self};
-use crate::watch::WatchDefinition;
+use crate::config::definition::{self, Definition};
+use crate::config::dialect::Dialect;
+use crate::config::fragment::{Fragment, Protection};
+use crate::config::keys::{self, Row};
+use crate::config::watch::WatchDefinition;
 
 /// Unsupported keys that warrant a warning when set to `false`. With `allow_stale = false`, Consul sends
 /// every DNS query to the leader. With `disable_kv_key_validation = false`, it rejects keys such as `a/../b`.

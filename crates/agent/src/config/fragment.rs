@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use corediscover_base::configuration::item::{Converted, Item};
 
-use crate::wan::WanFragment;
-use crate::{AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment, TelemetryFragment, TlsFragment, WatchDefinition};
+use crate::config::wan::WanFragment;
+use crate::config::{
+    AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment,
+    TelemetryFragment, TlsFragment, WatchDefinition,
+};
 
 /// A security key in the configuration that release 0.1 ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,7 +110,7 @@ macro_rules! later_wins {
 
 impl Fragment {
     /// Reads a key of a group that has its own fragment type; returns `false` for any other key.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         // Configuration management tools write `""` for unset values, even for numbers.
         let is_blank = item.value.as_str().is_some_and(|text| text.trim().is_empty());
         let optional = |read: Converted<bool>| if is_blank { Ok(read.unwrap_or(true)) } else { read };

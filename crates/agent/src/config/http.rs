@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_host::hint::WithHint as _;
-use corediscover_host::unix_socket::Rights;
 use corediscover_base::address::networks::Network;
 use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_host::hint::WithHint as _;
+use corediscover_host::unix_socket::Rights;
 
 /// Upper limit of `txn_max_req_len`. A transaction is one Raft log entry, and this leaves room for the largest KV
 /// value in base64.
@@ -55,7 +55,7 @@ pub struct HttpRules {
 
 impl HttpFragment {
     /// Reads a supported key; returns `false` if it is not an HTTP key.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let texts = || -> Converted<Vec<String>> {
             let texts = item.texts()?.into_iter().map(|text| text.trim().to_owned());
             Ok(texts.filter(|text| !text.is_empty()).collect())
@@ -83,7 +83,7 @@ impl HttpFragment {
 
     /// Merges `later` into `self` as Consul does: scalars are replaced, lists appended, maps merged.
     #[must_use]
-    pub(crate) fn merge(mut self, later: Self) -> Self {
+    pub(super) fn merge(mut self, later: Self) -> Self {
         self.response_headers.extend(later.response_headers);
         self.block_endpoints.extend(later.block_endpoints);
         self.allow_write_http_from.extend(later.allow_write_http_from);
@@ -100,7 +100,7 @@ impl HttpFragment {
         }
     }
 
-    pub(crate) fn check(self) -> anyhow::Result<HttpRules> {
+    pub(super) fn check(self) -> anyhow::Result<HttpRules> {
         let network = |text: &String| -> anyhow::Result<Network> {
             text.parse::<Network>()
                 .hint("http_config.allow_write_http_from takes CIDR networks such as 10.0.0.0/8")

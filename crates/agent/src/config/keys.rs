@@ -4,8 +4,8 @@
 //! row itself, such as `ports`, has a row for each of its keys.
 
 use Support::{NoEffect, NotSupported, Works};
-pub(crate) use corediscover_base::configuration::table::Row;
-use corediscover_base::configuration::table::{Support, Keys, self};
+pub(super) use corediscover_base::configuration::table::Row;
+use corediscover_base::configuration::table::{self, Keys, Support};
 
 const NO_GATEWAYS: &str = "there are no mesh gateways; join the servers with retry_join_wan";
 const NO_CLOUD: &str = "list the addresses in `retry_join`";
@@ -361,6 +361,6 @@ pub const KEYS: Keys = &[
 ];
 
 /// Looks up a key, ignoring case.
-pub(crate) fn find(key: &str) -> Row {
+pub(super) fn find(key: &str) -> Row {
     table::find(KEYS, key)
 }

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::log::{Facility, FileSettings, Outputs};
-use corediscover_base::configuration::item::{Converted, Item};
 
 /// Consul's default for `log_rotate_duration`.
 const AGE_MAX: Duration = Duration::from_hours(24);
@@ -25,7 +25,7 @@ pub struct LogFragment {
 
 impl LogFragment {
     /// Reads a supported key; returns `false` if it is not a logging key.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         match name {
             "log_json" => self.json = Some(item.boolean()?),
             "log_file" => self.file = item.given_text()?.map(PathBuf::from),
@@ -41,7 +41,7 @@ impl LogFragment {
 
     /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
-    pub(crate) fn merge(self, later: Self) -> Self {
+    pub(super) fn merge(self, later: Self) -> Self {
         Self {
             json: later.json.or(self.json),
             file: later.file.or(self.file),
@@ -53,7 +53,7 @@ impl LogFragment {
         }
     }
 
-    pub(crate) fn check(self) -> anyhow::Result<Outputs> {
+    pub(super) fn check(self) -> anyhow::Result<Outputs> {
         let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
         let file = self.file.map(|path| FileSettings {
             path,

@@ -5,9 +5,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
+use corediscover_base::address::{
+    AddressSource, Choice, Facts, Refusal, choose, choose_default, choose_public_v6, is_container_interface,
+    template,
+};
 use corediscover_host::address;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_base::address::{AddressSource, Choice, Facts, Refusal, choose, choose_default, choose_public_v6, is_container_interface, template};
 
 /// Where the HTTP API listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,10 +23,10 @@ pub enum HttpAddress {
 
 /// This machine's interfaces and routes, read when a setting first needs them.
 #[derive(Default)]
-pub(crate) struct Machine(OnceCell<Facts>);
+pub(super) struct Machine(OnceCell<Facts>);
 
 impl Machine {
-    pub(crate) fn facts(&self) -> anyhow::Result<&Facts> {
+    pub(super) fn facts(&self) -> anyhow::Result<&Facts> {
         if let Some(facts) = self.0.get() {
             return Ok(facts);
         }
@@ -32,7 +35,7 @@ impl Machine {
     }
 
     /// Expands the templates in `text`.
-    pub(crate) fn expand(&self, key: &str, text: &str) -> anyhow::Result<String> {
+    pub(super) fn expand(&self, key: &str, text: &str) -> anyhow::Result<String> {
         if !text.contains("{{") {
             return Ok(text.to_owned());
         }
@@ -42,7 +45,7 @@ impl Machine {
             .hint("templates use go-sockaddr syntax, for example `{{ GetInterfaceIP \"eth0\" }}`")
     }
 
-    pub(crate) fn bind(&self, text: Option<&str>, dev: bool) -> anyhow::Result<IpAddr> {
+    pub(super) fn bind(&self, text: Option<&str>, dev: bool) -> anyhow::Result<IpAddr> {
         let text = text.unwrap_or(if dev { "127.0.0.1" } else { "0.0.0.0" });
         if text.is_empty() {
             bail!("bind_addr cannot be empty");
@@ -64,7 +67,7 @@ impl Machine {
         }
     }
 
-    pub(crate) fn advertise(
+    pub(super) fn advertise(
         &self,
         text: Option<&str>,
         bind: IpAddr,
@@ -118,7 +121,7 @@ impl Machine {
     }
 
     /// Expands `text` and splits it into addresses. Fails if there are none.
-    pub(crate) fn words(&self, key: &str, text: &str) -> anyhow::Result<Vec<String>> {
+    pub(super) fn words(&self, key: &str, text: &str) -> anyhow::Result<Vec<String>> {
         let words: Vec<String> = self.expand(key, text)?.split_whitespace().map(str::to_owned).collect();
         if words.is_empty() && text.contains("{{") {
             return Err(fault(
@@ -132,7 +135,7 @@ impl Machine {
         Ok(words)
     }
 
-    pub(crate) fn http(&self, key: &str, text: &str) -> anyhow::Result<Vec<HttpAddress>> {
+    pub(super) fn http(&self, key: &str, text: &str) -> anyhow::Result<Vec<HttpAddress>> {
         let address = |word: &String| match word.strip_prefix("unix://") {
             Some(path) => Ok(HttpAddress::Unix(PathBuf::from(path))),
             None => ip(key, word).map(HttpAddress::Ip),
@@ -142,7 +145,7 @@ impl Machine {
 
     /// Parses the addresses for DNS or HTTPS. Only HTTP can listen on a unix socket, so a socket path is
     /// replaced by the loopback address.
-    pub(crate) fn ip_only(&self, key: &str, text: &str) -> anyhow::Result<Vec<IpAddr>> {
+    pub(super) fn ip_only(&self, key: &str, text: &str) -> anyhow::Result<Vec<IpAddr>> {
         let address = |word: &String| {
             if word.starts_with("unix:") { Ok(Ipv4Addr::LOCALHOST.into()) } else { ip(key, word) }
         };
@@ -151,17 +154,17 @@ impl Machine {
 }
 
 /// Evaluates a value with the syntax of `bind_addr`.
-pub(crate) fn bind_address(text: &str) -> anyhow::Result<IpAddr> {
+pub(super) fn bind_address(text: &str) -> anyhow::Result<IpAddr> {
     Machine::default().bind(Some(text), false)
 }
 
 /// Evaluates a value with the syntax of `advertise_addr`.
-pub(crate) fn advertise_address(text: &str) -> anyhow::Result<IpAddr> {
+pub(super) fn advertise_address(text: &str) -> anyhow::Result<IpAddr> {
     Ok(Machine::default().advertise(Some(text), Ipv4Addr::UNSPECIFIED.into(), &mut Vec::new())?.0)
 }
 
 /// Parses an IP address, with or without brackets.
-pub(crate) fn ip(key: &str, text: &str) -> anyhow::Result<IpAddr> {
+pub(super) fn ip(key: &str, text: &str) -> anyhow::Result<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     bare.parse()
         .with_context(|| format!("{key}: `{text}` is not an IP address"))

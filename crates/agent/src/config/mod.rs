@@ -3,6 +3,8 @@
 //! There are three stages: one [`Fragment`] per source (flags, files), one merged fragment, and the validated
 //! [`Settings`], which the rest of the program uses. A group of related keys has its own file, such as `log.rs`.
 //!
+//! This is not a crate of its own, because the public method [`Settings::preflight`] runs steps of the agent's start.
+//!
 //! # Adding a configuration key
 //!
 //! List it in `keys.rs`. To implement it, change `file.rs` and `fragment.rs` (or its group's file), `settings/mod.rs`
@@ -47,7 +49,7 @@ pub use self::file::parse_file;
 pub use self::fragment::Fragment;
 pub use self::http::{HttpFragment, HttpRules};
 pub use self::image::ConsulImage;
-pub use self::keys::{KEYS, Support};
+pub use self::keys::KEYS;
 pub use self::log::LogFragment;
 pub use self::machine::HttpAddress;
 pub use self::paths::read_paths;

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use corediscover_host::files;
 use corediscover_base::installation::TEMPLATES_FOLDER;
+use corediscover_host::files;
 
-use crate::dialect::Dialect;
-use crate::file::parse_file;
-use crate::fragment::Fragment;
+use crate::config::dialect::Dialect;
+use crate::config::file::parse_file;
+use crate::config::fragment::Fragment;
 
 /// Largest configuration file in bytes; guards against a wrong path, such as a log or a device.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -36,7 +36,7 @@ pub fn read_paths(paths: &[PathBuf], dialect: Option<Dialect>) -> anyhow::Result
 }
 
 /// Reads one entry of a configuration directory, or skips it with a warning.
-pub(crate) fn read_entry(file: &Path, dialect: Option<Dialect>) -> anyhow::Result<Fragment> {
+pub(super) fn read_entry(file: &Path, dialect: Option<Dialect>) -> anyhow::Result<Fragment> {
     match reason_to_skip(file, dialect) {
         None => read_file(file, dialect),
         // No warning: editors and Kubernetes create hidden files in the directory.
@@ -48,7 +48,7 @@ pub(crate) fn read_entry(file: &Path, dialect: Option<Dialect>) -> anyhow::Resul
     }
 }
 
-pub(crate) fn files_of(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn files_of(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let read = || -> std::io::Result<Vec<PathBuf>> {
         std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path())).collect()
     };

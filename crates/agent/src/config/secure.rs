@@ -1,13 +1,13 @@
 //! Rejects settings that contradict `-secure`.
 
-use corediscover_host::hint::fault;
 use corediscover_catalog::acl::DownPolicy;
+use corediscover_host::hint::fault;
 
-use crate::Fragment;
+use crate::config::Fragment;
 
 /// Checks the merged configuration. The cluster key is checked later, because it may come from the data directory
 /// or from etcd.
-pub(crate) fn check(fragment: &Fragment) -> anyhow::Result<()> {
+pub(super) fn check(fragment: &Fragment) -> anyhow::Result<()> {
     const REMOVE: &str = "remove that key from the agent's configuration";
     let (acl, encrypt) = (&fragment.acl, &fragment.encrypt);
     if acl.secure != Some(true) {

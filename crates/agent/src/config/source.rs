@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::Settings;
+use crate::config::Settings;
 
 type Read = Box<dyn Fn() -> anyhow::Result<Settings> + Send + Sync>;
 type OnReload = Box<dyn Fn(&Settings) + Send + Sync>;

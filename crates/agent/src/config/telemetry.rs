@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use corediscover_agent_core::telemetry::Settings;
-use corediscover_host::hint::fault;
 use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_host::hint::fault;
 
 /// The telemetry keys from one configuration source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct TelemetryFragment {
 
 impl TelemetryFragment {
     /// Reads a supported key; returns `false` if it is not a telemetry key.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let texts = || -> Converted<Vec<String>> {
             Ok(item.texts()?.into_iter().filter(|text| !text.trim().is_empty()).collect())
         };
@@ -46,7 +46,7 @@ impl TelemetryFragment {
 
     /// Merges `later` into `self` as Consul does: scalars are replaced, lists appended.
     #[must_use]
-    pub(crate) fn merge(mut self, later: Self) -> Self {
+    pub(super) fn merge(mut self, later: Self) -> Self {
         self.dogstatsd_tags.extend(later.dogstatsd_tags);
         self.prefix_filter.extend(later.prefix_filter);
         Self {
@@ -61,7 +61,7 @@ impl TelemetryFragment {
         }
     }
 
-    pub(crate) fn check(self) -> anyhow::Result<Settings> {
+    pub(super) fn check(self) -> anyhow::Result<Settings> {
         let rule = |text: &String| match (text.strip_prefix('+'), text.strip_prefix('-')) {
             (Some(beginning), _) => Ok((beginning.to_owned(), true)),
             (_, Some(beginning)) => Ok((beginning.to_owned(), false)),

@@ -3,13 +3,13 @@
 
 use std::path::PathBuf;
 
-use corediscover_host::hint::fault;
-use corediscover_host::tls::cipher_suite;
 use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_base::names::Datacenter;
+use corediscover_host::hint::fault;
+use corediscover_host::tls::cipher_suite;
 use rustls::CipherSuite;
 
-use crate::Connect;
+use crate::config::Connect;
 
 /// The settings for one kind of connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -92,7 +92,7 @@ pub struct TlsFragment {
 
 /// The other settings that TLS validation depends on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TlsContext<'a> {
+pub(super) struct TlsContext<'a> {
     /// Whether the agent has a port for HTTPS.
     serves_https: bool,
     is_server: bool,
@@ -103,7 +103,7 @@ pub(crate) struct TlsContext<'a> {
 }
 
 impl<'a> TlsContext<'a> {
-    pub(crate) fn of(
+    pub(super) fn of(
         serves_https: bool,
         is_server: bool,
         connect: &Connect,
@@ -165,7 +165,7 @@ pub struct RpcTls {
 impl TlsFragment {
     /// Reads a supported key; returns `false` if it is not a TLS key. An empty value clears the setting of an
     /// earlier file.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         let switch = || Ok::<_, String>(item.asks_for_something() && item.boolean()?);
         // A file may contain both the legacy and the current form of a key. Verification is on if either
         // enables it.
@@ -216,7 +216,7 @@ impl TlsFragment {
 
     /// Merges `later` into `self`; values in `later` take precedence.
     #[must_use]
-    pub(crate) fn merge(self, later: Self) -> Self {
+    pub(super) fn merge(self, later: Self) -> Self {
         Self {
             defaults: later.defaults.or(self.defaults),
             https: later.https.or(self.https),
@@ -228,7 +228,7 @@ impl TlsFragment {
     }
 
     /// Validates the TLS settings.
-    pub(crate) fn check(self, around: TlsContext<'_>, warnings: &mut Vec<String>) -> anyhow::Result<Tls> {
+    pub(super) fn check(self, around: TlsContext<'_>, warnings: &mut Vec<String>) -> anyhow::Result<Tls> {
         let mut rpc = self.internal_rpc.or(self.defaults.clone());
         rpc.verify_incoming = rpc.verify_incoming.max(self.verify_incoming_rpc);
         let checks = if self.for_checks == Some(true) {
@@ -343,7 +343,7 @@ fn newest_only(min_version: Option<&str>) -> anyhow::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::{CheckTls, RpcTls, Tls};
-    use crate::{Dialect, Fragment, Settings, parse_file};
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn tls(dialect: Dialect, text: &str) -> Result<Settings, String> {
         let flags = Fragment { dev: Some(true), port_https: Some(8501), ..Fragment::default() };

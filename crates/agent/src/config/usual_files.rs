@@ -1,9 +1,10 @@
 //! Tests with typical Consul configurations from packages, documentation and configuration management tools.
 //! Each must either start an agent or be rejected for an unsupported feature.
 
+use corediscover_base::configuration::table::Support;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use crate::{Dialect, Fragment, KEYS, Settings, Support, parse_file, remember_acls, remember_protection};
+use crate::config::{Dialect, Fragment, KEYS, Settings, parse_file, remember_acls, remember_protection};
 
 /// The file from the distribution packages, edited to configure a server.
 const PACKAGE: &str = r#"

@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use corediscover_agent_core::join_address::join_warning;
-use corediscover_host::hint::{causes, fault};
 use corediscover_base::address::networks::Network;
 use corediscover_base::configuration::item::{Converted, Item};
-use corediscover_catalog::federation::PORT;
 use corediscover_base::names::Datacenter;
+use corediscover_catalog::federation::PORT;
+use corediscover_host::hint::{causes, fault};
 
-use crate::machine::{advertise_address, bind_address};
+use crate::config::machine::{advertise_address, bind_address};
 
 /// Consul's default for `retry_interval_wan`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -23,8 +23,8 @@ const JOIN_ADDRESSES_MAX: usize = 256;
 pub struct WanFragment {
     pub retry_join: Vec<String>,
     retry_interval: Option<Duration>,
-    pub(crate) advertise: Option<String>,
-    pub(crate) bind: Option<String>,
+    pub(super) advertise: Option<String>,
+    pub(super) bind: Option<String>,
     port: Option<i64>,
     allowed: Vec<Network>,
     translates: Option<bool>,
@@ -58,7 +58,7 @@ pub struct Wan {
 
 impl WanFragment {
     /// Reads a supported key; returns `false` if another group must read it.
-    pub(crate) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
+    pub(super) fn read(&mut self, name: &str, item: Item<'_>) -> Converted<bool> {
         match self.read_value(name, item) {
             Err(_) if !item.asks_for_something() => Ok(true),
             Err(error) if !name.ends_with("join_wan") => {
@@ -103,7 +103,7 @@ impl WanFragment {
     }
 
     #[must_use]
-    pub(crate) fn merge(self, later: Self) -> Self {
+    pub(super) fn merge(self, later: Self) -> Self {
         Self {
             retry_join: [self.retry_join, later.retry_join].concat(),
             retry_interval: later.retry_interval.or(self.retry_interval),
@@ -121,7 +121,7 @@ impl WanFragment {
 
     /// Validates the settings, with the LAN addresses as defaults. Earlier releases ignored all of them except the
     /// join addresses. Without a join address, an invalid value therefore only keeps the WAN port closed.
-    pub(crate) fn check(
+    pub(super) fn check(
         self,
         bind: IpAddr,
         advertise: IpAddr,

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_host::handler::Line;
-use corediscover_base::secret::Secret;
 use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_base::secret::Secret;
 use corediscover_catalog::watch::{Parameters, Watch};
+use corediscover_host::handler::Line;
 
 /// Default timeout of an HTTP handler (Consul's default).
 const POST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -62,7 +62,7 @@ type LineError = (usize, String);
 impl WatchDefinition {
     /// Reads a definition; returns `None` if its type is not supported. Settings that have no effect are
     /// added to `unused`.
-    pub(crate) fn read(item: Item<'_>, unused: &mut Vec<String>) -> Result<Option<Self>, LineError> {
+    pub(super) fn read(item: Item<'_>, unused: &mut Vec<String>) -> Result<Option<Self>, LineError> {
         let mut given = Parameters::default();
         let (mut datacenter, mut token) = (None, Secret::default());
         let (mut script, mut args, mut kind, mut post) = (None, None, String::new(), None);
@@ -156,7 +156,7 @@ mod tests {
     use corediscover_host::handler::Line;
 
     use super::{PostSettings, WatchHandler};
-    use crate::{Dialect, parse_file};
+    use crate::config::{Dialect, parse_file};
 
     #[test]
     fn watches_are_read_from_json_and_hcl() {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, Outcome};
-use corediscover_raft::rpc::{Connection, Method, RpcError, decode, encode};
-use corediscover_agent_core::codec::RemoteError;
+use corediscover_raft::rpc::{Connection, Method, RpcError};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -1,12 +1,12 @@
 //! The fuzz target for messages between datacenters.
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
+use corediscover_base::protocol;
+use corediscover_catalog::federation::translate_json;
 use corediscover_catalog::state::tables::acl::{AclReplication, ReplicationCommand};
 use corediscover_catalog::state::tables::datacenters::Datacenters;
 use corediscover_catalog::state::{Catalog, Command, TableCommand};
-use corediscover_catalog::federation::translate_json;
-use corediscover_base::protocol;
-use corediscover_raft::rpc::{decode, encode};
 
 use super::envelope::Envelope;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, LocalCall, Outcome, Reply};
 use corediscover_agent_core::handle::ReadMode;
@@ -12,8 +13,7 @@ use corediscover_agent_core::telemetry::{RPC_CROSS_DC, RPC_CROSS_DC_FAILED};
 use corediscover_base::secret::Secret;
 use corediscover_catalog::state::tables::acl::{AclMachines, AclReplication, AclTokens};
 use corediscover_catalog::state::tables::datacenters::Record;
-use corediscover_raft::rpc::{Answer, Handler, Hello, Request, decode, encode};
-use corediscover_agent_core::codec::RemoteError;
+use corediscover_raft::rpc::{Answer, Handler, Hello, Request};
 use futures_util::future::BoxFuture;
 
 use super::Inner;

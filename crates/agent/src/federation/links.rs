@@ -12,12 +12,12 @@ use std::time::Duration;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, Outcome, Pong, Reply};
 use corediscover_agent_core::handle::Topic;
-use corediscover_host::tasks::Spawner;
-use corediscover_host::timers::next_tick;
 use corediscover_catalog::state::Listed as _;
 use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
 use corediscover_catalog::state::tables::datacenters::Datacenters;
 use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_host::tasks::Spawner;
+use corediscover_host::timers::next_tick;
 use corediscover_raft::rpc::Connection;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

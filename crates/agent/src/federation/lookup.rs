@@ -7,16 +7,18 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use corediscover_agent_core::acl::{Caller, Denied, Readable};
+use corediscover_agent_core::codec::encode;
 use corediscover_agent_core::federation::messages::{Call, Lookup, Outcome, Reply, Subject};
 use corediscover_agent_core::federation::{FailedOver, Failure};
 use corediscover_agent_core::handle::{AgentHandle, Topic};
-use corediscover_host::runtime::compute;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery, ServiceQuery, Source};
-use corediscover_catalog::state::{Catalog, Instance, Selection, Status, key_of};
 use corediscover_catalog::federation::{RemoteRow, RemoteRows};
 use corediscover_catalog::limits::Repeats;
-use corediscover_raft::rpc::encode;
+use corediscover_catalog::state::tables::prepared_queries::{
+    PreparedQueries, PreparedQuery, ServiceQuery, Source,
+};
+use corediscover_catalog::state::{Catalog, Instance, Selection, Status, key_of};
+use corediscover_host::runtime::compute;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::WanFederation;

@@ -33,15 +33,14 @@ use corediscover_agent_core::acl::PrimaryDatacenter;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
 use corediscover_agent_core::handle::{Consensus, ProposeError, Replica};
-use corediscover_config::Wan;
-use corediscover_host::tasks::Spawner;
+use corediscover_base::names::Datacenter;
 use corediscover_catalog::acl::{Identity, ResolveToken};
+use corediscover_catalog::federation::{Problem, ReplicationStatus};
 use corediscover_catalog::state::tables::coordinates::vivaldi::{Coordinate, Estimator};
 use corediscover_catalog::state::tables::datacenters::{Datacenters, DatacentersCommand};
 use corediscover_catalog::state::{Command, TableCommand};
-use corediscover_catalog::federation::{Problem, ReplicationStatus};
 use corediscover_gossip::MemberList;
-use corediscover_base::names::Datacenter;
+use corediscover_host::tasks::Spawner;
 use corediscover_raft::rpc;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -50,6 +49,7 @@ use tokio::time::timeout;
 
 pub(crate) use self::services::serve_agent;
 use crate::AgentState;
+use crate::config::Wan;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
 use crate::role::Roles;
 

@@ -6,11 +6,11 @@ use corediscover_agent_core::acl::Denied;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Outcome, Reply};
 use corediscover_agent_core::handle::{AgentHandle, ReadMode, Topic};
-use corediscover_host::runtime::compute;
-use corediscover_catalog::acl::{Access, ResolveToken, Resource};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, ResolveToken, Resource};
 use corediscover_catalog::state::Listed as _;
 use corediscover_catalog::state::tables::acl::{AclDelta, AclReplication, AclRevisions, AclTokens};
+use corediscover_host::runtime::compute;
 use tokio::time::Instant;
 
 async fn require_primary(agent: &AgentHandle) -> Result<(), Failure> {

@@ -1,12 +1,12 @@
 //! Tests that the messages and commands of federation keep their format.
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
 use corediscover_base::secret::Secret;
 use corediscover_catalog::state::tables::acl::{AclReplication, AclRow, AclTokens, Token};
 use corediscover_catalog::state::tables::datacenters::Datacenters;
 use corediscover_catalog::state::{Catalog, Command};
 use corediscover_raft::rpc::fixtures::recorded_by;
-use corediscover_raft::rpc::{decode, encode};
 
 use super::envelope::Envelope;
 

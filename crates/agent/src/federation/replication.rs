@@ -7,13 +7,15 @@ use std::time::Duration;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{ApiRequest, Call, LocalCall, Reply};
 use corediscover_agent_core::handle::{AgentHandle, NoLeader, ReadMode, Topic, blocking};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::federation::{Problem, ReplicationStatus};
+use corediscover_catalog::state::tables::acl::{
+    AclReplication, AclRow, AclTokens, ReplicationCommand, RowId,
+};
+use corediscover_catalog::state::tables::datacenters::Datacenters;
+use corediscover_catalog::state::{self, Catalog, Command, Listed as _, TableCommand, key_of};
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_host::runtime::compute;
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::acl::{AclReplication, AclRow, AclTokens, ReplicationCommand, RowId};
-use corediscover_catalog::state::tables::datacenters::Datacenters;
-use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand, key_of, self};
-use corediscover_catalog::federation::{Problem, ReplicationStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -323,7 +325,7 @@ struct Source {
 fn batch_length(rows: &[AclRow]) -> usize {
     let mut bytes = 0;
     let is_full = |row: &AclRow| {
-        bytes += corediscover_raft::rpc::encode(row).map_or(0, |encoded| encoded.len());
+        bytes += corediscover_agent_core::codec::encode(row).map_or(0, |encoded| encoded.len());
         bytes >= BATCH_BYTES
     };
     rows.iter().position(is_full).map_or(rows.len(), |last| last + 1)

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{LocalCall, Reply};
-use corediscover_catalog::state::tables::datacenters::{Datacenters, Mode, WanServer};
 use corediscover_catalog::federation::{DatacenterView, Problem, Report, ServerView};
+use corediscover_catalog::state::tables::datacenters::{Datacenters, Mode, WanServer};
 use corediscover_gossip::MemberStatus;
 use tokio::time::timeout;
 

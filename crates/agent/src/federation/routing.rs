@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, LocalCall, Outcome, Reply};
-use corediscover_catalog::state::tables::acl::RowId;
 use corediscover_base::names::ClusterId;
-use corediscover_raft::rpc::{Channel, RpcError, self};
+use corediscover_catalog::state::tables::acl::RowId;
+use corediscover_raft::rpc::{self, Channel, RpcError};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 

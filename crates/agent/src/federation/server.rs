@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::handle::{ProposeError, Topic};
-use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_host::timers::next_tick;
+use corediscover_base::names::Datacenter;
 use corediscover_catalog::state::Listed as _;
 use corediscover_catalog::state::tables::datacenters::{Datacenters, DatacentersCommand, Mode, WanServer};
-use corediscover_base::names::Datacenter;
+use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::timers::next_tick;
 use corediscover_raft::rpc;
 use tokio::time::sleep_until;
 

@@ -7,8 +7,8 @@ use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
 use corediscover_agent_core::handle::AgentHandle;
 use corediscover_host::tasks::Spawner;
-use futures_util::future::BoxFuture;
 use corediscover_http::InProcessApi;
+use futures_util::future::BoxFuture;
 
 use super::{Backend, WanFederation, lookup, primary, replication, trust_domain};
 use crate::tasks::leadership::agent_leads;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{CaRequest, Call, Outcome, Reply};
 use corediscover_agent_core::handle::{AgentHandle, ReadMode, Topic};
-use corediscover_host::tls::cluster_ca::{new_root, permits_intermediate, public_key_of, sign_intermediate};
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::state::tables::acl::AclReplication;
 use corediscover_catalog::state::tables::cluster_ca::{CaRoot, ClusterCa, Intermediate, SetClusterCa};
 use corediscover_catalog::state::tables::datacenters::Datacenters;
 use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand};
+use corediscover_host::tls::cluster_ca::{new_root, permits_intermediate, public_key_of, sign_intermediate};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -142,11 +142,11 @@ pub(super) async fn sign(agent: &AgentHandle, request: CaRequest) -> Outcome {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_agent_core::codec::{decode, encode};
+    use corediscover_catalog::state::tables::cluster_ca::{SigningRequest, Subject};
     use corediscover_host::files::{MODE_PRIVATE, write_atomic};
     use corediscover_host::tls::cluster_ca::{new_key, sign as sign_leaf};
-    use corediscover_catalog::state::tables::cluster_ca::{SigningRequest, Subject};
     use corediscover_raft::rpc::fixtures::recorded_by;
-    use corediscover_raft::rpc::{decode, encode};
 
     use super::*;
 

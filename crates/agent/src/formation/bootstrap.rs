@@ -9,20 +9,23 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::handle::Replica;
-use corediscover_host::disk::{Disk, self};
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_election::gossip_bootstrap::{GossipAction, GossipEvent};
+use corediscover_election::{
+    BirthRecord, BirthReply, BirthRequest, Certificate, GossipBirth, Incarnation, InitialMember, SeenServer,
+};
+use corediscover_gossip::{MemberList, MemberStatus};
+use corediscover_host::disk;
+use corediscover_host::disk::Disk;
 use corediscover_host::files::MODE_PRIVATE;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::versioned::Format;
-use corediscover_election::gossip_bootstrap::{GossipAction, GossipEvent};
-use corediscover_election::{GossipBirth, BirthRecord, BirthReply, BirthRequest, Certificate, Incarnation, InitialMember, SeenServer};
-use corediscover_gossip::{MemberList, MemberStatus};
-use corediscover_base::names::ClusterId;
-use corediscover_catalog::sync::servers::ServerMember;
-use corediscover_raft::rpc::{Answer, Channel, Handler, Hello, Identity, Method, Request, decode, encode};
-use corediscover_agent_core::codec::RemoteError;
+use corediscover_raft::rpc::{Answer, Channel, Handler, Hello, Identity, Method, Request};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 

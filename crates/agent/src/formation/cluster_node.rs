@@ -11,26 +11,26 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use corediscover_agent_core::handle::{ClusterKeys, Replica, Topic};
 use corediscover_agent_core::join_address::rpc_address;
-use corediscover_config::Settings;
-use corediscover_host::site::Site;
-use corediscover_host::tasks::Spawner;
+use corediscover_catalog::sync::servers::ServerSettings;
 use corediscover_election::{Certificate, Incarnation, SeenServer};
 use corediscover_gossip::Tags;
-use corediscover_catalog::sync::servers::ServerSettings;
-use corediscover_raft::rpc;
-use corediscover_raft::consensus::{Peer, Server, self};
+use corediscover_host::site::Site;
+use corediscover_host::tasks::Spawner;
+use corediscover_raft::consensus::{Peer, Server};
+use corediscover_raft::{consensus, rpc};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::copied_disk;
-use super::bootstrap::{Decided, self};
-use super::members::{AnnouncedRole, ClusterInfo, PromotionTags, TagSource, self};
+use super::bootstrap::Decided;
+use super::members::{AnnouncedRole, ClusterInfo, PromotionTags, TagSource};
+use super::{bootstrap, copied_disk, members};
+use crate::config::Settings;
 use crate::keys::key_store::KeyStore;
 use crate::keys::{plain_text, rpc_certificates};
-use crate::{AgentState, Birth, data_dir};
-use crate::membership::{BoundGossip, Gossip, self};
-use crate::role::{Machine, Part, Relay, Roles, Running, RunningServer, disk, self};
+use crate::membership::{BoundGossip, Gossip};
+use crate::role::{Machine, Part, Relay, Roles, Running, RunningServer, disk};
 use crate::tasks::leader;
+use crate::{AgentState, Birth, data_dir, membership, role};
 
 /// An agent that has read its role from disk but has not started any task yet.
 pub(crate) struct ClusterNode {

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use corediscover_gossip::TAG_NODE_ID;
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::versioned::Format;
-use corediscover_gossip::TAG_NODE_ID;
 use serde::{Deserialize, Serialize};
 
 use crate::membership::{BoundGossip, Gossip, PeerIdentity};
@@ -139,13 +139,13 @@ mod tests {
     use std::net::SocketAddr;
     use std::path::Path;
 
+    use corediscover_gossip::{Config, Tags};
     use corediscover_host::disk::HostDisk;
     use corediscover_host::files::write_atomic;
     use corediscover_host::tasks::Tasks;
-    use corediscover_gossip::{Config, Tags};
 
     use super::{FILE, MODE_PRIVATE, ThisAgent, refuse_copy};
-    use crate::membership::{Gossip, self};
+    use crate::membership::{self, Gossip};
 
     /// Starts the gossip of an agent with the node id `id`; returns its address.
     async fn agent(id: &str, tasks: &Tasks) -> SocketAddr {

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use corediscover_agent_core::handle::{Consensus, JoinReport, Members, NoSuchMember, Order, OrderReply, Replica, RoundTrips, UserEvents};
-use corediscover_host::tasks::Spawner;
-use corediscover_catalog::state::SERF_HEALTH;
+use corediscover_agent_core::handle::{
+    Consensus, JoinReport, Members, NoSuchMember, Order, OrderReply, Replica, RoundTrips, UserEvents,
+};
 use corediscover_base::count::counted;
-use corediscover_gossip::{Locked, MemberList, OtherCluster, UserEvent};
+use corediscover_catalog::state::SERF_HEALTH;
 use corediscover_catalog::sync::servers::DataSummary;
+use corediscover_gossip::{Locked, MemberList, OtherCluster, UserEvent};
+use corediscover_host::tasks::Spawner;
 use corediscover_raft::rpc::{Identity, RpcError};
 use tokio::sync::watch;
 

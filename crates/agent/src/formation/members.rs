@@ -7,22 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::ClusterKeys;
-use corediscover_config::PEERS_FILE;
+use corediscover_base::names::ClusterId;
+use corediscover_base::version::{CONSUL_VERSION, REVISION};
+use corediscover_base::{pace, protocol};
+use corediscover_catalog::acl::{Announcement, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
+use corediscover_catalog::state::Catalog;
+use corediscover_catalog::sync::servers::{
+    Obstacle, ROLE_CLIENT, ServerSettings, TAG_DATACENTER, TAG_EXPECT, TAG_NOMINATION, TAG_OBSTACLE,
+    TAG_RAFT_ID, TAG_RPC_PORT, TAG_SERVER_SETTINGS, TAG_SPARE,
+};
+use corediscover_gossip::{
+    ROLE_SERVER, TAG_BOUND, TAG_CLUSTER, TAG_EPOCH, TAG_KEYS, TAG_NODE_ID, TAG_ORIGIN, TAG_ROLE, Tags,
+};
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::{Format, VersionedError};
-use corediscover_catalog::acl::{Announcement, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
-use corediscover_catalog::state::Catalog;
-use corediscover_gossip::{TAG_BOUND, TAG_KEYS, TAG_ORIGIN, Tags, ROLE_SERVER, TAG_CLUSTER, TAG_EPOCH, TAG_NODE_ID, TAG_ROLE};
-use corediscover_base::names::ClusterId;
-use corediscover_catalog::sync::servers::{Obstacle, ROLE_CLIENT, ServerSettings, TAG_DATACENTER, TAG_EXPECT, TAG_NOMINATION, TAG_OBSTACLE, TAG_RAFT_ID, TAG_RPC_PORT, TAG_SERVER_SETTINGS, TAG_SPARE};
-use corediscover_base::version::{CONSUL_VERSION, REVISION};
-use corediscover_base::{pace, protocol};
 use corediscover_raft::rpc::ServerTls;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::config::PEERS_FILE;
 use crate::membership::Gossip;
 
 /// Format of [`PEERS_FILE`], which holds a list of addresses.

@@ -6,21 +6,24 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_agent_core::handle::{AgentHandle, ClusterKeys, Topic};
-use corediscover_config::{Connect, Settings};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::state::Listed as _;
+use corediscover_catalog::state::tables::cluster_ca::{
+    ClusterCa, SignedCertificate, SigningRequest, Subject,
+};
+use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::MemberStatus;
 use corediscover_host::hint::fault;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::tls::cluster_ca::{new_key, renewal_delay};
-use corediscover_catalog::acl::{Access, Resource};
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::Listed as _;
-use corediscover_catalog::state::tables::cluster_ca::{ClusterCa, SignedCertificate, SigningRequest, Subject};
-use corediscover_gossip::MemberStatus;
-use corediscover_catalog::sync::servers::ServerMember;
 use corediscover_raft::rpc::enrollment::{Enrollment, Issuer, enroll};
 use corediscover_raft::rpc::{Encryption, Identity};
 use futures_util::future::BoxFuture;
 use rand::seq::IteratorRandom as _;
 use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::config::{Connect, Settings};
 
 const RETRY_FIRST: Duration = Duration::from_millis(256);
 /// The maximum backoff, and the interval at which a client checks whether servers reject its certificate.

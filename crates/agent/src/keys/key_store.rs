@@ -10,17 +10,18 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use corediscover_agent_core::acl::PolicyFile;
 use corediscover_agent_core::handle::{ClusterKeys, Keys};
-use corediscover_config::Settings;
+use corediscover_base::cluster_key::{ClusterKey, KeyId};
+use corediscover_base::key_ring::{KeyRing, PlainText};
 use corediscover_host::data_dir::has_cluster_state;
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::hint::fault;
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::Format;
-use corediscover_base::cluster_key::{ClusterKey, KeyId};
-use corediscover_base::key_ring::{KeyRing, PlainText};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
+
+use crate::config::Settings;
 
 /// Name of the keyring file.
 pub const KEY_RING_FILE: &str = "keyring.json";
@@ -265,14 +266,14 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    use corediscover_config::{EncryptFragment, Fragment, Settings};
+    use corediscover_base::cluster_key::ClusterKey;
+    use corediscover_base::key_ring::{KeyRing, PlainText};
     use corediscover_host::disk::HostDisk;
     use corediscover_host::files::write_atomic;
     use corediscover_host::platform::HostPlatform;
-    use corediscover_base::cluster_key::ClusterKey;
-    use corediscover_base::key_ring::{KeyRing, PlainText};
 
     use super::{KEY_RING_FILE, KeyStore, NextKey};
+    use crate::config::{EncryptFragment, Fragment, Settings};
 
     fn key(byte: u8) -> ClusterKey {
         ClusterKey::new(&[byte; 32]).unwrap()

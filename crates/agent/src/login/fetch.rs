@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use corediscover_catalog::acl::jwt::KeySource;
 use corediscover_host::names;
 use corediscover_host::runtime::spawn_blocking;
-use corediscover_host::tls::{Authorities, Trust, self};
-use corediscover_catalog::acl::jwt::KeySource;
+use corediscover_host::tls::{self, Authorities, Trust};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use serde::Deserialize;

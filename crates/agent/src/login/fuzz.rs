@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::login::{Jwt, check_rule};
 use corediscover_catalog::acl::jwt::{JwtConfig, KeySource};
 use corediscover_catalog::api::acl::{AuthMethodRequest, LoginRequest, decode_binding_rule};
 use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::login::{Jwt, check_rule};
 
 use super::key_set::KeySet;
 

@@ -1,8 +1,8 @@
 //! The public keys of an auth method.
 
 use anyhow::{Context as _, ensure};
-use corediscover_catalog::login::Jwt;
 use corediscover_catalog::acl::jwt::KEYS_MAX;
+use corediscover_catalog::login::Jwt;
 use jwtk::jwk::Jwk;
 use jwtk::{SomePublicKey, VerificationKey as _};
 use openssl::x509::X509;

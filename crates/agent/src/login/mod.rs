@@ -15,13 +15,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_host::runtime::spawn_blocking;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::login::{Bindings, Jwt, bind};
 use corediscover_catalog::acl::jwt::{JwtConfig, KeySource, LoginError};
+use corediscover_catalog::login::{Bindings, Jwt, bind};
 use corediscover_catalog::state::Catalog;
 use corediscover_catalog::state::tables::acl::AclAuthMethods;
+use corediscover_host::platform::{HostPlatform, Platform as _};
+use corediscover_host::runtime::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 

@@ -1,12 +1,12 @@
 //! Compatibility tests with the log entries, snapshot and messages of logins in `tests/fixtures/protocol-5`.
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::Order;
 use corediscover_catalog::state::tables::acl::{AclAuthMethods, AclTokens};
 use corediscover_catalog::state::{Catalog, Command};
-use corediscover_snapshot::snapshot_file;
 use corediscover_raft::rpc::fixtures::recorded_by;
 use corediscover_raft::rpc::messages::OrderAnswer;
-use corediscover_raft::rpc::{decode, encode};
+use corediscover_snapshot::snapshot_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -6,10 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Keys, RoundTrips, UserEvents};
-use corediscover_agent_core::telemetry::{PROBE_NODE, SERF_EVENTS, SERF_FAILED, SERF_FLAP, SERF_JOIN, SERF_LEFT, SERF_UPDATE, SUSPECTED, UDP_RECEIVED, UDP_SENT};
-use corediscover_host::net::Datagrams;
-use corediscover_gossip::{Change, DATAGRAM_BYTES_MAX, Event, Input, JoinFailure, Member, MemberList, Note, Output, Swim, Tags, UserEvent};
+use corediscover_agent_core::telemetry::{
+    PROBE_NODE, SERF_EVENTS, SERF_FAILED, SERF_FLAP, SERF_JOIN, SERF_LEFT, SERF_UPDATE, SUSPECTED,
+    UDP_RECEIVED, UDP_SENT,
+};
 use corediscover_base::pace;
+use corediscover_gossip::{
+    Change, DATAGRAM_BYTES_MAX, Event, Input, JoinFailure, Member, MemberList, Note, Output, Swim, Tags,
+    UserEvent,
+};
+use corediscover_host::net::Datagrams;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};

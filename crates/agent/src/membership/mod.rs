@@ -19,16 +19,19 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use corediscover_agent_core::handle::{ClusterKeys, JoinReport, NoSuchMember, RoundTrips, UserEvents};
-use corediscover_agent_core::join_address::{without_credentials, self};
+use corediscover_agent_core::join_address::{self, without_credentials};
+use corediscover_base::key_ring::RingState;
+use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::other_cluster::key_there;
+use corediscover_gossip::{
+    Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim,
+    TAG_KEYS, TICK, Tags, UserEvent,
+};
 use corediscover_host::interfaces::not_bound;
 use corediscover_host::net::{Datagrams, Listener, Network};
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers;
-use corediscover_base::key_ring::RingState;
-use corediscover_gossip::{Config, JoinFailure, Locked, Member, MemberList, MemberStatus, OtherCluster, StreamFailure, Swim, TAG_KEYS, TICK, Tags, UserEvent};
-use corediscover_gossip::other_cluster::key_there;
-use corediscover_catalog::sync::servers::ServerMember;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};

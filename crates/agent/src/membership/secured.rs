@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{ClusterKeys, Keys};
+use corediscover_gossip::{Opened, Sealer, Secrets, Tags, is_refusal, open, who_answered, who_are_you};
 use corediscover_host::net::Network;
 use corediscover_host::platform::{HostPlatform, Platform};
-use corediscover_gossip::{Opened, Sealer, Secrets, Tags, is_refusal, open, who_answered, who_are_you};
 use tracing::debug;
 
 use super::streams::converse;
@@ -21,13 +21,12 @@ pub enum PeerIdentity {
     KeyNeeded,
 }
 
-
 /// The keys, and the random bits that encryption needs.
 #[derive(Debug, Clone)]
 pub(super) struct GossipSecurity {
     pub(super) keys: ClusterKeys,
     pub(super) platform: Arc<dyn Platform>,
-    /// See [`corediscover_config::Encrypt::never_plain`].
+    /// See [`crate::config::Encrypt::never_plain`].
     pub(super) never_plain: bool,
 }
 

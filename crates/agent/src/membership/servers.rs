@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use corediscover_gossip::{MemberList, MemberStatus};
 use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::{MemberList, MemberStatus};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use corediscover_agent_core::connection_limits::{Connections, Slot};
 use corediscover_agent_core::telemetry::{TCP_ACCEPT, TCP_CONNECT};
+use corediscover_gossip::{FRAME_BYTES_MAX, Input, StreamFailure};
 use corediscover_host::net::{Listener, Network, ReadHalf, Stream, WriteHalf};
 use corediscover_host::tasks::Spawner;
-use corediscover_gossip::{FRAME_BYTES_MAX, Input, StreamFailure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};

@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use corediscover_host::tasks::Tasks;
-use corediscover_gossip::{Config, MemberList, MemberStatus, Note, Tags, who_are_you};
 use corediscover_base::protocol;
+use corediscover_gossip::{Config, MemberList, MemberStatus, Note, Tags, who_are_you};
+use corediscover_host::tasks::Tasks;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{LeaveMode, LeaveResult};
-use corediscover_catalog::state::SERF_HEALTH;
 use corediscover_base::count::counted;
-use corediscover_gossip::{Member, MemberStatus};
+use corediscover_catalog::state::SERF_HEALTH;
 use corediscover_catalog::sync::servers::why_no_client_can_serve;
+use corediscover_gossip::{Member, MemberStatus};
 use tokio::time::timeout;
 
 use super::hand_over::HandOver;

@@ -20,15 +20,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, Replica, Topic};
-use corediscover_config::Settings;
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::Nomination;
+use corediscover_catalog::sync::servers::MembershipStatus;
+use corediscover_election::Incarnation;
 use corediscover_host::disk::may_fit;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers;
-use corediscover_catalog::state::Nomination;
-use corediscover_election::Incarnation;
-use corediscover_base::names::ClusterId;
-use corediscover_catalog::sync::servers::MembershipStatus;
 use corediscover_raft::consensus::Server;
 use corediscover_raft::rpc::{Identity, Link, Listener, Router};
 use parking_lot::Mutex;
@@ -40,10 +39,11 @@ pub(super) use self::parts::{RunningServer, rpc_address};
 pub(super) use self::recovery_promise::Promises;
 pub(crate) use self::relay::Relay;
 use self::standing::StandingClient;
-use self::switch::{Recovery, Switch};
-use crate::membership::Gossip;
 #[cfg(test)]
 pub(super) use self::switch::BROKE_OFF;
+use self::switch::{Recovery, Switch};
+use crate::config::Settings;
+use crate::membership::Gossip;
 
 /// How often a server that has no contact with a leader checks whether the cluster still lists it as a server.
 const STANDING_INTERVAL: Duration = Duration::from_millis(1024);

@@ -4,24 +4,25 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::Replica;
-use corediscover_config::Settings;
-use corediscover_host::tasks::Spawner;
 use corediscover_catalog::sync::servers::Policy;
-use corediscover_raft::consensus::{Peer, Server, self};
-use corediscover_raft::replica::{Client, self};
+use corediscover_host::tasks::Spawner;
+use corediscover_raft::consensus::{Peer, Server};
+use corediscover_raft::replica::Client;
 use corediscover_raft::rpc::{Identity, Listener, Router};
+use corediscover_raft::{consensus, replica};
 use tokio::sync::watch;
 
 use super::Machine;
 use super::recovery_promise::PromiseHandler;
+use crate::config::Settings;
 use crate::data_dir;
 use crate::membership::{Gossip, follow_servers};
-use crate::tasks::{leader, storage_check};
-use crate::tasks::autopilot::{AutopilotTask, self};
+use crate::tasks::autopilot::AutopilotTask;
 use crate::tasks::leadership::server_leads;
 use crate::tasks::orders::OrderHandler;
-use crate::tasks::scheduler::{Scheduler, self};
+use crate::tasks::scheduler::Scheduler;
 use crate::tasks::sessions::SessionClock;
+use crate::tasks::{autopilot, leader, scheduler, storage_check};
 
 /// A running server.
 pub(crate) struct RunningServer {

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::handle::{Consensus as _, ConsensusStatus};
-use corediscover_catalog::state::CONSUL_SERVICE;
-use corediscover_gossip::{MemberStatus, TAG_CLUSTER, TAG_EPOCH};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::CONSUL_SERVICE;
 use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::{MemberStatus, TAG_CLUSTER, TAG_EPOCH};
 use corediscover_raft::consensus::LogEnd;
 use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use corediscover_raft::rpc::{Connection, Identity, Method, RpcError, decode, encode};
-use corediscover_agent_core::codec::RemoteError;
+use corediscover_raft::rpc::{Connection, Identity, Method, RpcError};
 
 use super::Roles;
 use super::parts::{RunningClient, RunningServer};

@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
+use corediscover_base::names::ClusterId;
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
 use corediscover_host::versioned::Format;
-use corediscover_base::names::ClusterId;
 use corediscover_raft::consensus::{LogEnd, LogState, Server};
 use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
-use corediscover_raft::rpc::{Answer, Handler, Hello, Request, decode, encode};
-use corediscover_agent_core::codec::RemoteError;
+use corediscover_raft::rpc::{Answer, Handler, Hello, Request};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -197,9 +197,9 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_base::names::ClusterId;
     use corediscover_host::disk::Disk as _;
     use corediscover_host::disk::simulated::SimulatedDisk;
-    use corediscover_base::names::ClusterId;
     use corediscover_raft::consensus::{LogEnd, LogState};
     use corediscover_raft::rpc::messages::{PromiseAnswer, PromiseQuestion};
 

@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
-use corediscover_raft::rpc::{Answer, Handler, Hello, Request};
 use corediscover_agent_core::codec::RemoteError;
+use corediscover_raft::rpc::{Answer, Handler, Hello, Request};
 
 /// The RPC port opens before federation starts, so the real handler is attached later.
 #[derive(Clone, Default)]

@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Order, OrderReply};
-use corediscover_host::tasks::Spawner;
 use corediscover_catalog::sync::servers::MembershipStatus;
+use corediscover_host::tasks::Spawner;
 use corediscover_raft::rpc::messages::OrderAnswer;
-use corediscover_raft::rpc::{Channel, Identity, Method, decode, encode};
+use corediscover_raft::rpc::{Channel, Identity, Method};
 use parking_lot::Mutex;
 
 /// Timeout per server. The leader contacts a majority before it responds.

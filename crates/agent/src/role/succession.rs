@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::OrderError;
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::Catalog;
+use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::{MemberStatus, TAG_EPOCH};
 use corediscover_host::hint::causes;
 use corediscover_host::timers::next_tick;
-use corediscover_catalog::state::Catalog;
-use corediscover_gossip::{MemberStatus, TAG_EPOCH};
-use corediscover_base::names::ClusterId;
-use corediscover_catalog::sync::servers::ServerMember;
-use corediscover_raft::consensus::{Peer, self};
+use corediscover_raft::consensus::{self, Peer};
 use corediscover_raft::rpc::{Identity, Listener, Router};
 
-use super::{Part, Roles, Running};
-use super::parts::{RunningClient, RunningServer, self};
+use super::parts::{self, RunningClient, RunningServer};
 use super::switch::{BROKE_OFF, Recovery};
+use super::{Part, Roles, Running};
 use crate::tasks::cluster_report;
 
 /// Polling interval for servers that may belong to a successor. They are also queried whenever the members

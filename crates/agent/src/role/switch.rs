@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use corediscover_agent_core::handle::{Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError, ReadMode, ServerRead};
-use corediscover_catalog::state::{Command, Reply, ServerAnswer};
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
+    ReadMode, ServerRead,
+};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{Command, Reply, ServerAnswer};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 

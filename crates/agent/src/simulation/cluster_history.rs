@@ -4,10 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corediscover_host::simulation::running::{Applied, Founded};
-use corediscover_catalog::state::{Catalog, Command, Departure, KvQuery, KvRows, Purpose, ServersCommand, Settlement};
+use corediscover_agent_core::codec::decode;
 use corediscover_base::names::ClusterId;
-use corediscover_raft::rpc::decode;
+use corediscover_catalog::state::{
+    Catalog, Command, Departure, KvQuery, KvRows, Purpose, ServersCommand, Settlement,
+};
+use corediscover_host::simulation::running::{Applied, Founded};
 
 /// All committed entries of one cluster, in order.
 #[derive(Default)]

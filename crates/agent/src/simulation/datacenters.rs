@@ -6,9 +6,9 @@ use std::time::Duration;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{ApiRequest, Call, Outcome, Reply};
 use corediscover_agent_core::handle::Consensus;
-use corediscover_host::simulation::network::{Net, NetworkConditions};
-use corediscover_catalog::state::{Command, Condition, KvWrite};
 use corediscover_base::cluster_key::ClusterKey;
+use corediscover_catalog::state::{Command, Condition, KvWrite};
+use corediscover_host::simulation::network::{Net, NetworkConditions};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 

@@ -1,14 +1,14 @@
 //! The final phase of each simulation run: all faults are removed, and the cluster must recover completely.
 
 use std::collections::BTreeSet;
-use std::fmt::{Display, self};
+use std::fmt::{self, Display};
 use std::time::Duration;
 
 use corediscover_agent_core::testing::poll;
+use corediscover_catalog::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
 use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
-use corediscover_catalog::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
 use tokio::time::Instant;
 
 use super::World;

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{ClusterKeys, Consensus, Replica};
-use corediscover_config::{EncryptFragment, Fragment, GivenKey, Settings};
+use corediscover_base::cluster_key::ClusterKey;
+use corediscover_base::key_ring::RingState;
+use corediscover_gossip::MemberStatus;
 use corediscover_host::disk::Disk as _;
 use corediscover_host::disk::simulated::{Faults, SimulatedDisk};
 use corediscover_host::net::Network;
@@ -16,15 +18,13 @@ use corediscover_host::simulation::platform::SimulatedPlatform;
 use corediscover_host::simulation::running;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::{Spawner, Tasks};
-use corediscover_base::cluster_key::ClusterKey;
-use corediscover_base::key_ring::RingState;
-use corediscover_gossip::MemberStatus;
 use corediscover_raft::consensus::Server;
 use corediscover_raft::rpc::{Encryption, ServerTls};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::config::{EncryptFragment, Fragment, GivenKey, Settings};
 use crate::federation::WanFederation;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
 use crate::role::{Part, Roles};

@@ -23,11 +23,11 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use corediscover_base::cluster_key::ClusterKey;
 use corediscover_host::disk::Disk as _;
 use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::{Net, NetworkConditions};
 use corediscover_host::simulation::running;
-use corediscover_base::cluster_key::ClusterKey;
 use corediscover_raft::consensus::RaftView;
 use histories::explore::Histories;
 use tokio::task::AbortHandle;

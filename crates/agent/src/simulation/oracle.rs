@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corediscover_host::simulation::running::{Applied, Founded, RecordedEvent, self};
-use corediscover_catalog::state::{Catalog, Departure, Purpose, Swap};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{Catalog, Departure, Purpose, Swap};
 use corediscover_catalog::sync::servers::REPLACEMENTS_PER_HOUR_MAX;
+use corediscover_host::simulation::running::{self, Applied, Founded, RecordedEvent};
 use tokio::time::Instant;
 
 use super::cluster_history::ClusterHistory;

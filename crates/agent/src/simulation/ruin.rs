@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus as _, OrderError};
+use corediscover_base::names::ClusterId;
 use corediscover_host::disk::simulated::Faults;
 use corediscover_host::simulation::network::NetworkConditions;
 use corediscover_host::simulation::running;
-use corediscover_base::names::ClusterId;
 use tokio::time::Instant;
 
 use super::World;

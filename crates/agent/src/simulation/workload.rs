@@ -6,11 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_agent_core::handle::{Consensus, NoLeader, ProposeError, ReadMode, Replica, ServerRead, Topic, blocking};
-use corediscover_host::simulation::running;
-use corediscover_catalog::state::{Catalog, Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery, Service};
+use corediscover_agent_core::codec::encode;
+use corediscover_agent_core::handle::{
+    Consensus, NoLeader, ProposeError, ReadMode, Replica, ServerRead, Topic, blocking,
+};
 use corediscover_base::names::ClusterId;
-use corediscover_raft::rpc::encode;
+use corediscover_catalog::state::{
+    Catalog, Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply,
+    ServerQuery, Service,
+};
+use corediscover_host::simulation::running;
 use histories::chance::Chance;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;

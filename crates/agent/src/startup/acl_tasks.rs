@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use corediscover_agent_core::acl::{Acl, MachineTokenTask, PolicyFile, Setup};
-use corediscover_config::{Settings, remember_acls};
 use corediscover_host::platform::HostPlatform;
 use corediscover_host::tasks::Spawner;
 
+use crate::config::{Settings, remember_acls};
 use crate::formation::cluster_node::RunningNode;
 use crate::tasks::leader::{AclDuty, AclPolicyTask, SecurityTask};
 use crate::tasks::leadership::agent_leads;

@@ -9,17 +9,17 @@ use corediscover_agent_core::acl;
 use corediscover_agent_core::handle::{Consensus, Identity, ReloadRequest, Replica};
 use corediscover_agent_core::join_address::{rpc_address, without_credentials};
 use corediscover_agent_core::protection::Inspector;
-use corediscover_config::{Definition, HttpAddress, Settings};
+use corediscover_base::dns::Name;
+use corediscover_catalog::api::debug_config::IGNORED_PROTECTION;
+use corediscover_catalog::sync::{ServiceRegistration, agent_node};
+use corediscover_dns::model::{Policy, SoaPolicy};
 use corediscover_dns::{DnsSettings, Strategy};
 use corediscover_host::hint::fault;
 use corediscover_local::local;
-use corediscover_catalog::api::debug_config::IGNORED_PROTECTION;
-use corediscover_base::dns::Name;
-use corediscover_dns::model::{Policy, SoaPolicy};
-use corediscover_catalog::sync::{ServiceRegistration, agent_node};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use crate::config::{Definition, HttpAddress, Settings};
 use crate::sockets::Sockets;
 
 /// Port of recursors that are configured without one.
@@ -277,9 +277,8 @@ pub(crate) fn notify(state: sd_notify::NotifyState<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_config::{Dialect, Fragment, Settings, parse_file};
-
     use super::{Sockets, debug_config, local_settings};
+    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn settings(text: &str) -> Settings {
         let fragment = parse_file("a.json", Dialect::Json, text).unwrap();

@@ -8,16 +8,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use corediscover_agent_core::acl::{TokenKind, persist_tokens};
-use corediscover_config::Settings;
+use corediscover_base::names::is_uuid;
+use corediscover_base::secret::Secret;
 use corediscover_host::data_dir::has_cluster_state;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
 use corediscover_host::hint::{WithHint as _, advise_if_none, fault};
 use corediscover_host::versioned::Format;
 use corediscover_local::local::import_from_consul;
-use corediscover_base::secret::Secret;
-use corediscover_base::names::is_uuid;
 use serde::{Deserialize, Serialize};
+
+use crate::config::Settings;
 
 /// The subdirectory with our services and checks.
 const OWN_DIRECTORY: &str = "corediscover";

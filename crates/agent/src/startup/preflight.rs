@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::ClusterKeys;
-use corediscover_config::{HttpAddress, Settings};
 use corediscover_host::data_dir::refuse_consul_server;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::hint::{self, fault};
@@ -17,25 +16,29 @@ use corediscover_raft::rpc::Encryption;
 use rustls::pki_types::ServerName;
 
 use super::{assembly, consul_data};
+use crate::config::{HttpAddress, Settings};
 use crate::federation::WanFederation;
 use crate::keys::https::Https;
 use crate::keys::key_store::{KEY_RING_FILE, KeyStore};
 use crate::keys::{auto_encrypt, check_certificates, rpc_certificates};
-use crate::{watches};
+use crate::watches;
 
-/// Checks whether an agent would start with these settings and the files that they name. Returns warnings.
-///
-/// # Errors
-/// If the agent would not start.
-pub fn preflight(settings: &Settings) -> anyhow::Result<Vec<String>> {
-    let mut warnings = Vec::new();
-    // This is only a warning, because operators validate Consul's own files before a migration.
-    if let Some(Err(error)) = settings.data_dir.as_deref().map(refuse_consul_server) {
-        warnings
-            .push(format!("data_dir: an agent would not start on this machine: {}", hint::answer(&error)));
-    }
-    check_ports(settings)?;
-    match check_credentials(settings, &mut warnings) {
+impl Settings {
+    /// Checks whether an agent would start with these settings and the files that they name. Returns warnings.
+    ///
+    /// # Errors
+    /// If the agent would not start.
+    pub fn preflight(&self) -> anyhow::Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        // This is only a warning, because operators validate Consul's own files before a migration.
+        if let Some(Err(error)) = self.data_dir.as_deref().map(refuse_consul_server) {
+            warnings.push(format!(
+                "data_dir: an agent would not start on this machine: {}",
+                hint::answer(&error)
+            ));
+        }
+        check_ports(self)?;
+        match check_credentials(self, &mut warnings) {
             // The agent may run as another user.
             Err(error) if is_permission_denied(&error) => warnings.push(format!(
                 "the certificates were not checked: {}; run the command as the agent's user, who must be able to read them",
@@ -43,13 +46,14 @@ pub fn preflight(settings: &Settings) -> anyhow::Result<Vec<String>> {
             )),
             result => result?,
         }
-    check_definitions(settings, &mut warnings)?;
-    if settings.ports.dns.is_some() {
-        assembly::dns_settings(settings)?;
+        check_definitions(self, &mut warnings)?;
+        if self.ports.dns.is_some() {
+            assembly::dns_settings(self)?;
+        }
+        corediscover_http::ResponseHeaders::new(&self.http_rules.response_headers)?;
+        watches::prepare(&self.watches)?;
+        Ok(warnings)
     }
-    corediscover_http::ResponseHeaders::new(&settings.http_rules.response_headers)?;
-    watches::prepare(&settings.watches)?;
-    Ok(warnings)
 }
 
 fn is_permission_denied(error: &anyhow::Error) -> bool {

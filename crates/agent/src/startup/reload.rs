@@ -8,7 +8,6 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use corediscover_agent_core::handle::ReloadRequest;
 use corediscover_agent_core::protection::{Inspector, LoadedFiles};
-use corediscover_config::Source;
 use corediscover_host::{hint, runtime};
 use corediscover_local::checks::Connectors;
 use corediscover_local::local::LocalState;
@@ -17,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::assembly;
+use crate::config::Source;
 use crate::keys::https::Https;
 use crate::keys::{check_certificates, rpc_certificates};
 use crate::protection::tls_files;
@@ -122,7 +122,6 @@ mod tests {
 
     use arc_swap::ArcSwap;
     use corediscover_agent_core::handle::{Local as _, ReloadRequest};
-    use corediscover_config::{Fragment, Settings, Source, read_paths};
     use corediscover_host::files::{MODE_PRIVATE, write_atomic};
     use corediscover_host::hint::advise_if_none;
     use corediscover_local::local::LocalState;
@@ -131,6 +130,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::{Inspector, Parts, channel, run};
+    use crate::config::{Fragment, Settings, Source, read_paths};
     use crate::keys::check_certificates;
     use crate::startup::assembly::local_settings;
 

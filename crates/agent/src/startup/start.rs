@@ -8,7 +8,6 @@ use corediscover_agent_core::federation::Federation;
 use corediscover_agent_core::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
 use corediscover_agent_core::join_address::rpc_address;
 use corediscover_agent_core::telemetry;
-use corediscover_config::{Connect, Settings, Source, remember_protection};
 use corediscover_host::descriptors;
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::site::Site;
@@ -19,6 +18,7 @@ use corediscover_raft::rpc;
 use futures_util::future::BoxFuture;
 
 use super::{acl_tasks, assembly, consul_data, reload};
+use crate::config::{Connect, Settings, Source, remember_protection};
 use crate::federation::{self, WanFederation};
 use crate::formation::cluster_node::{self, ClusterNode};
 use crate::formation::gossip_members::GossipMembers;
@@ -116,7 +116,10 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     }
     tasks::start(&agent, settings.remote_exec, &spawner);
     telemetry::start(agent.clone(), settings.telemetry.clone(), &spawner);
-    let watches = Watches::new(corediscover_http::InProcessApi::new(agent.clone(), spawner.stop_token()), spawner.clone());
+    let watches = Watches::new(
+        corediscover_http::InProcessApi::new(agent.clone(), spawner.stop_token()),
+        spawner.clone(),
+    );
     watches.set(watches::prepare(&settings.watches)?);
     let (reload_sender, requests) = reload::channel();
     let inspector = protection::inspector(&settings, &sockets, &encryption);
@@ -130,7 +133,8 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     };
     tasks.start("reload", reload::run(source, parts, requests, spawner.stop_token()));
     let http_settings = assembly::http_settings(&settings, open_files_max, reload_sender, inspector)?;
-    let api = corediscover_http::InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
+    let api =
+        corediscover_http::InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
     federation::serve_agent(&federation, &agent, api, &spawner);
     tasks.start("http", corediscover_http::run(http, agent, http_settings, spawner.stop_token()));
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;

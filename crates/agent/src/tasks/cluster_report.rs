@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Order, OrderReply};
-use corediscover_host::tasks::Spawner;
 use corediscover_base::names::ClusterId;
 use corediscover_catalog::sync::servers::Report;
+use corediscover_host::tasks::Spawner;
 use corediscover_raft::rpc::messages::OrderAnswer;
-use corediscover_raft::rpc::{Connection, Identity, Method, decode, encode};
+use corediscover_raft::rpc::{Connection, Identity, Method};
 
 /// Timeout of the request.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

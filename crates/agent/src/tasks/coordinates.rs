@@ -3,12 +3,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::AgentHandle;
 use corediscover_catalog::state::tables::coordinates::vivaldi::{Coordinate, Estimator};
 use corediscover_catalog::state::tables::coordinates::{CoordinateUpdate, Coordinates};
 use corediscover_catalog::state::{Command, Table as _, TableCommand};
 use corediscover_gossip::{Note, RoundTrip};
-use corediscover_raft::rpc::{decode, encode};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::MissedTickBehavior;
 

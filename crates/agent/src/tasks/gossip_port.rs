@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{AgentHandle, Order, ReadMode};
-use corediscover_host::timers;
-use corediscover_gossip::{Member, MemberStatus};
 use corediscover_catalog::sync::{Blocked, GossipPort, plan_gossip_port};
+use corediscover_gossip::{Member, MemberStatus};
+use corediscover_host::timers;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 

@@ -9,18 +9,20 @@ use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus as _, NoLeader, OrderError, ProposeError, Replica, Topic};
 use corediscover_agent_core::telemetry::SCHEDULER_MOVES;
-use corediscover_host::platform::Platform;
+use corediscover_catalog::limits::bound_report;
+use corediscover_catalog::schedule::messages::{Heartbeat, Plan};
+use corediscover_catalog::schedule::rows::Presence;
+use corediscover_catalog::schedule::{
+    Decision, FENCE, HEARTBEAT_TIMEOUT, SILENCE_MAX, Schedule, ScheduleCommand,
+};
 use corediscover_catalog::state::tables::reboot_lock::RebootLock;
 use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand};
-use corediscover_catalog::limits::bound_report;
 use corediscover_gossip::{MemberList, MemberStatus};
-use corediscover_scheduler::model::liveness::{Assessment, Liveness, Probe};
-use corediscover_catalog::schedule::messages::{Heartbeat, Plan};
-use corediscover_catalog::schedule::{Decision, FENCE, HEARTBEAT_TIMEOUT, SILENCE_MAX, Schedule, ScheduleCommand};
-use corediscover_scheduler::model::planner::decide;
-use corediscover_catalog::schedule::rows::Presence;
+use corediscover_host::platform::Platform;
 use corediscover_raft::consensus::Server;
 use corediscover_raft::rpc::Link;
+use corediscover_scheduler::model::liveness::{Assessment, Liveness, Probe};
+use corediscover_scheduler::model::planner::decide;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{NoLeader, ProposeError, Replica, Topic};
-use corediscover_host::platform::Platform;
 use corediscover_catalog::state::tables::sessions::{Session, SessionCommand, Sessions};
 use corediscover_catalog::state::{Command, Listed as _, TableCommand};
 use corediscover_catalog::sync::Timekeeper;
+use corediscover_host::platform::Platform;
 use corediscover_raft::consensus::Server;
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::AgentHandle;
-use corediscover_catalog::state::Service;
-use corediscover_gossip::UserEvent;
 use corediscover_base::regexp;
 use corediscover_catalog::remote_exec;
+use corediscover_catalog::state::Service;
+use corediscover_gossip::UserEvent;
 
 use super::remote_exec::Jobs;
 

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_config::{WatchDefinition, WatchHandler};
+use corediscover_catalog::watch::{Answer, Change, Follower};
 use corediscover_host::handler;
 use corediscover_host::hint::causes;
 use corediscover_host::tasks::Spawner;
-use corediscover_catalog::watch::{Answer, Change, Follower};
+use corediscover_http::InProcessApi;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use corediscover_http::InProcessApi;
 
 pub use self::post::Post;
+use crate::config::{WatchDefinition, WatchHandler};
 
 /// The environment variable that passes the index of a change to a handler.
 pub const INDEX_VARIABLE: &str = "CONSUL_INDEX";

@@ -1,14 +1,14 @@
 //! The HTTP handler for watches, which sends each change to a URL.
 
 use anyhow::{Context as _, bail};
-use corediscover_config::PostSettings;
-use corediscover_host::names;
-use corediscover_host::tls::{Trust, self};
 use corediscover_catalog::watch::Change;
+use corediscover_host::tls::Trust;
+use corediscover_host::{names, tls};
 use reqwest::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Method, Response, Url};
 
 use super::input;
+use crate::config::PostSettings;
 
 /// The header with the index of a change.
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");

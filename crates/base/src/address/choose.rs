@@ -27,7 +27,6 @@ pub struct CandidateAddress {
     pub verdict: Verdict,
 }
 
-
 impl fmt::Display for CandidateAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = if self.address.is_empty() { "(empty)" } else { &self.address };

@@ -15,7 +15,9 @@ pub mod variables;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-pub use self::choose::{CandidateAddress, Choice, Refusal, Verdict, choose, choose_default, choose_public_v6};
+pub use self::choose::{
+    CandidateAddress, Choice, Refusal, Verdict, choose, choose_default, choose_public_v6,
+};
 pub use self::objection::{Objection, is_container_interface, objection};
 pub use self::source::{AddressSource, AddressSourceError, interface_name};
 use self::variables::Variable;

@@ -46,7 +46,6 @@ pub enum RecursorQuery {
     Name(Name),
 }
 
-
 /// An answer, before it gets its message ID and is truncated to size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {

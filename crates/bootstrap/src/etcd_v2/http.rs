@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use corediscover_base::url::escape;
+use corediscover_election::Revision;
 use corediscover_host::hint::fault;
 use corediscover_host::names;
 use corediscover_host::tls::is_cause as is_about_tls;
-use corediscover_election::Revision;
-use corediscover_base::url::escape;
 use futures_util::future::join_all;
 use reqwest::Method;
 use reqwest::header::DATE;

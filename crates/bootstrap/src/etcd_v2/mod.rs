@@ -16,21 +16,21 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_trait::async_trait;
-use corediscover_host::hint::WithHint as _;
 use corediscover_election::{Certificate, Revision, View};
+use corediscover_host::hint::WithHint as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use reqwest::Method;
 
 pub(super) use self::http::Http;
+#[cfg(any(test, feature = "testing"))]
+pub use self::response::fuzz_event;
 pub use self::response::view_of_answer;
 use self::response::{COMPARE_FAILED, INDEX_CLEARED, KEY_EXISTS, KEY_NOT_FOUND, ParsedResponse, Tree};
 use super::claims::{Changes, ClaimStore, NewClaim};
 use super::endpoints::Endpoints;
 use super::keys::{Keys, StoredDetails};
 use super::tls::Tls;
-#[cfg(any(test, feature = "testing"))]
-pub use self::response::fuzz_event;
 
 /// Delay before restarting a watch that the server has closed, as etcd does when its leader changes.
 const WATCH_PAUSE: Duration = Duration::from_millis(200);

@@ -1,8 +1,8 @@
 //! Parses the responses of etcd's v2 API.
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use corediscover_host::hint::fault;
 use corediscover_election::{Revision, View};
+use corediscover_host::hint::fault;
 use serde::Deserialize;
 
 use crate::keys::{Keys, Pair, view_of};

@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_trait::async_trait;
+use corediscover_election::{Certificate, Revision, View};
 use corediscover_host::hint::fault;
 use corediscover_host::names;
-use corediscover_election::{Certificate, Revision, View};
-use etcd_client::{Certificate as TlsCertificate, Client, Compare, CompareOp, ConnectOptions, Error, GetOptions, Identity, KeyValue, PutOptions, TlsOptions, Txn, TxnOp, WatchOptions, WatchStream};
+use etcd_client::{
+    Certificate as TlsCertificate, Client, Compare, CompareOp, ConnectOptions, Error, GetOptions, Identity,
+    KeyValue, PutOptions, TlsOptions, Txn, TxnOp, WatchOptions, WatchStream,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

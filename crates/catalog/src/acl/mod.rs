@@ -86,7 +86,6 @@ pub struct ResolveToken {
     pub now: u64,
 }
 
-
 /// A resolved token. Does not contain the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {

@@ -145,7 +145,6 @@ pub struct AgentSelf<'a> {
     pub meta: &'a BTreeMap<String, String>,
 }
 
-
 /// Writes `/v1/agent/self`, with exactly Consul's keys.
 pub fn myself(out: &mut Vec<u8>, myself: &AgentSelf<'_>) {
     json::field(out, "{\"Config\":{\"Datacenter\":", myself.datacenter);

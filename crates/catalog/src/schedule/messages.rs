@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use corediscover_base::metadata::Metadata;
+use serde::{Deserialize, Serialize};
 
 use super::pins::Markers;
 use super::rows::{Phase, SignedUnit};

@@ -28,7 +28,6 @@ use std::time::Duration;
 pub(crate) use self::table::PROTOCOL;
 pub use self::table::{Decision, Schedule, ScheduleCommand, is_outage};
 
-
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1024);
 /// Shorter than half of [`LEASE`], so that one lost heartbeat stops no unit.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(4);

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use corediscover_base::metadata::Metadata;
+use serde::{Deserialize, Serialize};
 
+use super::Schedule;
 use super::board::Board;
 use super::messages::{Health, UnitState};
 use super::pins::PinView;
 use super::rows::{Drain, Machine, Move, Phase, Presence, Role, SignedUnit, Unit};
 use super::table::is_outage;
-use super::Schedule;
 use crate::schedule::detail::short_line;
 
 /// The number of unit files that one request may read.

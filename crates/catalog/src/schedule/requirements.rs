@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_base::glob::glob;
+use corediscover_base::metadata::Metadata;
 use corediscover_base::unit_file::{resolve_specifiers, unit_options, words};
 use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
-use corediscover_base::metadata::Metadata;
 
 /// The metadata key whose value is a machine's node name, unless the operator sets another value.
 pub const HOSTNAME_KEY: &str = "hostname";

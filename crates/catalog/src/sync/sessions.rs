@@ -45,7 +45,6 @@ pub struct Timekeeper {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotTimerOwner;
 
-
 impl Timekeeper {
     /// Starts the timers at `now`, after [`SessionCommand::Count`] with this number was applied.
     pub fn new(number: u64, now: Duration) -> Self {

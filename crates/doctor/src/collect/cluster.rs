@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_client::{Client, Member};
-use corediscover_catalog::acl::{Announcement, Enforcement, SecurityMode, SecurityStatus};
-use corediscover_catalog::api::debug_config::{CLUSTER_SECURITY_MODE, CLUSTER_ACL_POLICY};
-use corediscover_gossip::{TAG_KEYS, TAG_CLUSTER, TAG_NODE_ID};
 use corediscover_base::names::ClusterId;
 use corediscover_base::protection::Protection;
+use corediscover_catalog::acl::{Announcement, Enforcement, SecurityMode, SecurityStatus};
+use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::sync::servers::{ServerSettings, TAG_NOMINATION, TAG_SERVER_SETTINGS, TAG_SPARE};
+use corediscover_client::{Client, Member};
+use corediscover_gossip::{TAG_CLUSTER, TAG_KEYS, TAG_NODE_ID};
 use corediscover_resolver::model::firewall::Firewall;
 
 use crate::gaps::gap;
@@ -20,8 +20,8 @@ use crate::model::certificates::Role;
 use crate::model::cluster::{AgentUnavailable, AgentView, Disagreement};
 use crate::model::cluster_key::Gossip;
 use crate::model::coverage::{Gap, Reason};
+use crate::model::gossip_port::{self, LocalMachine};
 use crate::model::{identity, security};
-use crate::model::gossip_port::{LocalMachine, self};
 use crate::status;
 
 /// Total timeout for all requests to the agent. A hung agent may never accept the connection or never respond.

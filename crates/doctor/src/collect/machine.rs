@@ -4,20 +4,22 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use corediscover_base::host_facts::{Listener, Purpose};
+use corediscover_base::names::ClusterId;
 use corediscover_bootstrap::remembered;
+use corediscover_election::Incarnation;
 use corediscover_host::hint::causes;
 use corediscover_host::modes::Modes;
-use corediscover_host::{bounded, clock as host_clock, docker_socket, interfaces, program, sockets, unit_files};
-use corediscover_election::Incarnation;
-use corediscover_base::names::ClusterId;
-use corediscover_provision::model::units::{REGISTRATOR, self};
-use corediscover_base::host_facts::{Purpose, Listener};
+use corediscover_host::{
+    bounded, clock as host_clock, docker_socket, interfaces, program, sockets, unit_files,
+};
+use corediscover_provision::model::units::{self, REGISTRATOR};
 
 use crate::gaps::gap;
 use crate::installation::Installation;
 use crate::model::command_line;
 use crate::model::coverage::{Fact, Gap, Reason};
-use crate::model::docker::{Engine, Facts as Docker, self};
+use crate::model::docker::{self, Engine, Facts as Docker};
 use crate::model::identity::File;
 use crate::model::missing_units::UnitSettings;
 use crate::model::open_docker::{ApiProbe, Facts as OpenDocker, Setting, candidates};

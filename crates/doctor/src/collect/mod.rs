@@ -10,14 +10,14 @@ mod token_files;
 mod tokens;
 mod volumes;
 
+use corediscover_base::address::Facts as Addresses;
+use corediscover_base::host_facts::Listener;
+use corediscover_base::protection::{DefectKind, Protection};
+use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::modes::Modes;
 use corediscover_host::program;
 use corediscover_host::tls::TlsFiles;
-use corediscover_base::address::Facts as Addresses;
-use corediscover_base::protection::{DefectKind, Protection};
-use corediscover_catalog::schedule::overview::Overview;
 use corediscover_resolver::model::firewall::Firewall;
-use corediscover_base::host_facts::Listener;
 
 use self::cluster::Agent;
 use self::machine::Disk;
@@ -25,11 +25,11 @@ use self::store::Store;
 use crate::access::AgentAccess;
 use crate::gaps::{gap, is_root};
 use crate::installation::Installation;
-use crate::model::{Finding, cluster_key, docker, identity, open_docker, resolver, units};
-use crate::model::certificates::{Role, self};
+use crate::model::certificates::{self, Role};
 use crate::model::cluster::AgentUnavailable;
 use crate::model::coverage::{Fact, Gap, Reason};
 use crate::model::resolver::{Answer, ContainerLookup};
+use crate::model::{Finding, cluster_key, docker, identity, open_docker, resolver, units};
 
 /// The state of this machine and its cluster.
 pub(crate) struct Observations {

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corediscover_host::{program, unit_files};
 use corediscover_catalog::state::CONSUL_SERVICE;
+use corediscover_host::{program, unit_files};
 use corediscover_provision::model::units::RESOLVED;
 use corediscover_registrator::a_container;
 use corediscover_resolver::model::docker::TOLD;

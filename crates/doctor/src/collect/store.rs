@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_base::count::counted;
+use corediscover_base::shell::quote;
 use corediscover_bootstrap::version::Space;
 use corediscover_bootstrap::{EndpointStatus, Examined, ask_each};
+use corediscover_election::View;
 use corediscover_host::hint::causes;
 use corediscover_host::{interfaces, unit_files};
-use corediscover_base::count::counted;
-use corediscover_election::View;
-use corediscover_base::shell::quote;
 
 use crate::access::EtcdAccess;
 use crate::gaps::gap;

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{MachineToken, SecurityMode};
 use corediscover_client::read_token_file;
 use corediscover_host::files::read_at_most;
 use corediscover_host::modes::is_world_readable;
-use corediscover_host::unit_files::{UnitFile, self};
-use corediscover_catalog::acl::{MachineToken, SecurityMode};
-use corediscover_base::secret::Secret;
+use corediscover_host::unit_files::{self, UnitFile};
 
 use crate::gaps::gap;
 use crate::model::coverage::{Gap, Reason};
-use crate::model::token_source::{Source, self};
+use crate::model::token_source::{self, Source};
 use crate::model::tokens::{Origin, Problem, UnitToken};
 
 /// Maximum size of an environment file or a configuration file.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use corediscover_catalog::acl::{Level, MachineToken, SecurityMode};
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::program;
-use corediscover_host::unit_files::{UnitFile, self};
-use corediscover_catalog::acl::{Level, MachineToken, SecurityMode};
+use corediscover_host::unit_files::{self, UnitFile};
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::reboot::REBOOT;
 use corediscover_provision::model::scheduler::SCHEDULER;
@@ -16,14 +16,14 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::cluster::Agent;
+use super::machine::{self, INSPECTION_TIMEOUT};
 use super::token_files;
-use super::machine::{INSPECTION_TIMEOUT, self};
 use crate::access::AgentAccess;
 use crate::gaps::{gap, is_root};
 use crate::installation::Installation;
 use crate::model::coverage::{Gap, Reason};
+use crate::model::tokens::{self, Origin, Permission, Problem};
 use crate::model::{Finding, token_source, units};
-use crate::model::tokens::{Origin, Permission, Problem, self};
 
 const UNITS: [(&str, MachineToken); 5] = [
     (REGISTRATOR, MachineToken::Registrator),

@@ -3,9 +3,9 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use anyhow::Context as _;
+use corediscover_base::secret::Secret;
 use corediscover_client::Client;
 use corediscover_host::agent_user;
-use corediscover_base::secret::Secret;
 
 use super::Installation;
 use crate::access::AgentAccess;

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use corediscover_config::Settings as AgentSettings;
-use corediscover_host::hint::causes;
-use corediscover_host::machine_id::MACHINE_ID_FILE;
+use corediscover_agent::config::Settings as AgentSettings;
 use corediscover_base::count::counted;
 use corediscover_base::names::MachineId;
+use corediscover_host::hint::causes;
+use corediscover_host::machine_id::MACHINE_ID_FILE;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::spec::DnsPort;

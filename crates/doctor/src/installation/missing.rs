@@ -3,13 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use corediscover_agent::config::PEERS_FILE;
 use corediscover_agent::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FORMAT};
-use corediscover_config::PEERS_FILE;
 use corediscover_bootstrap::remembered;
-use corediscover_host::files::read_if_there;
-use corediscover_host::unit_files::FLEET_FOLDER;
-use corediscover_host::unit_files;
 use corediscover_election::BirthRecord;
+use corediscover_host::files::read_if_there;
+use corediscover_host::unit_files;
+use corediscover_host::unit_files::FLEET_FOLDER;
 use corediscover_provision::model::etcd::ETCD_LOCAL;
 use corediscover_provision::model::spec::Servers;
 use corediscover_provision::model::units::{AGENT, INSTALL, RESOLVED};
@@ -99,9 +99,9 @@ fn without_etcd(data_dir: &Path) -> Option<Vec<(&'static str, String)>> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use corediscover_host::files::{MODE_PRIVATE, write_atomic};
-    use corediscover_election::{Certificate, Incarnation, InitialMember};
     use corediscover_base::names::ClusterId;
+    use corediscover_election::{Certificate, Incarnation, InitialMember};
+    use corediscover_host::files::{MODE_PRIVATE, write_atomic};
     use corediscover_provision::model::draft::Draft;
     use corediscover_provision::model::format::Format;
     use corediscover_provision::model::units::AGENT;

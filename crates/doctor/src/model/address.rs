@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use corediscover_base::address::{AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection};
+use corediscover_base::address::{
+    AddressSource, Facts as Machine, Objection, Refusal, Verdict, choose, objection,
+};
 use corediscover_base::shell::quote;
 
 use super::{Check, Finding};

@@ -18,7 +18,6 @@ pub struct RemoteClock {
     pub ahead_seconds: i64,
 }
 
-
 /// Inputs to the clock check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {

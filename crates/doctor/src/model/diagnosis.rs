@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use super::coverage::{Inputs, Reason, Skip};
 use super::environment::Environment;
+use super::exposure::{self, OpenPort};
 use super::{Check, Level, Report, one_line};
-use super::exposure::{OpenPort, self};
 
 /// A report, with the reason for everything that was not checked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

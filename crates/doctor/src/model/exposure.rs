@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
-use corediscover_base::protection::{Protection, Service};
-use serde::{Deserialize, Serialize};
 use corediscover_base::host_facts::{Listener, Protocol};
+use corediscover_base::protection::{Protection, Service};
+use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
+use serde::{Deserialize, Serialize};
 
 use super::one_line;
 

@@ -31,7 +31,6 @@ pub struct LocalMachine {
     pub others: Vec<String>,
 }
 
-
 impl Default for LocalMachine {
     fn default() -> Self {
         Self { node: String::new(), port: 0, firewall: Firewall::Iptables, others: Vec::new() }

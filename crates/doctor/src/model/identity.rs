@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use corediscover_election::{Claim, Incarnation};
 use corediscover_base::names::MachineId;
 use corediscover_base::shell::quote;
+use corediscover_election::{Claim, Incarnation};
 
 use super::{Check, Finding};
 

@@ -1,8 +1,8 @@
 //! Finds stale etcd keys left by removed machines, other programs or other clusters.
 
-use corediscover_election::{Claim, InitialMember, View};
 use corediscover_base::names::ClusterId;
 use corediscover_base::shell::quote;
+use corediscover_election::{Claim, InitialMember, View};
 
 use super::identity::Member;
 use super::{Check, Finding};
@@ -115,8 +115,8 @@ fn certificate(facts: &Facts, view: &View) -> Option<Finding> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use corediscover_election::{Certificate, InitialMember, View};
     use corediscover_base::names::ClusterId;
+    use corediscover_election::{Certificate, InitialMember, View};
 
     use super::super::identity::tests::{ID, claim, member};
     use super::{Facts, judge};

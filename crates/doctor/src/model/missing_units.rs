@@ -39,7 +39,6 @@ pub struct UnitSettings {
     pub systemd: Option<u32>,
 }
 
-
 impl UnitSettings {
     /// The units that this machine should have, in start order.
     ///

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_base::shell::quote;
 use corediscover_base::host_facts::Listener;
+use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 
@@ -28,7 +28,6 @@ pub struct ApiProbe {
     /// Whether it responded like Docker, or the reason why that is unknown.
     pub answers: Result<bool, String>,
 }
-
 
 /// Inputs to the check for an exposed Docker API.
 #[derive(Debug, Clone, PartialEq, Eq)]

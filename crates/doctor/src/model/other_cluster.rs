@@ -1,8 +1,8 @@
 //! The finding for an agent that is configured to join another cluster.
 
+use corediscover_base::shell::quote;
 use corediscover_gossip::OtherCluster;
 use corediscover_gossip::other_cluster::{Place, moving_command, symptom};
-use corediscover_base::shell::quote;
 
 use super::Finding;
 

@@ -20,7 +20,6 @@ pub struct RequiredPort {
     pub port: u16,
 }
 
-
 /// Checks the ports for conflicts. If an agent responds on its HTTP port, `docker-proxy` is allowed to hold
 /// the ports, because the agent then runs in a container.
 pub fn judge(needed: &[RequiredPort], listeners: &[Listener], agent_responds: bool) -> Check {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use corediscover_registration::address::is_loopback;
-use corediscover_registration::metadata::is_no;
 use corediscover_base::container::unit::OPTION;
 use corediscover_base::unit_file::unit_options;
+use corediscover_registration::address::is_loopback;
+use corediscover_registration::metadata::is_no;
 use serde_json::Value;
 
 use crate::model::command_line::commands;

@@ -40,7 +40,6 @@ pub struct ContainerLookup {
     pub behind: Option<Answer>,
 }
 
-
 /// Inputs to the name resolution check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::alarms::{explain_command, log_command};
 use corediscover_catalog::schedule::overview::{Alarm, Overview};
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_scheduler::model::volumes::unprotected;
-use corediscover_base::shell::quote;
 
 use super::{Check, Finding};
 

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_catalog::acl::{Announcement, Enforcement, SecurityMode, Settings, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE};
 use corediscover_base::key_ring::{PlainText, RingState};
-use corediscover_gossip::TAG_KEYS;
 use corediscover_base::protocol;
+use corediscover_catalog::acl::{
+    Announcement, Enforcement, SecurityMode, Settings, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE,
+};
+use corediscover_gossip::TAG_KEYS;
 
 use super::exposure::SECURE;
 use super::{Check, Finding};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use corediscover_catalog::acl::{MachineToken, SecurityMode};
 use corediscover_base::shell::quote;
+use corediscover_catalog::acl::{MachineToken, SecurityMode};
 use corediscover_provision::model::tokens::TOKENS;
 
 use super::certificates::expires_soon;

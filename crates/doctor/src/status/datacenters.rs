@@ -1,7 +1,7 @@
 //! Formats the report on the datacenters, for `status` and `operator federation`.
 
-use corediscover_catalog::federation::{Problem, Report};
 use corediscover_base::table::{lay_out, visible};
+use corediscover_catalog::federation::{Problem, Report};
 
 /// Formats a problem with its cause and its fix.
 pub fn describe(Problem { message, cause, fix, .. }: &Problem) -> String {

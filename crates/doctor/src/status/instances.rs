@@ -1,8 +1,8 @@
 //! Finds and summarises the instances that are missing from DNS.
 
+use corediscover_base::table::visible;
 use corediscover_client::{Client, ClientError};
 use corediscover_dns::explain::{Chain, Explanation};
-use corediscover_base::table::visible;
 
 /// API path of `explain`, to which the name is appended.
 pub const EXPLAIN_PATH: &str = "/v1/agent/explain/";

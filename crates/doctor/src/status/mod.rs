@@ -9,13 +9,13 @@ pub mod units;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use corediscover_client::Member;
-use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
 use corediscover_base::count::counted;
+use corediscover_base::table::{self, indented};
+use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_gossip::TAG_CLUSTER;
 use corediscover_catalog::sync::servers::{TAG_RPC_PORT, TAG_SPARE};
-use corediscover_base::table::{indented, self};
+use corediscover_client::Member;
+use corediscover_gossip::TAG_CLUSTER;
 use serde::Serialize;
 use serde_json::Value;
 

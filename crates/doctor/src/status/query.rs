@@ -3,20 +3,22 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use corediscover_client::{Client, ClientError, Member};
-use corediscover_catalog::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
-use corediscover_catalog::federation;
-use corediscover_gossip::OtherCluster;
+use corediscover_base::protection::{self, Protection};
 use corediscover_base::protocol;
-use corediscover_base::protection::{Protection, self};
+use corediscover_catalog::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
+use corediscover_catalog::api::debug_config::{
+    CLUSTER_ACL_POLICY, IGNORED_PROTECTION, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS,
+};
+use corediscover_catalog::federation;
 use corediscover_catalog::schedule::detail::expanded;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::{STATE_DIRECTORY, STATE_PATH};
 use corediscover_catalog::sync::servers::TAG_OBSTACLE;
 use corediscover_catalog::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
+use corediscover_client::{Client, ClientError, Member};
+use corediscover_gossip::OtherCluster;
 use serde::Deserialize as _;
 use serde_json::Value;
-use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS, IGNORED_PROTECTION, WAITS_FOR_ACLS};
 
 use super::{ALIVE, Status, assess, datacenters, instances, servers};
 use crate::gaps::reason_of;

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use corediscover_base::count::counted;
+use corediscover_base::table::{indented, lay_out, visible};
 use corediscover_catalog::schedule::detail::expanded;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_catalog::schedule::rows::{Drain, Move, Phase, Presence, Role};
-use corediscover_base::table::{indented, lay_out, visible};
 
 /// The node and the state of each copy, or one entry without a node.
 fn copies(overview: &Overview, unit: &UnitView) -> Vec<(String, String)> {

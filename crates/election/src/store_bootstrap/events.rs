@@ -42,7 +42,6 @@ pub struct BootstrapTimeouts {
     pub stall: Duration,
 }
 
-
 impl Default for BootstrapTimeouts {
     fn default() -> Self {
         Self { other_claim: Duration::from_secs(90), stall: Duration::from_secs(10) }

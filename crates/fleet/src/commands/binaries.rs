@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_base::architecture::Architecture;
 use corediscover_host::bounded;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_base::architecture::Architecture;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::wan;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corediscover_base::unit_file::template_of;
 use corediscover_doctor::model::proxy_exposure::{NOTICE_START, ProxyCommand};
 use corediscover_doctor::proxy;
 use corediscover_host::console::Console;
-use corediscover_base::unit_file::template_of;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_scheduler::operations::deploy::RequestedUnit;
 use serde_json::Value;

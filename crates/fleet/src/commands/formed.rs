@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use corediscover_base::table::indented;
+use corediscover_catalog::acl::SecurityMode;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
-use corediscover_catalog::acl::SecurityMode;
-use corediscover_base::table::indented;
 use corediscover_provision::model::units::AGENT;
 use corediscover_scheduler::operations::report::report_failure;
 use serde_json::Value;

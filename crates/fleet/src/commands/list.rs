@@ -1,11 +1,13 @@
 //! `fleet list-machines`, `list-units` and `list-unit-files`: the same tables as fleetctl prints.
 
-use corediscover_host::console::{Console, EXIT_SUCCESS, Usage};
+use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::requirements::Requirements;
-use corediscover_base::unit_file::unit_options;
+use corediscover_host::console::{Console, EXIT_SUCCESS, Usage};
 use corediscover_scheduler::fleetctl::scheduled::{machine_rows, unit_file_rows, unit_rows};
-use corediscover_scheduler::fleetctl::tables::{DescribedFileRow, MachineRow, NamedUnitRow, NoColumn, UnitFileRow, UnitRow, View, self};
+use corediscover_scheduler::fleetctl::tables::{
+    self, DescribedFileRow, MachineRow, NamedUnitRow, NoColumn, UnitFileRow, UnitRow, View,
+};
 use corediscover_scheduler::operations::report::note_alarms;
 
 use super::backend::{Backend, Mode};

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use corediscover_host::console::Console;
-use corediscover_catalog::schedule::overview::Overview;
-use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_base::metadata::Metadata;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_host::console::Console;
+use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_ssh::model::machines::Target;
 
 use super::connected::Fleet;

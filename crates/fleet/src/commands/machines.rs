@@ -5,13 +5,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_base::duration;
+use corediscover_base::secret::Secret;
+use corediscover_base::shell::command_line;
+use corediscover_catalog::schedule::STATE_DIRECTORY;
 use corediscover_host::console::Usage;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_base::secret::Secret;
-use corediscover_base::duration;
-use corediscover_catalog::schedule::STATE_DIRECTORY;
-use corediscover_base::shell::command_line;
 use corediscover_scheduler::operations::signers::KeyFiles;
 use corediscover_scheduler::operations::transport::AgentTransport;
 use corediscover_ssh::model::machines::{Target, parse_file, parse_list};

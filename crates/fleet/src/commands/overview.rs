@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
+use corediscover_base::count::counted;
+use corediscover_base::table::lay_out;
+use corediscover_catalog::acl::Level;
+use corediscover_catalog::schedule::overview::Overview;
 use corediscover_doctor::status::{problems, units};
 use corediscover_host::console::{Console, EXIT_FAILED};
-use corediscover_catalog::acl::Level;
-use corediscover_base::count::counted;
-use corediscover_catalog::schedule::overview::Overview;
-use corediscover_base::table::lay_out;
 use serde_json::{Value, json};
 
 use super::connected::Fleet;

@@ -1,11 +1,11 @@
 //! `fleet status`, `cat` and `journal`: show a unit's state, file and log. Without a unit, `status` shows the
 //! whole cluster.
 
-use corediscover_host::console::{Console, EXIT_FAILED};
-use corediscover_host::hint::fault;
 use corediscover_base::shell::command_line;
 use corediscover_base::unit_name;
-use corediscover_scheduler::fleetctl::tables::{Place, View, self};
+use corediscover_host::console::{Console, EXIT_FAILED};
+use corediscover_host::hint::fault;
+use corediscover_scheduler::fleetctl::tables::{self, Place, View};
 use corediscover_scheduler::operations::control;
 use corediscover_scheduler::operations::report::report_failure;
 use serde::Serialize;

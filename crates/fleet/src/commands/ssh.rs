@@ -2,9 +2,9 @@
 
 use std::os::fd::AsFd as _;
 
+use corediscover_base::shell::command_line;
 use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
-use corediscover_base::shell::command_line;
 use corediscover_scheduler::operations::report::report_failure;
 use corediscover_ssh::{Lost, Stream, has_unread_input};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_base::duration;
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_scheduler::operations::report::report_failure;
 
 use super::connected::Fleet;

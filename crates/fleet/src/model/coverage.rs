@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize as _, Serialize};
-use serde_json::Value;
 use corediscover_doctor::model::coverage::{Reason, Skip};
 use corediscover_doctor::model::diagnosis::{hints, summary};
 use corediscover_doctor::model::exposure::OpenPort;
 use corediscover_doctor::model::{Level, clock, one_line};
+use serde::{Deserialize as _, Serialize};
+use serde_json::Value;
 
 use super::examination::{Clock, Common};
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use corediscover_doctor::model::cluster::Peer;
+use serde_json::Value;
 
 /// The precondition for a machine to leave.
 #[derive(Debug, Clone, PartialEq, Eq)]

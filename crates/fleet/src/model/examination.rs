@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use corediscover_base::shell::command_line;
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_doctor::model::{Finding, Level, one_line, scheduler};
 use serde::Serialize;
 use serde_json::Value;
-use corediscover_catalog::schedule::requirements::Requirements;
-use corediscover_base::shell::command_line;
-use corediscover_doctor::model::{Finding, Level, one_line, scheduler};
 
 use super::schedule::Candidate;
 

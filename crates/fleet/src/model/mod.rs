@@ -15,4 +15,3 @@ pub mod schedule;
 pub mod securing;
 pub mod settings;
 pub mod survey;
-

@@ -58,8 +58,8 @@ pub fn objection(unit: &str, requirements: &Requirements, host: &Host<'_>) -> Op
 #[cfg(test)]
 mod tests {
     use corediscover_base::metadata::Metadata;
-    use corediscover_ssh::model::machines::parse_metadata;
     use corediscover_catalog::schedule::requirements::Requirements;
+    use corediscover_ssh::model::machines::parse_metadata;
 
     use super::{Host, place};
 

@@ -1,8 +1,8 @@
 //! Chooses machines for several units that are started together.
 
-use corediscover_base::unit_name::is_template;
-use corediscover_base::unit_name;
 use corediscover_base::metadata::Metadata;
+use corediscover_base::unit_name;
+use corediscover_base::unit_name::is_template;
 use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements};
 
 use super::placement::{Host, objection, place};
@@ -17,7 +17,6 @@ pub struct UnitToPlace {
     /// The parsed `[X-Fleet]` section.
     pub asks: Requirements,
 }
-
 
 /// A reachable machine that units can be scheduled on.
 #[derive(Debug)]
@@ -36,7 +35,6 @@ impl Candidate<'_> {
         metadata
     }
 }
-
 
 /// Returns the machines for each unit in `wanted`, as indexes into `known`, or the reason why there is none.
 /// A unit that is already on a machine stays there. `missing` lists the machines that did not respond and so
@@ -141,7 +139,8 @@ impl Schedule<'_> {
 pub fn whole_name(name: &str) -> String {
     let name = name.rsplit('/').next().unwrap_or(name);
     let service = format!("{name}.service");
-    let is_short = !name.is_empty() && unit_name::fault(name).is_some() && unit_name::fault(&service).is_none();
+    let is_short =
+        !name.is_empty() && unit_name::fault(name).is_some() && unit_name::fault(&service).is_none();
     if is_short { service } else { name.to_owned() }
 }
 
@@ -190,8 +189,8 @@ pub fn text_to_read(known: &[Candidate<'_>], unit: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use corediscover_base::metadata::Metadata;
-    use corediscover_ssh::model::machines::parse_metadata;
     use corediscover_catalog::schedule::requirements::Requirements;
+    use corediscover_ssh::model::machines::parse_metadata;
 
     use super::{Candidate, UnitToPlace, misfits, schedule, text_of, whole_name};
     use crate::model::survey::{Desired, Survey, UnitRecord};

@@ -1,5 +1,7 @@
 //! Reads a machine's current settings for `fleet apply`, and determines the effect of new ones.
 
+use corediscover_base::shell::quote;
+use corediscover_doctor::model::command_line::{Command, commands, variable};
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{InForce, VARIABLE};
 use corediscover_provision::model::proxy::PROXY;
@@ -9,10 +11,8 @@ use corediscover_provision::model::spec_file;
 use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::units::RESOLVED;
 use corediscover_resolver::model::{Mode, version};
-use corediscover_base::shell::quote;
-use corediscover_doctor::model::command_line::{Command, commands, variable};
 
-use super::probe::{Report, self};
+use super::probe::{self, Report};
 
 /// Shell script that runs as root on a machine and prints its settings. It contains no user input.
 pub const SCRIPT: &str = probe::script! {

@@ -14,7 +14,7 @@ use corediscover_provision::model::units::AGENT;
 use corediscover_scheduler::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
 use super::formation::flag_in_unit;
-use super::probe::{Field, Report, property, self};
+use super::probe::{self, Field, Report, property};
 
 /// Prints the state of a machine. It contains no user input, and runs in any POSIX shell, as any user.
 pub const SCRIPT: &str = probe::script! {

@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_base::address::variables::{self, FILE_BYTES_MAX, Variable};
 use corediscover_base::address::{AddressSource, Choice, Facts, Refusal, choose};
-use corediscover_base::address::variables::{FILE_BYTES_MAX, Variable, self};
 
 use crate::hint::fault;
 

@@ -81,7 +81,6 @@ pub trait Disk: Debug + Send + Sync {
 /// A file lock, held until dropped.
 pub trait FileLock: Debug + Send + Sync {}
 
-
 /// A file locked by this process.
 #[derive(Debug)]
 struct LockedFile(File);

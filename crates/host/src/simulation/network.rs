@@ -36,7 +36,6 @@ pub struct NetworkConditions {
     pub doubled: usize,
 }
 
-
 impl Default for NetworkConditions {
     fn default() -> Self {
         Self { delay_max: Duration::from_millis(3), lost: 0, doubled: 0 }

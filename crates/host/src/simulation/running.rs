@@ -11,8 +11,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_catalog::state::Catalog;
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::Catalog;
 use futures_util::FutureExt as _;
 use histories::chance::Chance;
 use tokio::task::AbortHandle;
@@ -60,7 +60,6 @@ pub enum RecordedEvent {
     /// A successor cluster was formed.
     Founded(Box<Founded>),
 }
-
 
 /// 2023-11-14, the start time of every simulation run, in seconds since 1970.
 const WALL_BEGIN: u64 = 1_700_000_000;

@@ -4,8 +4,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::cluster_ca::{CaRoot, ClusterCa, Intermediate, SignedCertificate, SigningRequest, Subject};
-use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SanType, SubjectPublicKeyInfo};
+use corediscover_catalog::state::tables::cluster_ca::{
+    CaRoot, ClusterCa, Intermediate, SignedCertificate, SigningRequest, Subject,
+};
+use rcgen::{
+    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SanType, SubjectPublicKeyInfo,
+};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -15,7 +15,7 @@ use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::time::ASN1Time;
 
 use super::client::Verifier;
-use super::unsupported::{Unsupported, self};
+use super::unsupported::{self, Unsupported};
 use crate::bounded;
 use crate::hint::{WithHint as _, fault};
 

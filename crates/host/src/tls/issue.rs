@@ -53,7 +53,6 @@ pub struct CertificateRequest {
     pub days: u32,
 }
 
-
 /// A CA that signs certificates.
 pub struct Authority {
     certificate: CertificateDer<'static>,

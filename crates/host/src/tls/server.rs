@@ -83,7 +83,6 @@ pub(super) fn server_with(
 #[derive(Debug, Clone)]
 pub struct SharedServerConfig(Arc<ArcSwap<ServerConfig>>);
 
-
 impl SharedServerConfig {
     pub fn new(config: ServerConfig) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(config)))

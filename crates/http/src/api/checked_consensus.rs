@@ -5,13 +5,16 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use corediscover_agent_core::acl::{Acl, Caller, Denied};
+use corediscover_agent_core::handle::{
+    AgentHandle, Blocking, Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
+    ProposeError, ReadError, ReadMode, ServerRead,
+};
+use corediscover_base::names::ClusterId;
 use corediscover_catalog::state::tables::acl::{Authorization, TokenChanged};
 use corediscover_catalog::state::{CatalogError, Command, Reply, ServerAnswer, ServerQuery, ServerRows};
-use corediscover_base::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use corediscover_agent_core::acl::{Acl, Caller, Denied};
-use corediscover_agent_core::handle::{AgentHandle, Blocking, Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError, ReadMode, ServerRead};
 
 /// How often a request is repeated because its token has changed.
 const RETRIES_MAX: usize = 8;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::acl::Caller;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::state::tables::cluster_ca::SignedCertificate;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use corediscover_agent_core::acl::Caller;
 
 use super::leaf_slots::LeafSlots;
 use crate::message::error::HttpError;

@@ -8,8 +8,8 @@ pub(crate) mod remote;
 
 use tokio_util::sync::CancellationToken;
 
-use corediscover_agent_core::handle::AgentHandle;
 use crate::settings::Settings;
+use corediscover_agent_core::handle::AgentHandle;
 
 /// The state that all connections share.
 pub(crate) struct Api {

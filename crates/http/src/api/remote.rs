@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_catalog::state::tables::prepared_queries::NEAR_AGENT;
-use hyper::StatusCode;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{ApiReply, ApiRequest, BODY_BYTES_MAX, Call, Reply};
+use corediscover_catalog::state::tables::prepared_queries::NEAR_AGENT;
+use hyper::StatusCode;
 
 use super::Api;
 use crate::message::error::HttpError;

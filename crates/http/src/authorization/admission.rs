@@ -1,11 +1,11 @@
 //! Resolves the token of a request, and checks the route's permission.
 
-use corediscover_catalog::acl::{Access, SecurityMode};
+use corediscover_agent_core::acl::{Caller, Denied};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, SecurityMode};
 use corediscover_catalog::state::tables::acl::AclTokens;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
-use corediscover_agent_core::acl::{Caller, Denied};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -1,10 +1,10 @@
 //! In security mode `audit`, records the requests that mode `on` would deny.
 
-use corediscover_catalog::acl::{Access, Resource};
+use corediscover_agent_core::acl::{Auditor, Caller, Peer, RequestSource};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Resource};
 use hyper::HeaderMap;
 use hyper::header::{HeaderValue, USER_AGENT};
-use corediscover_agent_core::acl::{Auditor, Caller, Peer, RequestSource};
 
 use super::audited_rows;
 use crate::api::Api;

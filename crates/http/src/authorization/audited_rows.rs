@@ -5,15 +5,15 @@
 //! match now, and do not report which permission hid a row. `tests/audit.rs` checks for every route that the audit
 //! and the handler agree.
 
-use corediscover_catalog::acl::{Access, DefaultPolicy, Kind, Resource};
+use corediscover_agent_core::acl::Auditor;
+use corediscover_agent_core::handle::{ReadMode, ServerRead};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, DefaultPolicy, Kind, Resource};
 use corediscover_catalog::state::tables::config_entries::{ConfigEntries, needed_to_read};
 use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery};
 use corediscover_catalog::state::tables::sessions::Sessions;
 use corediscover_catalog::state::{Catalog, Check, KvQuery, KvRows, NodeRow, Selection, ServerQuery};
 use serde_json::Value;
-use corediscover_agent_core::acl::Auditor;
-use corediscover_agent_core::handle::{ReadMode, ServerRead};
 
 use crate::api::Api;
 use crate::message::request::Request;

@@ -6,12 +6,14 @@
 use std::iter;
 use std::sync::Arc;
 
-use corediscover_catalog::acl::{Access, Resource};
-use corediscover_catalog::state::tables::sessions::Sessions;
-use corediscover_catalog::state::{Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, Service, TxnOp};
-use corediscover_catalog::reserved::{owner_of_check, owners_of_service};
 use corediscover_agent_core::acl::{Caller, Denied};
 use corediscover_agent_core::handle::{NoLeader, ReadMode};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::reserved::{owner_of_check, owners_of_service};
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{
+    Catalog, Check, Deregistration, KvRead, Node, NodeRegistration, Registration, RowVerb, Service, TxnOp,
+};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -1,8 +1,8 @@
 //! Authorizes requests to a new member that has not reached a server yet, and so does not know the cluster's
 //! ACL policy.
 
-use corediscover_base::secret::Secret;
 use corediscover_agent_core::acl::{Caller, Denied};
+use corediscover_base::secret::Secret;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

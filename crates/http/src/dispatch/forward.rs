@@ -1,15 +1,15 @@
 //! Forwards a request to another datacenter. That datacenter authorizes it and builds the whole response.
 
 use bytes::Bytes;
-use corediscover_host::runtime::compute;
-use corediscover_base::secret::Secret;
-use corediscover_catalog::encoding::go;
-use corediscover_catalog::federation::translate_json;
-use futures_util::future::BoxFuture;
-use serde_json::Value;
 use corediscover_agent_core::acl::Caller;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::ApiRequest;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::encoding::go;
+use corediscover_catalog::federation::translate_json;
+use corediscover_host::runtime::compute;
+use futures_util::future::BoxFuture;
+use serde_json::Value;
 
 use super::refusal;
 use crate::api::Api;

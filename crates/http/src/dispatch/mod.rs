@@ -9,7 +9,6 @@ use std::time::Duration;
 use corediscover_host::runtime::{compute, compute_each_poll};
 use hyper::StatusCode;
 
-use corediscover_agent_core::handle::Freshness;
 use crate::api::Api;
 use crate::handlers::read;
 use crate::message::error::HttpError;
@@ -17,6 +16,7 @@ use crate::message::request::Request;
 use crate::message::response::{ApiResponse, ReadMeta};
 use crate::route::{Forward, Route};
 use crate::router;
+use corediscover_agent_core::handle::Freshness;
 
 impl Api {
     /// Handles a request whose route is resolved and whose body has been read.

@@ -8,7 +8,6 @@
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
-use corediscover_agent_core::acl::Caller;
 use crate::api::Api;
 use crate::api::checked_consensus::run_as;
 use crate::message::error::HttpError;
@@ -16,6 +15,7 @@ use crate::message::request::Request;
 use crate::message::response::ApiResponse;
 use crate::route::{Permission, Recheck, Route};
 use crate::router::dispatch;
+use corediscover_agent_core::acl::Caller;
 
 /// How often a handler runs again before the request fails.
 const REPEATS_MAX: usize = 32;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
-use corediscover_catalog::api::{catalog as rows, filter};
-use corediscover_catalog::encoding::json;
-use corediscover_catalog::state::{Catalog, Command, NodeRow, Selection, key_of};
-use corediscover_catalog::limits::{Repeats, self};
 use corediscover_agent_core::acl::Subject;
 use corediscover_agent_core::handle::Topic;
 use corediscover_agent_core::telemetry::CATALOG_SERVICE;
+use corediscover_catalog::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
+use corediscover_catalog::api::{catalog as rows, filter};
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::limits::{self, Repeats};
+use corediscover_catalog::state::{Catalog, Command, NodeRow, Selection, key_of};
 
 use super::read::{Read, fits, list};
 use crate::api::Api;

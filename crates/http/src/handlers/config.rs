@@ -1,14 +1,18 @@
 //! `/v1/config`: configuration entries.
 
-use corediscover_catalog::acl::{Access, Resource};
-use corediscover_catalog::api::config_entry::{ConfigEntryError, check_kind, config_entry, decode_config_entry};
-use corediscover_catalog::api::filter;
-use corediscover_catalog::encoding::syntax;
-use corediscover_catalog::state::tables::config_entries::{ConfigEntries, ConfigEntryCommand, needed_to_read, needed_to_write};
-use corediscover_catalog::state::{Catalog, Command, Listed as _, Reply, TableCommand};
-use hyper::StatusCode;
 use corediscover_agent_core::acl::{Subject, TableRows};
 use corediscover_agent_core::handle::Topic;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::api::config_entry::{
+    ConfigEntryError, check_kind, config_entry, decode_config_entry,
+};
+use corediscover_catalog::api::filter;
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::state::tables::config_entries::{
+    ConfigEntries, ConfigEntryCommand, needed_to_read, needed_to_write,
+};
+use corediscover_catalog::state::{Catalog, Command, Listed as _, Reply, TableCommand};
+use hyper::StatusCode;
 
 use super::operator::security;
 use super::read::{Read, list};

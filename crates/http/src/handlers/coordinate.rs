@@ -1,16 +1,16 @@
 //! `/v1/coordinate`: network coordinates, from which clients estimate round-trip times.
 
+use corediscover_agent_core::acl::{Readable, Subject, TableRows};
+use corediscover_agent_core::handle::{Identity, Topic};
 use corediscover_catalog::acl::{Access, Resource};
-use corediscover_catalog::encoding::fields::{Table, DecodeError};
 use corediscover_catalog::api::ApiError;
+use corediscover_catalog::encoding::fields::{DecodeError, Table};
 use corediscover_catalog::state::tables::coordinates::vivaldi::{Coordinate, DIMENSIONS};
 use corediscover_catalog::state::tables::coordinates::{CoordinateUpdate, Coordinates};
 use corediscover_catalog::state::{CONSUL_SERVICE, Catalog, Command, Listed, Selection, TableCommand};
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
-use corediscover_agent_core::acl::{Readable, Subject, TableRows};
-use corediscover_agent_core::handle::{Identity, Topic};
 
 use super::read::Read;
 use crate::api::Api;

@@ -1,13 +1,13 @@
 //! `/v1/event`: user events, which gossip delivers to all agents.
 
-use corediscover_host::runtime::compute;
+use corediscover_agent_core::telemetry::BLOCKING_QUERIES;
+use corediscover_base::regexp::{self, Budget};
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::encoding::go;
 use corediscover_gossip::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
-use corediscover_base::regexp::{Budget, self};
+use corediscover_host::runtime::compute;
 use serde::Serialize;
 use tokio::time::Instant;
-use corediscover_agent_core::telemetry::BLOCKING_QUERIES;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use corediscover_catalog::api::{filter, health};
-use corediscover_catalog::state::{Catalog, Check, NodeRow, Selection, Status, key_of};
-use corediscover_catalog::limits::Repeats;
 use corediscover_agent_core::acl::Subject;
 use corediscover_agent_core::handle::Topic;
 use corediscover_agent_core::telemetry::HEALTH_SERVICE;
+use corediscover_catalog::api::{filter, health};
+use corediscover_catalog::limits::Repeats;
+use corediscover_catalog::state::{Catalog, Check, NodeRow, Selection, Status, key_of};
 
 use super::read::list;
 use crate::api::Api;

@@ -1,14 +1,14 @@
 //! `/v1/internal/ui`: nodes and services with all their checks in one response, for web UIs.
 
-use corediscover_host::runtime::compute;
+use corediscover_agent_core::acl::Subject;
+use corediscover_agent_core::handle::Topic;
 use corediscover_catalog::api::summary::{NodeSummary, ServiceSummary};
 use corediscover_catalog::api::{catalog as rows, health};
 use corediscover_catalog::encoding::json;
-use corediscover_catalog::state::{Catalog, NodeRow, Selection, key_of};
 use corediscover_catalog::limits::Repeats;
+use corediscover_catalog::state::{Catalog, NodeRow, Selection, key_of};
+use corediscover_host::runtime::compute;
 use hyper::StatusCode;
-use corediscover_agent_core::acl::Subject;
-use corediscover_agent_core::handle::Topic;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

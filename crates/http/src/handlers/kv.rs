@@ -1,13 +1,15 @@
 //! `/v1/kv`: the KV store, including session locks.
 
-use corediscover_host::hint::{fault, self};
-use corediscover_host::runtime::compute;
+use corediscover_agent_core::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::api::kv as rows;
 use corediscover_catalog::api::txn::MISSING_SESSION;
-use corediscover_catalog::state::{Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery};
+use corediscover_catalog::state::{
+    Command, Condition, KvDelete, KvQuery, KvRows, KvWrite, Reply, ServerQuery,
+};
+use corediscover_host::hint::{self, fault};
+use corediscover_host::runtime::compute;
 use hyper::StatusCode;
-use corediscover_agent_core::handle::{Blocking, ProposeError, ReadError, ReadMode, ServerRead};
 
 use super::read::{BYTES_MANY, ROWS_MANY};
 use crate::api::Api;

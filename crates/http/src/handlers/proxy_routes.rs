@@ -1,10 +1,10 @@
 //! `/v1/catalog/proxy-routes`: the routes that `corediscover proxy` derives from the catalog.
 
-use corediscover_host::runtime::compute;
+use corediscover_agent_core::handle::Topic;
 use corediscover_catalog::encoding::go;
 use corediscover_catalog::state::Catalog;
+use corediscover_host::runtime::compute;
 use corediscover_proxy::model::{AssumedFlags, Report, services_of};
-use corediscover_agent_core::handle::Topic;
 
 use crate::api::Api;
 use crate::api::cache::{CacheKey, Listing};

@@ -4,22 +4,25 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::runtime::compute;
-use corediscover_catalog::acl::{Access, Resource};
+use corediscover_agent_core::acl::{Readable, Subject, TableRows};
+use corediscover_agent_core::handle::{ProposeError, ReadMode, Topic};
+use corediscover_base::names::{is_uuid, uuid_text};
 use corediscover_base::secret::Secret;
+use corediscover_base::shuffle::shuffle;
+use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::api::{health, prepared_query as definition};
 use corediscover_catalog::encoding::json;
-use corediscover_catalog::state::tables::prepared_queries::{DnsOptions, NEAR_CLIENT, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError, Source, TemplateError, self};
+use corediscover_catalog::limits::Repeats;
+use corediscover_catalog::state::tables::prepared_queries::{
+    self, DnsOptions, NEAR_CLIENT, PreparedQueries, PreparedQuery, PreparedQueryCommand, PreparedQueryError,
+    Source, TemplateError,
+};
 use corediscover_catalog::state::tables::sessions::Sessions;
 use corediscover_catalog::state::{Catalog, Command, Listed as _, NodeRow, Selection, TableCommand, key_of};
-use corediscover_catalog::limits::Repeats;
-use corediscover_base::names::{is_uuid, uuid_text};
-use corediscover_base::shuffle::shuffle;
+use corediscover_host::runtime::compute;
 use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use corediscover_agent_core::acl::{Readable, Subject, TableRows};
-use corediscover_agent_core::handle::{ProposeError, ReadMode, Topic};
 
 use super::operator::security;
 use super::read::Read;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use corediscover_host::runtime::compute;
-use corediscover_catalog::encoding::json;
-use corediscover_catalog::state::{Catalog, Selection};
 use corediscover_agent_core::acl::{Readable, Reading, Subject};
 use corediscover_agent_core::handle::{Freshness, ReadMode, blocking};
+use corediscover_catalog::encoding::json;
+use corediscover_catalog::state::{Catalog, Selection};
+use corediscover_host::runtime::compute;
 
 use crate::api::Api;
 use crate::api::cache::{CacheKey, Listing};

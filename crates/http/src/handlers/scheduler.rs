@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use corediscover_host::runtime::compute;
-use corediscover_catalog::acl::{Access, Resource};
-use corediscover_catalog::state::{Table as _, CatalogError, Command, ServerQuery, ServerRows, TableCommand};
-use corediscover_catalog::limits::{bound_report, prepare_changes};
-use corediscover_gossip::MemberStatus;
+use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode, ServerRead};
 use corediscover_base::protocol;
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::limits::{bound_report, prepare_changes};
 use corediscover_catalog::schedule::change::{Change, check_room};
 use corediscover_catalog::schedule::messages::Heartbeat;
 use corediscover_catalog::schedule::overview::{NAMES_MAX, ScheduleQuery, ScheduleRows};
 use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
 use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
+use corediscover_catalog::state::{CatalogError, Command, ServerQuery, ServerRows, Table as _, TableCommand};
+use corediscover_gossip::MemberStatus;
+use corediscover_host::runtime::compute;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
-use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode, ServerRead};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::acl::{Subject, TableRows};
+use corediscover_agent_core::handle::{
+    Blocking, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, Topic,
+};
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::api::session::{SessionError, SessionRow, decode_session};
 use corediscover_catalog::api::{ApiError, kv};
+use corediscover_catalog::limits;
 use corediscover_catalog::state::tables::sessions::{Session, SessionCommand, Sessions, session_id};
 use corediscover_catalog::state::{Catalog, Command, Listed as _, ServerQuery, Table as _, TableCommand};
-use corediscover_catalog::limits;
 use serde_json::Value;
-use corediscover_agent_core::acl::{Subject, TableRows};
-use corediscover_agent_core::handle::{Blocking, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, Topic};
 
 use super::kv::readable;
 use crate::api::Api;

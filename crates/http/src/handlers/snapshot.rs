@@ -3,11 +3,11 @@
 use std::io::Read as _;
 use std::time::SystemTime;
 
-use corediscover_host::runtime;
+use corediscover_agent_core::handle::ServerRead;
 use corediscover_catalog::state::tables::restoring::RestorePart;
 use corediscover_catalog::state::{Command, Reply, ServerQuery, ServerRows, TableCommand};
-use corediscover_snapshot::snapshot_file::{Meta, PackedSnapshot, SnapshotFileError, self};
-use corediscover_agent_core::handle::ServerRead;
+use corediscover_host::runtime;
+use corediscover_snapshot::snapshot_file::{self, Meta, PackedSnapshot, SnapshotFileError};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -1,14 +1,16 @@
 //! `/v1/txn`: applies several operations atomically.
 
-use corediscover_host::runtime::compute;
-use corediscover_catalog::acl::{Access, Resource};
-use corediscover_catalog::encoding::syntax;
-use corediscover_catalog::api::txn::{ReadFields, TxnBodyError, answer, decode_txn};
-use corediscover_catalog::state::tables::sessions::Sessions;
-use corediscover_catalog::state::{Catalog, Command, KvRead, Reply, ServerQuery, TXN_RESULT_BYTES_MAX, TxnAnswer, TxnOp, TxnRow};
-use corediscover_catalog::limits;
-use hyper::StatusCode;
 use corediscover_agent_core::handle::{Freshness, ReadMode, ServerRead};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::api::txn::{ReadFields, TxnBodyError, answer, decode_txn};
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::limits;
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{
+    Catalog, Command, KvRead, Reply, ServerQuery, TXN_RESULT_BYTES_MAX, TxnAnswer, TxnOp, TxnRow,
+};
+use corediscover_host::runtime::compute;
+use hyper::StatusCode;
 
 use super::read::{BYTES_MANY, ROWS_MANY};
 use crate::api::Api;

@@ -2,15 +2,17 @@
 
 use std::fmt;
 
+use corediscover_agent_core::acl::Denied;
+use corediscover_agent_core::federation::Failure;
+use corediscover_agent_core::handle::{
+    LocalChangeError, LocalError, NoLeader, NoSuchMember, ProposeError, ReadError,
+};
 use corediscover_catalog::acl::jwt::LoginError;
 use corediscover_catalog::api::ApiError;
-use corediscover_catalog::api::filter::{FilterError, self};
+use corediscover_catalog::api::filter::{self, FilterError};
 use corediscover_catalog::encoding::fields::DecodeError;
 use corediscover_catalog::limits::LimitError;
 use hyper::StatusCode;
-use corediscover_agent_core::acl::Denied;
-use corediscover_agent_core::federation::Failure;
-use corediscover_agent_core::handle::{LocalChangeError, LocalError, NoLeader, NoSuchMember, ProposeError, ReadError};
 
 use super::response::ApiResponse;
 

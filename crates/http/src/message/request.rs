@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::handle::{Identity, ReadMode};
+use corediscover_base::duration;
+use corediscover_base::url::{escape_query, unescape};
 use corediscover_catalog::api::filter::Work;
 use corediscover_catalog::encoding::syntax;
 use corediscover_catalog::state::{Instance, Node};
-use corediscover_base::duration;
-use corediscover_base::url::{escape_query, unescape};
 use parking_lot::Mutex;
 use serde_json::Value;
-use corediscover_agent_core::acl::Caller;
-use corediscover_agent_core::handle::{Identity, ReadMode};
 
 use super::error::HttpError;
 
@@ -33,7 +33,6 @@ pub struct BlockingLimits {
     /// The upper limit on the requested wait (`max_query_time`).
     pub longest: Duration,
 }
-
 
 impl Default for BlockingLimits {
     /// Consul's defaults.

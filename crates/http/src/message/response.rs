@@ -1,13 +1,16 @@
 //! Builds HTTP responses: body, content type and Consul's headers.
 
 use bytes::Bytes;
-use corediscover_catalog::encoding::go;
-use http_body_util::{Either, Full};
-use hyper::header::{AGE, ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LOCATION, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS};
-use hyper::{Response, StatusCode};
-use serde::Serialize;
 use corediscover_agent_core::federation::messages::ApiReply;
 use corediscover_agent_core::handle::{Freshness, ReadMode};
+use corediscover_catalog::encoding::go;
+use http_body_util::{Either, Full};
+use hyper::header::{
+    AGE, ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
+    LOCATION, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::{Response, StatusCode};
+use serde::Serialize;
 
 use super::cache_control::Source;
 use super::error::HttpError;

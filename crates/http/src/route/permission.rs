@@ -1,7 +1,7 @@
 //! The permission that a route needs.
 
-use corediscover_catalog::acl::{Access, Resource};
 use corediscover_agent_core::acl::{Caller, Denied};
+use corediscover_catalog::acl::{Access, Resource};
 
 /// The permission that a route needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

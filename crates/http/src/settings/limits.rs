@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use corediscover_agent_core::connection_limits;
 use crate::message::request::BlockingLimits;
+use corediscover_agent_core::connection_limits;
 
 /// Limits of the HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq)]

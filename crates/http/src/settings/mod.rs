@@ -6,12 +6,12 @@ pub(crate) mod limits;
 
 use std::path::PathBuf;
 
-use corediscover_catalog::acl::DefaultPolicy;
-use corediscover_base::dns::Name;
-use corediscover_dns::model::Policy;
-use tokio::sync::mpsc;
 use corediscover_agent_core::handle::ReloadRequest;
 use corediscover_agent_core::telemetry;
+use corediscover_base::dns::Name;
+use corediscover_catalog::acl::DefaultPolicy;
+use corediscover_dns::model::Policy;
+use tokio::sync::mpsc;
 
 use self::access::Access;
 use self::headers::ResponseHeaders;

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use corediscover_catalog::acl::{ANONYMOUS, DefaultPolicy, self};
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::Command;
 use corediscover_base::protocol;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{self, ANONYMOUS, DefaultPolicy};
+use corediscover_catalog::state::Command;
 use corediscover_catalog::sync::plan_acl;
 use serde_json::{Value, json};
 

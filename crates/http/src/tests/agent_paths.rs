@@ -1,10 +1,10 @@
 //! Tests of `/v1/agent`.
 
+use corediscover_agent_core::codec::encode;
+use corediscover_agent_core::handle::Local as _;
+use corediscover_base::url::escape;
 use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
 use corediscover_gossip::{Member, MemberStatus, Note};
-use corediscover_base::url::escape;
-use corediscover_agent_core::handle::Local as _;
-use corediscover_agent_core::codec::encode;
 
 use super::{Settings, TestApi};
 

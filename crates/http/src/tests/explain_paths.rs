@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use corediscover_catalog::acl::{DefaultPolicy, self};
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::Command;
 use corediscover_base::protocol;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{self, DefaultPolicy};
+use corediscover_catalog::state::Command;
 use corediscover_catalog::sync::plan_acl;
 use serde_json::{Value, json};
 

@@ -6,16 +6,22 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use corediscover_host::tls::cluster_ca;
-use corediscover_catalog::state::tables::sessions::Sessions;
-use corediscover_catalog::state::{Catalog, Changes, Check, Command, Reply, ServerAnswer, ServersCommand, Service, Status};
-use corediscover_gossip::{Member, MemberList, OtherCluster, UserEvent};
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusState, ConsensusStatus, Freshness, JoinReport, Local, LocalError, Maintenance,
+    Members, NoLeader, NoSuchMember, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode,
+    Replica, RoundTrips, ServerRead, ServerSelector, Topic, UserEvents, blocking,
+};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::tables::sessions::Sessions;
+use corediscover_catalog::state::{
+    Catalog, Changes, Check, Command, Reply, ServerAnswer, ServersCommand, Service, Status,
+};
 use corediscover_catalog::sync::servers::{Mode, Report, ServerReport};
 use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_gossip::{Member, MemberList, OtherCluster, UserEvent};
+use corediscover_host::tls::cluster_ca;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use corediscover_agent_core::handle::{Consensus, ConsensusState, ConsensusStatus, Freshness, JoinReport, Local, LocalError, Maintenance, Members, NoLeader, NoSuchMember, Order, OrderError, OrderReply, Peer, ProposeError, ReadError, ReadMode, Replica, RoundTrips, ServerRead, ServerSelector, Topic, UserEvents, blocking};
 
 use super::races::pause::Pause;
 

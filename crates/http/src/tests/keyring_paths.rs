@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::Keys;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::{KeyRing, PlainText};
 use corediscover_gossip::{Member, MemberStatus, ROLE_SERVER, TAG_KEYS, TAG_ROLE};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use corediscover_agent_core::handle::Keys;
 
 use super::TestApi;
 

@@ -29,14 +29,14 @@ mod ui_paths;
 
 use std::sync::Arc;
 
-use corediscover_host::tasks::Spawner;
-use corediscover_host::tls::{Identity, Requirements, self};
+use corediscover_agent_core::acl::{Acl, Setup};
+use corediscover_agent_core::handle::{self, AgentHandle, ClusterKeys, History, Leaving, Replica};
 use corediscover_catalog::acl;
+use corediscover_host::tasks::Spawner;
+use corediscover_host::tls::{self, Identity, Requirements};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
-use corediscover_agent_core::acl::{Acl, Setup};
-use corediscover_agent_core::handle::{AgentHandle, ClusterKeys, History, Leaving, Replica, self};
 
 use self::fakes::{FakeConsensus, FakeLocal, FakeMembers};
 use super::{Address, Settings, bind, run};

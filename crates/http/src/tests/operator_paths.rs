@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
+use corediscover_agent_core::handle::{Order, ServerSelector};
 use corediscover_catalog::state::{Departure, Nomination, Purpose, Swap};
 use corediscover_catalog::sync::servers::{Proposal, ServerReport};
 use serde_json::{Value, json};
-use corediscover_agent_core::handle::{Order, ServerSelector};
 
 use super::{Reply, TestApi};
 

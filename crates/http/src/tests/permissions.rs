@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::tls::cluster_ca::{new_key, new_root};
-use corediscover_catalog::acl::{DefaultPolicy, self};
+use corediscover_agent_core::handle::{Consensus as _, Local as _, Members as _};
+use corediscover_base::protocol;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::acl::{AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token};
+use corediscover_catalog::acl::{self, DefaultPolicy};
+use corediscover_catalog::state::tables::acl::{
+    AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
+};
 use corediscover_catalog::state::tables::cluster_ca::{ClusterCa, SetClusterCa};
 use corediscover_catalog::state::{Catalog, Check, Command, Service, TableCommand};
-use corediscover_gossip::{Member, MemberStatus};
-use corediscover_base::protocol;
 use corediscover_catalog::sync::plan_acl;
+use corediscover_gossip::{Member, MemberStatus};
+use corediscover_host::tls::cluster_ca::{new_key, new_root};
 use serde_json::Value;
-use corediscover_agent_core::handle::{Consensus as _, Local as _, Members as _};
 
 use super::blocking::until;
 use super::{Reply, Settings, TestApi};

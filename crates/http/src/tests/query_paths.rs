@@ -1,7 +1,7 @@
 //! Tests of `/v1/query`.
 
-use corediscover_catalog::state::Command;
 use corediscover_base::protocol;
+use corediscover_catalog::state::Command;
 use serde_json::{Value, json};
 
 use super::{Reply, TestApi};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::tls::{Trust, self};
 use corediscover_catalog::state::{Command, Condition, KvWrite};
+use corediscover_host::tls::{self, Trust};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;

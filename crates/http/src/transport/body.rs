@@ -8,13 +8,13 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::EXPECT;
 use hyper::http::request::Parts;
 
-use corediscover_agent_core::acl::Caller;
-use corediscover_agent_core::federation::messages::BODY_BYTES_MAX;
 use crate::api::Api;
 use crate::authorization::admission::may_send_large_body;
 use crate::message::error::{HttpError, LimitKind};
 use crate::message::request::{Query, same_datacenter};
 use crate::route::{BodyKind, Permission, Route};
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::federation::messages::BODY_BYTES_MAX;
 
 /// Maximum bytes of a rejected body to read and discard. Clients read the error only after they have sent the
 /// body.

@@ -27,10 +27,10 @@ use tokio_util::sync::CancellationToken;
 use super::header_timeout::HeaderTimeout;
 use super::idle_timer::IdleTimer;
 use super::sending::TrackedBody;
-use corediscover_agent_core::acl::Peer;
-use corediscover_agent_core::connection_limits::Slot;
 use crate::api::Api;
 use crate::message::response::Body;
+use corediscover_agent_core::acl::Peer;
+use corediscover_agent_core::connection_limits::Slot;
 
 /// Maximum size of the request line and headers in bytes. A 60 KiB key in the URL fits.
 const HEAD_BYTES_MAX: usize = 64 * 1024;

@@ -13,8 +13,6 @@ use parking_lot::Mutex;
 
 use super::body::SMALL_BODY_BYTES_MAX;
 use super::request_log::LoggedRequest;
-use corediscover_agent_core::acl::{Caller, Denied, Peer};
-use corediscover_agent_core::federation::messages::BODY_BYTES_MAX;
 use crate::api::Api;
 use crate::api::remote::too_large;
 use crate::authorization::admission::token_of;
@@ -27,6 +25,8 @@ use crate::message::response::{ApiResponse, Body, deny_by_default, not_found};
 use crate::route::Route;
 use crate::router::{Target, find, timer};
 use crate::ui;
+use corediscover_agent_core::acl::{Caller, Denied, Peer};
+use corediscover_agent_core::federation::messages::BODY_BYTES_MAX;
 
 /// The header of the FleetLock protocol.
 const FLEET_LOCK: &str = "fleet-lock-protocol";

@@ -4,15 +4,15 @@ use hyper::HeaderMap;
 
 use super::body::BodyLimit;
 use super::in_process::InProcessApi;
-use corediscover_agent_core::acl::{Peer, or_anonymous};
-use corediscover_agent_core::federation::messages::{ApiReply, ApiRequest};
-use corediscover_agent_core::handle::ReadMode;
 use crate::dispatch::refusal;
 use crate::message::error::HttpError;
 use crate::message::request::{BlockingLimits, Origin, Query, Request};
 use crate::message::response::{ApiResponse, not_found};
 use crate::route::{Forward, Route};
 use crate::router::routes;
+use corediscover_agent_core::acl::{Peer, or_anonymous};
+use corediscover_agent_core::federation::messages::{ApiReply, ApiRequest};
+use corediscover_agent_core::handle::ReadMode;
 
 impl InProcessApi {
     /// Handles a request from another datacenter. A route that is closed to other datacenters is not found.

@@ -2,13 +2,13 @@
 //! listeners, and they return the same responses that clients get.
 
 use bytes::Bytes;
+use corediscover_agent_core::acl::{Caller, Peer};
+use corediscover_agent_core::handle::AgentHandle;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::watch::Question;
 use http_body_util::{BodyExt as _, Collected};
 use hyper::HeaderMap;
 use tokio_util::sync::CancellationToken;
-use corediscover_agent_core::acl::{Caller, Peer};
-use corediscover_agent_core::handle::AgentHandle;
 
 use crate::api::Api;
 use crate::dispatch::refusal;
@@ -21,7 +21,6 @@ use crate::settings::Settings;
 pub struct InProcessApi {
     pub(super) api: Api,
 }
-
 
 /// The response to an in-process request.
 #[derive(Debug, Clone)]

@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
-use corediscover_agent_core::connection_limits::Slot;
 use crate::message::response::Body;
+use corediscover_agent_core::connection_limits::Slot;
 
 pub(super) struct TrackedBody {
     body: Body,

@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::connection::serve;
 use super::https;
 use super::listeners::{Listeners, Stream};
+use crate::api::Api;
+use crate::settings::Settings;
 use corediscover_agent_core::acl::Peer;
 use corediscover_agent_core::connection_limits::{self, Connections};
 use corediscover_agent_core::handle::AgentHandle;
-use crate::api::Api;
-use crate::settings::Settings;
 
 /// How long open requests may continue when the agent stops. Blocking queries return immediately.
 const STOP_GRACE: Duration = Duration::from_secs(1);

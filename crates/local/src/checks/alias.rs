@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use corediscover_agent_core::acl::{Caller, Denied};
 use corediscover_agent_core::handle::Topic;
-use corediscover_host::timers::ticks;
 use corediscover_catalog::acl::{Access, Resource};
-use corediscover_catalog::state::{Catalog, NodeRow, Status, key_of};
 use corediscover_catalog::health::alias_result;
+use corediscover_catalog::state::{Catalog, NodeRow, Status, key_of};
+use corediscover_host::timers::ticks;
 
 use super::{CheckResult, Probe};
 

@@ -5,9 +5,9 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_catalog::health::{Failure, ProbeTls, dial_failure};
 use corediscover_host::names;
 use corediscover_host::tls::{CheckClient, CheckHandshake};
-use corediscover_catalog::health::{Failure, ProbeTls, dial_failure};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
-use corediscover_host::docker_client;
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::{Tail, exit_status, timed_out};
+use corediscover_catalog::state::Status;
+use corediscover_host::docker_client;
 use futures_util::StreamExt as _;
 use tokio::sync::OnceCell;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use corediscover_host::hint::causes;
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::ProbeTls;
+use corediscover_catalog::state::Status;
+use corediscover_host::hint::causes;
 use hyper_util::rt::TokioIo;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;

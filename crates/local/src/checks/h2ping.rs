@@ -3,8 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::ProbeTls;
+use corediscover_catalog::state::Status;
 use h2::{Ping, client};
 
 use super::CheckResult;

@@ -9,9 +9,11 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::names;
+use corediscover_catalog::health::{
+    CheckKind, Failure, ProbeTls, Tail, http_answer, http_failure, http_status,
+};
 use corediscover_catalog::state::Status;
-use corediscover_catalog::health::{CheckKind, Failure, ProbeTls, Tail, http_answer, http_failure, http_status};
+use corediscover_host::names;
 use corediscover_registration::checks::SAME_ORIGIN_HEADER;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;

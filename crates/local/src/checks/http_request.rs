@@ -7,7 +7,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use corediscover_catalog::health;
 use http_body_util::Full;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, PROXY_AUTHORIZATION, REFERER, TRANSFER_ENCODING, USER_AGENT, WWW_AUTHENTICATE};
+use hyper::header::{
+    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST,
+    HeaderMap, HeaderName, HeaderValue, LOCATION, PROXY_AUTHORIZATION, REFERER, TRANSFER_ENCODING,
+    USER_AGENT, WWW_AUTHENTICATE,
+};
 use hyper::{Method, Request, StatusCode};
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};

@@ -25,10 +25,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use corediscover_agent_core::handle::{ProbeBoard, ProbeOrder, ProbeOrders, Replica};
+use corediscover_catalog::health::{CheckKind, Thresholds};
+use corediscover_catalog::state::Status;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::tls::{Authorities, Identity};
-use corediscover_catalog::state::Status;
-use corediscover_catalog::health::{CheckKind, Thresholds};
 use imbl::ordmap::DiffItem;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

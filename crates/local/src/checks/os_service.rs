@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::timed_out;
+use corediscover_catalog::state::Status;
 
 use super::{CheckResult, script};
 

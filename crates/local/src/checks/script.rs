@@ -6,9 +6,9 @@ use std::io::{ErrorKind, Read as _};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use corediscover_host::handler::{GRACE, Handler, Line, self};
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::{Tail, exit_status, timed_out};
+use corediscover_catalog::state::Status;
+use corediscover_host::handler::{self, GRACE, Handler, Line};
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;

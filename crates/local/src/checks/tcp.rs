@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::{ProbeTls, connected};
+use corediscover_catalog::state::Status;
 
 use super::CheckResult;
 use super::dial::{Dialer, Protocol};

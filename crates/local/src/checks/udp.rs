@@ -4,8 +4,8 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::{Failure, connected, dial_failure};
+use corediscover_catalog::state::Status;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 

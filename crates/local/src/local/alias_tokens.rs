@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::acl::{Acl, Caller, Denied};
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Permissions, Resource};
+use corediscover_catalog::state::Check;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::timers::ticks;
-use corediscover_catalog::acl::{Access, Permissions, Resource};
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::Check;
 
 use super::Shared;
 use super::permitted::caller_of;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_catalog::state::{Check, Status};
 use corediscover_catalog::health::{OUTPUT_BYTES_MAX, alias_result};
+use corediscover_catalog::state::{Check, Status};
 
 use super::state::State;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::state::Status;
 use corediscover_catalog::health::Ttl;
+use corediscover_catalog::state::Status;
 
 use super::state::State;
 use super::store::{CheckOrigin, StateRecord};

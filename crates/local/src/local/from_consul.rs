@@ -5,10 +5,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_host::files::read_at_most;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::state::Status;
-use corediscover_snapshot::import::agent_files::{StoredCheck, self};
+use corediscover_host::files::read_at_most;
+use corediscover_snapshot::import::agent_files::{self, StoredCheck};
 use serde_json::Value;
 
 use super::store::{CheckOrigin, CheckRecord, ServiceRecord, StateRecord, Store};

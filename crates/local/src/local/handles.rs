@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use corediscover_agent_core::acl::{Caller, Denied};
-use corediscover_agent_core::handle::{Local, LocalChange, LocalChangeError, LocalError, Maintenance, ProbeBoard, ProbeOrders};
+use corediscover_agent_core::handle::{
+    Local, LocalChange, LocalChangeError, LocalError, Maintenance, ProbeBoard, ProbeOrders,
+};
 use corediscover_catalog::state::{Check, Service, Status};
 use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use futures_util::future::BoxFuture;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use corediscover_agent_core::acl::{Acl, Caller, Denied, TokenKind};
-use corediscover_catalog::acl::{Access, Resource, SecurityMode};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Resource, SecurityMode};
 use corediscover_catalog::state::{Check, Command};
 use parking_lot::Mutex;
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use corediscover_agent_core::handle::{LocalError, Maintenance};
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::{Check, Service};
 use corediscover_catalog::health::maintenance_id;
-use corediscover_registration::service::META_OWNER;
+use corediscover_catalog::state::{Check, Service};
 use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
+use corediscover_registration::service::META_OWNER;
 
 use super::state::{Source, State};
 use super::store::{CheckOrigin, CheckRecord, Loaded, ServiceRecord};

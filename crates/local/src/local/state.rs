@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{ProbeOrder, ProbeOrders};
+use corediscover_base::names::hidden_from_dns;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::api::mesh::{KIND_HAS_NO_EFFECT, is_proxy_kind};
-use corediscover_catalog::state::{Check, Service, SharedTags, Status};
 use corediscover_catalog::health::{CheckDefinition, CheckKind, Ttl, maintenance_check};
-use corediscover_base::names::hidden_from_dns;
+use corediscover_catalog::state::{Check, Service, SharedTags, Status};
 use corediscover_catalog::sync::{CheckRegistration, Owned, check_row};
 
 use super::alias_tokens::AliasTokens;

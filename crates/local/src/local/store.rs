@@ -9,11 +9,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, sync_folder, write_atomic};
-use corediscover_host::versioned::{Format, VersionedError};
 use corediscover_base::secret::Secret;
 use corediscover_catalog::state::{Service, Status};
 use corediscover_catalog::sync::CheckRegistration;
+use corediscover_host::files::{
+    MODE_PRIVATE, create_private_folder, read_if_there, remove_if_there, sync_folder, write_atomic,
+};
+use corediscover_host::versioned::{Format, VersionedError};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -8,14 +8,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use corediscover_agent_core::acl::{Acl, Setup, TokenKind};
-use corediscover_agent_core::handle::{Consensus, ConsensusStatus, Freshness, Local, LocalError, Maintenance, NoLeader, ProbeBoard, ProposeError, ReadError, ReadMode, Replica, ServerRead};
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusStatus, Freshness, Local, LocalError, Maintenance, NoLeader, ProbeBoard,
+    ProposeError, ReadError, ReadMode, Replica, ServerRead,
+};
 use corediscover_agent_core::testing::poll;
-use corediscover_host::tasks::Tasks;
-use corediscover_catalog::acl::{DefaultPolicy, self};
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::{Catalog, Command, Deregistration, Registration, Reply, ServerAnswer, Service, Status};
+use corediscover_catalog::acl::{self, DefaultPolicy};
 use corediscover_catalog::health::{CheckDefinition, CheckKind};
+use corediscover_catalog::state::{
+    Catalog, Command, Deregistration, Registration, Reply, ServerAnswer, Service, Status,
+};
 use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration, agent_node, plan_acl};
+use corediscover_host::tasks::Tasks;
 use parking_lot::Mutex;
 
 use super::{ConfiguredCheck, LocalState, Settings};

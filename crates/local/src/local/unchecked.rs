@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use corediscover_agent_core::acl::{Acl, Denied};
 use corediscover_agent_core::handle::{Local as _, LocalError, Replica};
-use corediscover_catalog::acl::{Access, Resource, SecurityMode};
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Resource, SecurityMode};
 
 use super::state::Source;
 use super::{LocalState, Shared};

@@ -3,10 +3,19 @@
 use std::collections::BTreeMap;
 
 use corediscover_catalog::acl::ANONYMOUS;
-use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclPolicies, AclPolicyCommand, AclRoleCommand, AclRoles, AclTokenCommand, AclTokens, AuthMethod, BindingRule, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Grants, Policy, Role, Token};
+use corediscover_catalog::state::tables::acl::{
+    AclAuthMethodCommand, AclAuthMethods, AclPolicies, AclPolicyCommand, AclRoleCommand, AclRoles,
+    AclTokenCommand, AclTokens, AuthMethod, BindingRule, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Grants, Policy,
+    Role, Token,
+};
 use corediscover_catalog::state::tables::config_entries::{ConfigEntries, ConfigEntryCommand};
-use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery, PreparedQueryCommand};
-use corediscover_catalog::state::{Catalog, Command, Condition, Deregistration, KvDelete, KvEntry, KvQuery, KvRows, KvWrite, Registration, TableCommand, key_of};
+use corediscover_catalog::state::tables::prepared_queries::{
+    PreparedQueries, PreparedQuery, PreparedQueryCommand,
+};
+use corediscover_catalog::state::{
+    Catalog, Command, Condition, Deregistration, KvDelete, KvEntry, KvQuery, KvRows, KvWrite, Registration,
+    TableCommand, key_of,
+};
 use corediscover_snapshot::import::NodeRows;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};

@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corediscover_catalog::state::{CONSUL_SERVICE, Check, Command, Key, NodeRegistration, Registration, SERF_HEALTH, Service, Status, key_of};
-use corediscover_snapshot::import::{MIRROR_OF, NodeRows};
 use corediscover_catalog::reserved::is_built_in_check;
+use corediscover_catalog::state::{
+    CONSUL_SERVICE, Check, Command, Key, NodeRegistration, Registration, SERF_HEALTH, Service, Status, key_of,
+};
+use corediscover_snapshot::import::{MIRROR_OF, NodeRows};
 
 use super::inventory::{deregister, register};
 

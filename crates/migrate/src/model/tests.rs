@@ -3,12 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corediscover_catalog::acl::ANONYMOUS;
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::ANONYMOUS;
 use corediscover_catalog::api::catalog::decode_register;
-use corediscover_catalog::state::tables::acl::{AclPolicyCommand, AclTokenCommand, AclTokens, Policy, ServiceIdentity, Token};
-use corediscover_catalog::state::{Catalog, Command, Condition, Deregistration, KvDelete, KvQuery, KvRows, KvWrite, Status, TableCommand};
-use corediscover_snapshot::import::{NodeRows, self};
+use corediscover_catalog::state::tables::acl::{
+    AclPolicyCommand, AclTokenCommand, AclTokens, Policy, ServiceIdentity, Token,
+};
+use corediscover_catalog::state::{
+    Catalog, Command, Condition, Deregistration, KvDelete, KvQuery, KvRows, KvWrite, Status, TableCommand,
+};
+use corediscover_snapshot::import::{self, NodeRows};
 use serde_json::json;
 
 use super::{Baseline, Listing, Mirror, Options, Plan, Side};

@@ -8,8 +8,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use serde::Serialize;
 use corediscover_base::address::AddressSource;
+use serde::Serialize;
 
 use super::binary::Binary;
 use super::render::{RenderError, render};

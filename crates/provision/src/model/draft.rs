@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
+use corediscover_base::address::AddressSource;
 use corediscover_base::names::Datacenter;
 use corediscover_catalog::schedule::signer::Signer;
-use corediscover_base::address::AddressSource;
 
 use super::binary::Binary;
 use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
@@ -176,8 +176,8 @@ impl Draft {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_resolver::model::Mode;
     use corediscover_base::address::AddressSource;
+    use corediscover_resolver::model::Mode;
 
     use super::Draft;
     use crate::model::endpoint::TlsError;

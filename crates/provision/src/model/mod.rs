@@ -41,5 +41,4 @@ pub mod vagrant;
 pub mod wan;
 mod yaml;
 
-
 pub use self::spec::{Spec, SpecError};

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use corediscover_base::address::AddressSource;
 use corediscover_base::cluster_key::ClusterKey;
-use corediscover_base::names::{DOMAIN_BYTES_MAX, DNS_LABEL_BYTES_MAX, Datacenter};
+use corediscover_base::names::{DNS_LABEL_BYTES_MAX, DOMAIN_BYTES_MAX, Datacenter};
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::sync::servers::SERVERS_MAX;
 use corediscover_resolver::model::STANDARD_PORT;

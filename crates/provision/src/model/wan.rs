@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-use corediscover_base::names::Datacenter;
 use corediscover_base::address::AddressSource;
+use corediscover_base::names::Datacenter;
 
 use super::etcd::{PEERS_MAX, Peer};
 use super::spec::SpecError;

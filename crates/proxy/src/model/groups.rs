@@ -74,7 +74,6 @@ pub struct DesiredRouting {
     pub faults: BTreeSet<String>,
 }
 
-
 /// Computes the desired routing for these services.
 pub fn groups(services: &Services, settings: &Settings) -> DesiredRouting {
     let Settings { domains, only_tag, bind, http_port, https_port, certificate, stats, .. } = settings;

@@ -1,6 +1,6 @@
 //! Reads instances from `GET /v1/health/service/NAME`, or from an agent's own catalog.
 
-use corediscover_catalog::state::{Catalog, SERF_HEALTH, Status, self};
+use corediscover_catalog::state::{self, Catalog, SERF_HEALTH, Status};
 use serde::Deserialize;
 
 use super::groups::Services;

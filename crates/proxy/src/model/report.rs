@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use corediscover_catalog::state::{CONSUL_SERVICE, Catalog};
 use corediscover_catalog::limits::LimitError;
+use corediscover_catalog::state::{CONSUL_SERVICE, Catalog};
 use corediscover_provision::model::spec::Domain;
 use serde::Serialize;
 
@@ -13,7 +13,7 @@ use super::problem::Problem;
 use super::route::Route;
 use super::rules::{HostHeader, Rewrite};
 use super::table::{Scope, Table, Target};
-use super::tags::{Wire, self};
+use super::tags::{self, Wire};
 
 /// The maximum number of domains in a request. Each domain multiplies the routes.
 const DOMAINS_MAX: usize = 16;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::Replica;
+use corediscover_catalog::state::{Catalog, Depth};
+use corediscover_election::Incarnation;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::platform::HostPlatform;
 use corediscover_host::tasks::Tasks;
-use corediscover_catalog::state::{Catalog, Depth};
-use corediscover_election::Incarnation;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use histories::chance::Chance;

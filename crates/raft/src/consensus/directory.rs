@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_base::names::ClusterId;
 use corediscover_host::disk::{Disk, FileLock};
-use corediscover_host::files::{MODE_PRIVATE, create_private_folder_on, lock, read_if_there_on, write_atomic_on};
+use corediscover_host::files::{
+    MODE_PRIVATE, create_private_folder_on, lock, read_if_there_on, write_atomic_on,
+};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::tasks::Spawner;
 use corediscover_host::versioned::Format;
-use corediscover_base::names::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::types::NodeId;
@@ -201,10 +203,10 @@ mod tests {
     use std::sync::Arc;
 
     use corediscover_agent_core::handle::{ClusterKeys, Keys};
-    use corediscover_host::disk::{Disk, HostDisk};
-    use corediscover_host::tasks::Tasks;
     use corediscover_base::cluster_key::ClusterKey;
     use corediscover_base::key_ring::KeyRing;
+    use corediscover_host::disk::{Disk, HostDisk};
+    use corediscover_host::tasks::Tasks;
 
     use super::{Directory, refuse_copy};
     use crate::rpc::{Encryption, Identity, Link, Listener};

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_host::timers::next_tick;
-use corediscover_catalog::state::{Command, Depth};
+use corediscover_agent_core::codec::encode;
 use corediscover_base::{pace, protocol};
+use corediscover_catalog::state::{Command, Depth};
+use corediscover_host::timers::next_tick;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::feed::{AppliedCommand, CatchUp};
 use super::state::ServerState;
-use crate::rpc::encode;
 use crate::rpc::messages::FollowEvent;
 
 /// Time between keep-alive events.

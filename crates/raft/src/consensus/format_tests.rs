@@ -10,9 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use corediscover_host::disk::{Disk, HostDisk};
-use corediscover_catalog::state::{Catalog, Check, Command, Condition, Depth, Deregistration, KvDelete, KvWrite, NodeRegistration, Registration, Service, Status};
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{
+    Catalog, Check, Command, Condition, Depth, Deregistration, KvDelete, KvWrite, NodeRegistration,
+    Registration, Service, Status,
+};
+use corediscover_host::disk::{Disk, HostDisk};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::{EntryPayload, Membership};
 
@@ -20,7 +24,6 @@ use super::directory::Directory;
 use super::log::{Log, LogSettings};
 use super::snapshot::SnapshotStore;
 use super::types::{Entry, LogId, Peer, Proposal, SnapshotMeta, StoredMembership, Vote};
-use crate::rpc::{decode, encode};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/raft");
 /// Small enough that the entries fill two segments.

@@ -12,18 +12,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_agent_core::codec::{RemoteError, decode};
 use corediscover_agent_core::handle::{ConsensusStatus, NoLeader, ProposeError, ReadMode};
 use corediscover_catalog::state::Holder;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
-use corediscover_agent_core::codec::RemoteError;
 
 use super::log::{Room, Space, weight};
 use super::state::{Leader, Server, ServerState};
 use super::types::{NodeId, TypeConfig};
 use super::write::Write;
-use crate::rpc::{Method, decode};
+use crate::rpc::Method;
 
 /// Maximum size in bytes of a small command, such as a registration with its checks. Small writes are
 /// accepted as long as a little space is left, so that service discovery keeps working.

@@ -5,18 +5,25 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::codec::decode;
 use corediscover_agent_core::handle::{ConsensusStatus, Order, ServerRead};
+use corediscover_base::protocol;
 use corediscover_catalog::state::tables::coordinates::vivaldi::{Coordinate, Estimator};
 use corediscover_catalog::state::{Catalog, Command, Depth};
 use corediscover_election::{BirthReply, BirthRequest};
-use corediscover_base::protocol;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
+};
 
 pub use super::log::fuzz::{seeds as log_seeds, segment as log_segment};
 use super::network::SnapshotPiece;
 use super::types::TypeConfig;
-use crate::rpc::messages::{FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
-use crate::rpc::{Hello, decode};
+use crate::rpc::Hello;
+use crate::rpc::messages::{
+    FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
+    ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer,
+};
 
 /// Decodes the bytes as every kind of message, and applies the commands in them.
 pub fn messages(bytes: &[u8]) {
@@ -93,12 +100,14 @@ pub fn snapshot(bytes: &[u8]) {
 
 /// Message bodies as servers send them.
 pub fn message_seeds() -> Vec<Vec<u8>> {
+    use corediscover_agent_core::codec::encode;
     use corediscover_agent_core::handle::{Freshness, ReadMode};
-    use corediscover_catalog::state::{Condition, Deregistration, KvDelete, KvQuery, KvWrite, Registration, ServerQuery};
     use corediscover_base::names::ClusterId;
+    use corediscover_catalog::state::{
+        Condition, Deregistration, KvDelete, KvQuery, KvWrite, Registration, ServerQuery,
+    };
     use openraft::impls::leader_id_std::LeaderId;
 
-    use crate::rpc::encode;
     use crate::rpc::messages::ReadIndex;
 
     let write = KvWrite {

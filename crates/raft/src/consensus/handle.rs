@@ -1,8 +1,11 @@
 //! The interface through which the other parts of the agent use a server.
 
 use async_trait::async_trait;
-use corediscover_agent_core::handle::{Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError, ReadMode, ServerRead};
-use corediscover_catalog::state::{Command, ServerAnswer, self};
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError,
+    ReadMode, ServerRead,
+};
+use corediscover_catalog::state::{self, Command, ServerAnswer};
 
 use super::state::Server;
 use super::write::Write;

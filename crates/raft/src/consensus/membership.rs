@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_gossip::MemberList;
 use corediscover_catalog::sync::servers::ConfiguredServer;
+use corediscover_gossip::MemberList;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::watch;

@@ -7,16 +7,20 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_host::tasks::Spawner;
-use corediscover_gossip::{MemberList, MemberStatus};
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::{MemberList, MemberStatus};
+use corediscover_host::tasks::Spawner;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use openraft::RaftNetworkV2;
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, stream_append_sequential};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,7 +28,7 @@ use tokio::sync::{Notify, watch};
 
 use super::commit_notices;
 use super::types::{NodeId, Peer, SnapshotMeta, TypeConfig, Vote};
-use crate::rpc::{Channel, Identity, Method, RpcError, decode, encode};
+use crate::rpc::{Channel, Identity, Method, RpcError};
 
 /// Timeout for the response to `AppendEntries`, which the follower sends after its fdatasync. On timeout the
 /// connection is reset. Longer than a write on a slow disk, shorter than an election.
@@ -361,8 +365,8 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use corediscover_host::tasks::Tasks;
     use corediscover_gossip::{Member, MemberList, MemberStatus};
+    use corediscover_host::tasks::Tasks;
     use tokio::sync::watch;
 
     use super::Channels;

@@ -9,8 +9,8 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::{NoLeader, ProposeError, ReadMode};
-use corediscover_catalog::state::Command;
 use corediscover_catalog::limits::Addition;
+use corediscover_catalog::state::Command;
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
 
 use super::state::ServerState;

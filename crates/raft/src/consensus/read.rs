@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
-use corediscover_host::runtime::compute;
 use corediscover_catalog::state::Catalog;
+use corediscover_host::runtime::compute;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, LinearizerOption, ReadPolicy};
 use tokio::time::Instant;
@@ -14,7 +15,7 @@ use super::state::{Leader, Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::write::{HOLD, wait_for_change};
 use crate::rpc::messages::{ReadIndex, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
-use crate::rpc::{Method, RpcError, decode, encode, server_read};
+use crate::rpc::{Method, RpcError, server_read};
 
 /// Timeout for a read index from the leader, which takes one round trip to a majority.
 const READ_WAIT: Duration = Duration::from_secs(2);

@@ -5,9 +5,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Order, OrderReply};
+use corediscover_base::protocol;
 use corediscover_catalog::acl::{Enforcement, Level};
-use corediscover_catalog::state::tables::acl::{AclEnforcement, AclPolicyCommand, AclRoleCommand, AclSecurity, AclTokenCommand, AclTokens, Grants, Link, NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token};
+use corediscover_catalog::state::tables::acl::{
+    AclEnforcement, AclPolicyCommand, AclRoleCommand, AclSecurity, AclTokenCommand, AclTokens, Grants, Link,
+    NodeIdentity, Policy, Role, ServiceIdentity, TemplatedPolicy, Token,
+};
 use corediscover_catalog::state::tables::cluster_ca::ClusterCa;
 use corediscover_catalog::state::tables::config_entries::ConfigEntryCommand;
 use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
@@ -15,10 +20,15 @@ use corediscover_catalog::state::tables::coordinates::{CoordinateUpdate, Coordin
 use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
 use corediscover_catalog::state::tables::reboot_lock::{Grant, RebootLockCommand};
 use corediscover_catalog::state::tables::sessions::{Behavior, Session, SessionCommand};
-use corediscover_catalog::state::{Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead, KvRows, KvWrite, NodeRegistration, Purpose, Registration, Reply, RowVerb, ServerQuery, ServerRows, ServersCommand, Settlement, Status, TableCommand, TxnOp};
-use corediscover_base::protocol;
+use corediscover_catalog::state::{
+    Autopilot, Catalog, Command, Condition, Departure, Depth, Deregistration, KvDelete, KvQuery, KvRead,
+    KvRows, KvWrite, NodeRegistration, Purpose, Registration, Reply, RowVerb, ServerQuery, ServerRows,
+    ServersCommand, Settlement, Status, TableCommand, TxnOp,
+};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 
 use super::network::SnapshotPiece;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft_config};
@@ -26,7 +36,6 @@ use super::types::{LogId, TypeConfig, Vote};
 use crate::rpc::enrollment::Enrollment;
 use crate::rpc::fixtures::recorded_by;
 use crate::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, value};
-use crate::rpc::{decode, encode};
 
 const M1: u64 = 12_167_396_162_463_336_093;
 

@@ -5,22 +5,24 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::handle::ServerRead;
-use corediscover_catalog::state::KvAnswer;
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::KvAnswer;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use corediscover_agent_core::codec::RemoteError;
 
 use super::follow;
 use super::network::{SnapshotPiece, SnapshotReply};
 use super::state::ServerState;
 use super::types::{Raft, SnapshotMeta, TypeConfig, Vote};
 use super::write::Write;
-use crate::rpc::messages::{FollowQuestion, KvReadAnswer, KvReadQuestion, ReadIndex, ReadIndexAnswer, ReadIndexQuestion};
-use crate::rpc::{Answer, Handler, Hello, Method, Request, decode, encode};
+use crate::rpc::messages::{
+    FollowQuestion, KvReadAnswer, KvReadQuestion, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
+};
+use crate::rpc::{Answer, Handler, Hello, Method, Request};
 
 /// Maximum number of events queued for a slow follower.
 const EVENTS_WAITING_MAX: usize = 16;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use corediscover_agent_core::handle::ReadMode;
-use corediscover_host::simulation::running;
-use corediscover_catalog::state::Catalog;
 use corediscover_base::names::ClusterId;
-use histories::mutants::{Mutant, self};
+use corediscover_catalog::state::Catalog;
+use corediscover_host::simulation::running;
+use histories::mutants::{self, Mutant};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::log::{Log, LogSettings};

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use corediscover_agent_core::codec::decode as decode_value;
 use corediscover_host::disk::{self, Disk};
 use corediscover_host::files::{ADVICE_NEWER, MODE_PRIVATE};
 use corediscover_host::hint::WithHint as _;
@@ -19,7 +20,6 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::types::{LogId, SnapshotMeta};
-use crate::rpc::decode as decode_value;
 
 const MAGIC: [u8; 8] = *b"CDSNAPSH";
 const FORMAT_VERSION: u32 = 1;

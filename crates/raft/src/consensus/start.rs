@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_agent_core::handle::{ReadMode, Replica};
+use corediscover_base::names::ClusterId;
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
-use corediscover_base::names::ClusterId;
 use openraft::error::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::watch;

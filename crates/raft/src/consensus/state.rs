@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use anyhow::bail;
+use corediscover_agent_core::codec::RemoteError;
 use corediscover_agent_core::handle::{AutopilotHandle, Replica};
+use corediscover_base::names::ClusterId;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
-use corediscover_base::names::ClusterId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use corediscover_agent_core::codec::RemoteError;
 
 use super::directory::Directory;
 use super::feed::Feed;
@@ -20,10 +20,10 @@ use super::log::{Log, Space};
 use super::network::Channels;
 use super::quota::Quotas;
 use super::snapshot::SnapshotStore;
-use super::types::{NodeId, Peer, Raft};
-use crate::rpc::{Barrier, Hello, Identity, Method};
 #[cfg(any(test, feature = "testing"))]
 use super::types::LogId;
+use super::types::{NodeId, Peer, Raft};
+use crate::rpc::{Barrier, Hello, Identity, Method};
 
 /// The current Raft leader, as seen by this server.
 #[derive(Debug, Clone, PartialEq, Eq)]

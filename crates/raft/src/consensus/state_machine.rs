@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::Replica;
-use corediscover_catalog::state::{Catalog, Changes, Command, Depth};
 use corediscover_base::protocol;
+use corediscover_catalog::state::{Catalog, Changes, Command, Depth};
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -20,7 +21,6 @@ use tokio::time::Instant;
 use super::feed::{AppliedCommand, Feed};
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::rpc::{decode, encode};
 
 /// Maximum number of entries that are applied before the result is published and the writers are notified.
 const ENTRIES_TOGETHER_MAX: usize = 512;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{CONSUL_SERVICE, Catalog, Depth};
 use corediscover_host::disk::Disk;
 use corediscover_host::files::create_private_folder_on;
-use corediscover_catalog::state::{CONSUL_SERVICE, Catalog, Depth};
-use corediscover_base::names::ClusterId;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 

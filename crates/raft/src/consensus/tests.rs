@@ -8,21 +8,26 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use corediscover_agent_core::handle::{AutopilotHandle, Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError, ReadMode, Replica, ServerRead};
-use corediscover_host::tasks::Tasks;
-use corediscover_catalog::state::{Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery};
-use corediscover_election::Incarnation;
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
+use corediscover_agent_core::handle::{
+    AutopilotHandle, Blocking, Consensus as _, ConsensusState, Order, OrderError, OrderReply, ProposeError,
+    ReadMode, Replica, ServerRead,
+};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{
+    Command, Condition, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery,
+};
+use corediscover_election::Incarnation;
+use corediscover_host::tasks::Tasks;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
-use corediscover_agent_core::codec::RemoteError;
 
 use super::write::Write;
 use super::{NodeId, Peer, Server, Settings};
 use crate::rpc::messages::{FollowEvent, FollowQuestion};
-use crate::rpc::{Channel, Connection, Identity, Listener, Method, Router, RpcError, decode, encode};
+use crate::rpc::{Channel, Connection, Identity, Listener, Method, Router, RpcError};
 
 const WAIT: Duration = Duration::from_mins(1);
 

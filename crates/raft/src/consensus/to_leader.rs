@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{AutopilotHandle, NoLeader, Order, OrderError, OrderReply, ReadMode};
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 use super::state::{Leader, Server, ServerState};
 use super::write::{HOLD, wait_for_change};
 use crate::rpc::messages::OrderAnswer;
-use crate::rpc::{Method, RpcError, decode, encode};
+use crate::rpc::{Method, RpcError};
 
 /// Timeout for an operator command on the leader, which may involve a leadership transfer or a few log entries.
 pub(super) const ORDER_WAIT: Duration = Duration::from_secs(10);

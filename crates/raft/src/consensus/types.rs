@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
-use corediscover_catalog::state::{CatalogError, self};
+use corediscover_catalog::state::{self, CatalogError};
 use serde::{Deserialize, Serialize};
 
 use super::state_machine::StateMachine;

@@ -9,18 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::handle::{NoLeader, ProposeError};
 use corediscover_agent_core::telemetry::WriteKind;
-use corediscover_catalog::state::{Command, Holder, self};
 use corediscover_catalog::limits::Addition;
+use corediscover_catalog::state;
+use corediscover_catalog::state::{Command, Holder};
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::time::Instant;
-use corediscover_agent_core::codec::RemoteError;
 
 use super::state::{Leader, Server, ServerState};
 use super::types::{Proposal, Reply};
 use crate::rpc::messages::ProposeAnswer;
-use crate::rpc::{Method, RpcError, decode, encode};
+use crate::rpc::{Method, RpcError};
 
 /// How long writes and reads wait for a leader: Consul's `rpc_hold_timeout`.
 pub(super) const HOLD: Duration = Duration::from_secs(7);

@@ -19,21 +19,24 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use corediscover_agent_core::handle::{Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadError, ReadMode, Replica, ServerRead};
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
+use corediscover_agent_core::handle::{
+    Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
+    ProposeError, ReadError, ReadMode, Replica, ServerRead,
+};
+use corediscover_base::protocol;
+use corediscover_catalog::state::{Command, Reply, ServerAnswer};
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
-use corediscover_catalog::state::{Command, Reply, ServerAnswer};
-use corediscover_base::protocol;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use corediscover_agent_core::codec::RemoteError;
 
 use self::store::ReplicaFile;
 use crate::rpc::messages::{OrderAnswer, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion};
-use crate::rpc::{Barrier, Channel, Identity, Method, Request, RpcError, decode, encode, server_read};
+use crate::rpc::{Barrier, Channel, Identity, Method, Request, RpcError, server_read};
 
 /// How long a request waits for a server that responds: Consul's `rpc_hold_timeout`.
 const HOLD: Duration = Duration::from_secs(7);

@@ -5,9 +5,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use corediscover_catalog::state::{Catalog, Depth};
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder_on, read_if_there_on, write_atomic_on};
-use corediscover_catalog::state::{Catalog, Depth};
 
 const MAGIC: [u8; 8] = *b"CDREPLIC";
 const FORMAT_VERSION: u32 = 1;

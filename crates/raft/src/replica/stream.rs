@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::BytesMut;
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_catalog::state::{Catalog, Changes, Command, TableCommand};
 use tokio::time::Instant;
 
 use super::Inner;
 use crate::rpc::messages::{FollowEvent, FollowQuestion};
-use crate::rpc::{Channel, Connection, Method, decode, encode};
+use crate::rpc::{Channel, Connection, Method};
 
 /// Idle timeout of a stream: four missed keep-alive events, or two in a large cluster.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);

@@ -9,20 +9,27 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use corediscover_agent_core::handle::{Blocking, Consensus as _, Freshness, Order, OrderReply, ProposeError, ReadMode, Replica, ServerRead};
+use corediscover_agent_core::codec::{RemoteError, decode, encode};
+use corediscover_agent_core::handle::{
+    Blocking, Consensus as _, Freshness, Order, OrderReply, ProposeError, ReadMode, Replica, ServerRead,
+};
 use corediscover_agent_core::testing::poll;
-use corediscover_host::tasks::Tasks;
-use corediscover_catalog::state::{Catalog, CatalogError, Command, Condition, Depth, KvQuery, KvRows, KvWrite, NodeRegistration, Registration, Reply, ServerQuery};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{
+    Catalog, CatalogError, Command, Condition, Depth, KvQuery, KvRows, KvWrite, NodeRegistration,
+    Registration, Reply, ServerQuery,
+};
+use corediscover_host::tasks::Tasks;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
-use corediscover_agent_core::codec::RemoteError;
 
 use super::{Client, Settings};
-use crate::rpc::messages::{FollowEvent, FollowQuestion, OrderAnswer, ProposeAnswer, ReadIndex, ReadIndexAnswer, ServerReadAnswer};
-use crate::rpc::{Answer, FRAME_BYTES_MAX, Handler, Hello, Identity, Listener, Method, Request, Router, decode, encode};
+use crate::rpc::messages::{
+    FollowEvent, FollowQuestion, OrderAnswer, ProposeAnswer, ReadIndex, ReadIndexAnswer, ServerReadAnswer,
+};
+use crate::rpc::{Answer, FRAME_BYTES_MAX, Handler, Hello, Identity, Listener, Method, Request, Router};
 
 const WAIT: Duration = Duration::from_mins(1);
 /// The wait time of a blocking read. The fake server responds at once to a read with a shorter one.

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_agent_core::codec::decode;
 use corediscover_agent_core::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
 use corediscover_host::tasks::Spawner;
 use parking_lot::Mutex;
@@ -19,7 +20,7 @@ use super::frame::{
     KIND_RESPONSE, RESPONSE_BYTES_MAX, read, write_all,
 };
 use super::handshake::{Established, connect};
-use super::{FRAME_BYTES_MAX, Hello, Identity, Method, RemoteError, RpcError, decode};
+use super::{FRAME_BYTES_MAX, Hello, Identity, Method, RemoteError, RpcError};
 
 /// Maximum number of unread responses in one stream. Beyond that, the whole connection applies backpressure
 /// to the sender.

@@ -10,9 +10,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use corediscover_agent_core::handle::{ClusterKeys, Keys};
 use corediscover_agent_core::protection::Rejections;
-use corediscover_host::tls::{AutoTls, Trust, self};
 use corediscover_base::cluster_key::KeyId;
 use corediscover_base::key_ring::KeyRing;
+use corediscover_host::tls::{self, AutoTls, Trust};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
@@ -34,7 +34,6 @@ pub enum RequiredCredential {
     /// A certificate signed by the cluster's CA.
     Certificate,
 }
-
 
 impl RequiredCredential {
     /// The value that a rejection handshake carries in its version field. Its name field carries this enum's

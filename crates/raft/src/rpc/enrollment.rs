@@ -6,10 +6,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corediscover_host::net::Stream;
-use corediscover_host::tls::is_about_certificates;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::state::tables::cluster_ca::{SignedCertificate, SigningRequest};
+use corediscover_host::net::Stream;
+use corediscover_host::tls::is_about_certificates;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

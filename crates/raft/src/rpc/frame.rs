@@ -5,6 +5,7 @@
 use std::io;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_host::tls;
 use futures_util::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
@@ -13,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 
-use super::{FRAME_BYTES_MAX, HANDSHAKE_WAIT, Hello, RpcError, decode, encode};
+use super::{FRAME_BYTES_MAX, HANDSHAKE_WAIT, Hello, RpcError};
 
 /// Maximum handshake size in bytes. Limits the memory that an unauthenticated peer can make us allocate.
 const HELLO_BYTES_MAX: usize = 4 << 10;

@@ -2,16 +2,17 @@
 
 #![allow(clippy::unwrap_used, reason = "only tests run this code")]
 
-use corediscover_host::net::BINDING_BYTES;
+use corediscover_agent_core::codec::decode;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::KeyRing;
+use corediscover_host::net::BINDING_BYTES;
 use futures_util::FutureExt as _;
 use tokio::runtime::{Builder, Runtime};
 
 use super::encryption::RequiredCredential;
 use super::frame::{Frame, read, reader, shake_hands, write_all};
 use super::greeting::Session;
-use super::{Hello, Method, PROTOCOL_VERSION, RemoteError, decode};
+use super::{Hello, Method, PROTOCOL_VERSION, RemoteError};
 
 /// Our name, which must not be revealed to a peer without the key.
 const SECRET_NAME: &str = "the-name-of-this-agent";
@@ -97,7 +98,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
     let hello =
         Hello { version: PROTOCOL_VERSION, cluster: None, node: 2, name: "other".to_owned(), protocol: 2 };
-    let hello = super::encode(&hello).unwrap();
+    let hello = corediscover_agent_core::codec::encode(&hello).unwrap();
     let mut handshake = u32::try_from(hello.len()).unwrap().to_be_bytes().to_vec();
     handshake.extend_from_slice(&hello);
     let mut whole = handshake.clone();

@@ -3,15 +3,16 @@
 //! The client sends its frame first. The server sends its own identity only after it has verified the client's proof.
 
 use bytes::Bytes;
-use corediscover_host::net::BINDING_BYTES;
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::{KEYS_MAX, KeyRing};
+use corediscover_host::net::BINDING_BYTES;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::encryption::{RequiredCredential, Side, TrustBasis};
 use super::frame::{FrameReader, receive_first, send_first};
-use super::{Hello, RpcError, decode, encode};
+use super::{Hello, RpcError};
 
 /// The domain separation label for proofs made with the cluster key.
 const USAGE: &str = "rpc";

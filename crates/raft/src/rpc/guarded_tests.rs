@@ -1,11 +1,11 @@
 //! Compatibility tests with the guarded commands in `tests/fixtures/protocol-9`.
 
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::ProposeError;
 use corediscover_catalog::state::{Catalog, CatalogError, Command, Depth};
 
 use crate::rpc::fixtures::recorded_by;
 use crate::rpc::messages::ProposeAnswer;
-use crate::rpc::{decode, encode};
 
 #[test]
 fn guarded_commands_of_protocol_9_replay_on_servers_and_reach_older_clients() {

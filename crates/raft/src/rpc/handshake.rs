@@ -6,10 +6,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_host::net::{ReadHalf, Stream, WriteHalf};
-use corediscover_host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
 use corediscover_base::names::ClusterId;
 use corediscover_base::protection::Rejection;
+use corediscover_host::net::{ReadHalf, Stream, WriteHalf};
+use corediscover_host::tls::{HANDSHAKE_RECORD, is_about_plain_answer};
 
 use super::encryption::{RequiredCredential, SecurityPolicy, Side, TrustBasis};
 use super::frame::{FrameReader, broken, in_time, reader, shake_hands};

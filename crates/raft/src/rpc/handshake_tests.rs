@@ -5,19 +5,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corediscover_agent_core::handle::{ClusterKeys, Keys};
-use corediscover_host::net::Network;
-use corediscover_host::simulation::network::Net;
-use corediscover_host::tasks::Tasks;
-use corediscover_host::tls::{Authorities, Trust, self};
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::KeyRing;
 use corediscover_base::names::ClusterId;
+use corediscover_host::net::Network;
+use corediscover_host::simulation::network::Net;
+use corediscover_host::tasks::Tasks;
+use corediscover_host::tls::{self, Authorities, Trust};
 use tokio::sync::Barrier;
 
 use super::encryption::{RequiredCredential, Side, TrustBasis};
 use super::handshake::{accept, connect};
 use super::tests::{Echo, WAIT};
-use super::{Answer, Certificates, Channel, Encryption, Handler, Hello, Identity, Link, Listener, Method, Request, Router, RpcError};
+use super::{
+    Answer, Certificates, Channel, Encryption, Handler, Hello, Identity, Link, Listener, Method, Request,
+    Router, RpcError,
+};
 
 const SERVER: u64 = 7;
 /// A connection that is not encrypted, as its client sees it.

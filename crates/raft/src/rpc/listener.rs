@@ -8,22 +8,27 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use corediscover_agent_core::codec::encode;
 use corediscover_agent_core::connection_limits::{Connections, Slot};
 use corediscover_agent_core::telemetry::{RPC_ACCEPT, RPC_ERROR, RPC_QUERY, RPC_REQUEST};
-use corediscover_host::interfaces::not_bound;
-use corediscover_host::net::{Stream, self};
-use corediscover_host::tasks::Spawner;
 use corediscover_base::address::networks::Network;
 use corediscover_base::names::ClusterId;
+use corediscover_host::interfaces::not_bound;
+use corediscover_host::net;
+use corediscover_host::net::Stream;
+use corediscover_host::tasks::Spawner;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE, KIND_RESPONSE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read, write_all};
+use super::frame::{
+    BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR,
+    KIND_MORE, KIND_RESPONSE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read, write_all,
+};
 use super::handshake::{Established, accept};
-use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, encode, enrollment};
+use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, enrollment};
 
 /// Maximum number of connections from machines that are not servers. A client has two, so 1,000 clients have
 /// 2,000 when only one server is left. After a power failure of all machines, as many dead connections may

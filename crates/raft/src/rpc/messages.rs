@@ -1,9 +1,11 @@
 //! RPC request and response types, except those of the Raft protocol.
 
 use bytes::Bytes;
-use corediscover_agent_core::handle::{Blocking, Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadMode, ServerRead};
-use corediscover_catalog::state::{KvAnswer, KvQuery, Reply, ServerAnswer, ServerQuery};
+use corediscover_agent_core::handle::{
+    Blocking, Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadMode, ServerRead,
+};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{KvAnswer, KvQuery, Reply, ServerAnswer, ServerQuery};
 use serde::{Deserialize, Serialize};
 
 /// Response to [`super::Method::Propose`] and [`super::Method::ProposeHere`], whose request is an encoded

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use corediscover_agent_core::codec::decode;
 use corediscover_agent_core::handle::ConsensusStatus;
 use corediscover_agent_core::join_address::rpc_address;
-use corediscover_host::tasks::Tasks;
 use corediscover_base::names::ClusterId;
+use corediscover_host::tasks::Tasks;
 
-use super::{Connection, Identity, Method, RpcError, decode};
+use super::{Connection, Identity, Method, RpcError};
 
 /// Timeout for the status request with which [`probe`] checks a machine's cluster.
 const PROBE_WAIT: Duration = Duration::from_secs(2);

@@ -6,20 +6,29 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_agent_core::handle::{Blocking, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode, ServerRead, ServerSelector};
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::acl::{AclRevisions, Authorization, ChangedTokens, TokenChanged};
-use corediscover_catalog::state::{Catalog, CatalogError, Command, KvAnswer, KvEntry, KvQuery, KvRows, Reply, ServerQuery, ServerRows};
-use corediscover_election::{BirthReply, BirthRequest};
+use corediscover_agent_core::codec::{decode, encode};
+use corediscover_agent_core::handle::{
+    Blocking, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
+    ProposeError, ReadMode, ServerRead, ServerSelector,
+};
 use corediscover_base::names::ClusterId;
 use corediscover_base::protocol;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::state::tables::acl::{AclRevisions, Authorization, ChangedTokens, TokenChanged};
+use corediscover_catalog::state::{
+    Catalog, CatalogError, Command, KvAnswer, KvEntry, KvQuery, KvRows, Reply, ServerQuery, ServerRows,
+};
+use corediscover_election::{BirthReply, BirthRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::fixtures::recorded_by;
 use super::frame::{Frame, KIND_MORE, KIND_RESPONSE, read, reader};
-use super::messages::{FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion, ProposeAnswer, ReadIndex, ReadIndexAnswer, ReadIndexQuestion};
-use super::{Hello, Method, RemoteError, decode, encode};
+use super::messages::{
+    FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
+    ProposeAnswer, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
+};
+use super::{Hello, Method, RemoteError};
 
 /// The cluster of most messages, and two of its servers.
 pub(crate) const CLUSTER: &str = "bcc83dbe-6b9d-4842-bde7-8fed57b225ab";

@@ -1,11 +1,12 @@
 //! Sends reads of server-only data to a server, falling back to the older method for release 0.1.
 
 use bytes::Bytes;
+use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadError, ServerRead};
 use corediscover_catalog::state::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
 
 use super::messages::{KvReadAnswer, KvReadQuestion, ServerReadAnswer};
-use super::{Method, RemoteError, RpcError, decode, encode};
+use super::{Method, RemoteError, RpcError};
 
 /// Sends a read with `call`. A server of release 0.1 can only read KV entries, and has a separate method for
 /// that.

@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use corediscover_base::names::ClusterId;
 use corediscover_host::runtime;
 use corediscover_host::tasks::Tasks;
-use corediscover_base::names::ClusterId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use super::{Answer, Channel, Connection, Handler, Hello, Identity, Listener, Method, RemoteError, Request, Router, RpcError};
-use super::frame::{Frame, KIND_MORE, KIND_RESPONSE, PART_BYTES, RESPONSE_BYTES_MAX, self};
+use super::frame::{self, Frame, KIND_MORE, KIND_RESPONSE, PART_BYTES, RESPONSE_BYTES_MAX};
+use super::{
+    Answer, Channel, Connection, Handler, Hello, Identity, Listener, Method, RemoteError, Request, Router,
+    RpcError,
+};
 
 pub(super) const WAIT: Duration = Duration::from_mins(1);
 

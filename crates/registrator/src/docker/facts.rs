@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use bollard::models::{ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, HealthStatusEnum, ImageInspect, NetworkSettings};
-use corediscover_base::container::facts::{HealthStatus, Binding, Facts, Health, NetworkMode, Port, State};
+use bollard::models::{
+    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, HealthStatusEnum, ImageInspect,
+    NetworkSettings,
+};
+use corediscover_base::container::facts::{Binding, Facts, Health, HealthStatus, NetworkMode, Port, State};
 
 use super::CONTAINER_MODE_PREFIX;
 
@@ -114,7 +117,7 @@ fn addresses_of(network: &NetworkSettings) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_base::container::facts::{HealthStatus, Binding, Facts, NetworkMode, State};
+    use corediscover_base::container::facts::{Binding, Facts, HealthStatus, NetworkMode, State};
 
     use super::{ImageInspect, facts_of, is_id_of, names_of};
 

@@ -6,8 +6,8 @@ use std::hint::black_box;
 use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, EventMessage, ImageInspect, Service};
 use corediscover_base::container::facts::Facts;
-use corediscover_registration::{Rules, naming};
 use corediscover_base::container::unit;
+use corediscover_registration::{Rules, naming};
 
 use super::facts::{facts_of, names_of};
 use super::stopping::Signals;

@@ -21,10 +21,12 @@ use async_trait::async_trait;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, ContainerSummaryStateEnum, EventMessage, ImageInspect};
-use bollard::query_parameters::{EventsOptionsBuilder, InspectContainerOptions, ListContainersOptionsBuilder};
+use bollard::query_parameters::{
+    EventsOptionsBuilder, InspectContainerOptions, ListContainersOptionsBuilder,
+};
+use corediscover_base::container::facts::{Facts, NetworkMode, State, short_id};
 use corediscover_host::docker_client;
 use corediscover_host::hint::WithHint as _;
-use corediscover_base::container::facts::{short_id, Facts, NetworkMode, State};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

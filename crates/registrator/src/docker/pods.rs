@@ -7,8 +7,8 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::InspectNetworkOptions;
-use corediscover_registration::metadata::Metadata;
 use corediscover_base::container::facts::{Facts, Port};
+use corediscover_registration::metadata::Metadata;
 
 /// The name of Podman's default network.
 const DEFAULT_NETWORK: &str = "podman";

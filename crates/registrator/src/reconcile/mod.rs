@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use corediscover_catalog::acl::SecurityMode;
 use corediscover_registration::address::is_loopback;
-use corediscover_registration::{Command, DesiredService, Ownership, Registered, Rules, Service, diff, naming};
-use corediscover_registration::confinement::{RegistryState, Trust, self};
+use corediscover_registration::confinement::{self, RegistryState, Trust};
 use corediscover_registration::diff::taken;
 use corediscover_registration::service::META_OWNER;
+use corediscover_registration::{
+    Command, DesiredService, Ownership, Registered, Rules, Service, diff, naming,
+};
 use tokio::time::Instant;
 
 use self::log::{Failures, ProblemLog, describe, describe_registration};

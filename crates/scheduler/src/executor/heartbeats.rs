@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use corediscover_client::Client;
 use corediscover_catalog::schedule::messages::{Heartbeat, Plan, Report};
 use corediscover_catalog::schedule::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, LEASE, MACHINE_PATH};
+use corediscover_client::Client;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use corediscover_host::program;
 use corediscover_catalog::schedule::HEARTBEAT_INTERVAL;
+use corediscover_host::program;
 use tokio::time::{sleep, timeout};
 
-use crate::model::executor::{Image, ImageRequest};
 use super::jobs::query;
+use crate::model::executor::{Image, ImageRequest};
 
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);
 /// The wait has a limit, because a drop-in can make the unit use another image or engine.

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::hint::causes;
-use corediscover_host::program;
+use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::KILL_AFTER;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::services::containers;
-use corediscover_base::unit_file::unit_options;
+use corediscover_host::hint::causes;
+use corediscover_host::program;
 use tokio::time::{sleep, timeout};
 
-use crate::model::executor::Observed;
 use super::{BUSY_INTERVAL, systemd, unit_files};
+use crate::model::executor::Observed;
 
 /// Shorter than the watchdog's period, so that a hanging engine does not take the executor down.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use corediscover_catalog::schedule::services::LocalService;
 use corediscover_client::{AgentService, Client};
 use corediscover_registration::service::META_CONTAINER;
-use corediscover_catalog::schedule::services::LocalService;
 use tokio::time::timeout;
 
 /// Identifies the maintenance checks that the executor may remove.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_catalog::schedule::detail::{PULL_FAILED, self};
+use corediscover_catalog::schedule::detail::{self, PULL_FAILED};
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use tokio::time::timeout;
 

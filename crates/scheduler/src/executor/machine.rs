@@ -5,26 +5,26 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_base::metadata::{Metadata, parse_pairs};
+use corediscover_base::unit_file::lines;
+use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use corediscover_client::Client;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::causes;
 use corediscover_host::machine_id;
-use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
-use corediscover_catalog::schedule::signer::Signer;
-use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
-use corediscover_base::metadata::{Metadata, parse_pairs};
-use corediscover_base::unit_file::lines;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::model::executor::{Executor, Fence, ImageRequest, Inputs, Installed, Observed};
 use super::heartbeats::Contact;
 use super::jobs::Jobs;
 use super::logs::Logs;
 use super::observer::Observer;
 use super::trust::{Trust, read_signers};
+use super::unit_files::{self, UnitFiles};
 use super::{ErrorLog, images, kill, local_services, markers, systemd};
-use super::unit_files::{UnitFiles, self};
+use crate::model::executor::{Executor, Fence, ImageRequest, Inputs, Installed, Observed};
 
 /// Every heartbeat contains the metadata.
 const METADATA_BYTES_MAX: usize = 8 << 10;

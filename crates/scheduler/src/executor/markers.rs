@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_host::files::{MODE_PUBLIC, read_if_there, read_text, write_atomic};
 use corediscover_catalog::schedule::STATE_DIRECTORY;
 use corediscover_catalog::schedule::pins::{Marker, Markers};
+use corediscover_host::files::{MODE_PUBLIC, read_if_there, read_text, write_atomic};
 
 const FILE: &str = "corediscover-marker";
 /// The engines create these directories, so a mount point that still waits for its disk gets no marker.

@@ -23,19 +23,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_client::Client;
-use corediscover_host::files::{MODE_PUBLIC, write_atomic};
-use corediscover_host::hint::causes;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{HEARTBEAT_INTERVAL, SIGNERS_FILE};
+use corediscover_client::Client;
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
+use corediscover_host::hint::causes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::model::volumes;
 use self::heartbeats::Contact;
 use self::machine::Machine;
 use self::unit_files::UnitFiles;
+use crate::model::volumes;
 
 /// The delay between steps while a unit is changing.
 const BUSY_INTERVAL: Duration = Duration::from_millis(256);

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::model::executor::Observed;
 use super::systemd;
+use crate::model::executor::Observed;
 
 const INVOCATIONS: &str = "/run/systemd/units";
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_host::program;
 use corediscover_base::unit_name::is_template;
+use corediscover_host::program;
 
 use crate::model::executor::Observed;
 

@@ -6,9 +6,9 @@ use std::process::Command;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::signer::parse_file;
 
-use crate::model::executor::Installed;
 use super::trust::Trust;
 use super::unit_files::RECORDS_FORMAT;
+use crate::model::executor::Installed;
 use crate::signature::signer_of;
 use crate::signing::SigningKey;
 

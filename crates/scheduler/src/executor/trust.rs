@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
-use corediscover_host::files::{MODE_PRIVATE, read_if_there, read_text, write_atomic};
-use corediscover_host::versioned::Format;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::signer::{Signer, fingerprint, parse_file};
+use corediscover_host::files::{MODE_PRIVATE, read_if_there, read_text, write_atomic};
+use corediscover_host::versioned::Format;
 use serde::{Deserialize, Serialize};
 
 use crate::signing::signing_keys;

@@ -5,19 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, read_if_there, read_text, remove_if_there, write_atomic};
-use corediscover_host::unit_files::FOLDERS;
-use corediscover_host::versioned::Format;
+use corediscover_base::unit_file::{hash, unit_options};
 use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::services::containers;
-use corediscover_base::unit_file::{hash, unit_options};
+use corediscover_host::files::{
+    MODE_PRIVATE, MODE_PUBLIC, read_if_there, read_text, remove_if_there, write_atomic,
+};
+use corediscover_host::unit_files::FOLDERS;
+use corediscover_host::versioned::Format;
 use corediscover_provision::model::scheduler::SCHEDULER;
 
-use crate::model::executor::Installed;
 use super::{create_directory, systemd};
+use crate::model::executor::Installed;
 use crate::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
 const DIRECTORY: &str = "/run/systemd/system";

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use corediscover_host::hint::fault;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::{MachineView, NAMES_MAX, Overview};
 use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_host::hint::fault;
 use serde::de::DeserializeOwned;
 
 use super::transport::{Request, Transport};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_catalog::schedule::signer::fingerprint;
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
 
 use super::cluster::{Cluster, check_adopted};
 use super::pins::before_unloading;

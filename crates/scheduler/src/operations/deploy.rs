@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_base::unit_file::template_of;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{CopyView, MachineView, Overview};
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_catalog::schedule::validation::parse_unit;
-use corediscover_base::unit_file::template_of;
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::{WithHint as _, fault};
 
 use super::cluster::{Cluster, check_adopted};
 use super::progress::{finish_with, qualified, result_line};
 use super::report::report_failure;
+use super::signers::{self, KeyFiles};
 use super::{pins, rollout};
-use super::signers::{KeyFiles, self};
 use crate::signing::signing_keys;
 
 /// How far a version in the table may be ahead of this machine's clock, in milliseconds.

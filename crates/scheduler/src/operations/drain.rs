@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corediscover_host::console::{Console, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
 use corediscover_base::count::counted;
 use corediscover_base::duration;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Drain, Role};
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
 
-use crate::model::forecast::unmovable;
 use super::cluster::{Cluster, find_node};
 use super::pins::{Departure, before_departure};
 use super::progress::{Progress, progress};
 use crate::fleetctl::scheduled::is_online;
+use crate::model::forecast::unmovable;
 
 pub struct Options {
     /// Also move units without their data, and stop the units that remain.

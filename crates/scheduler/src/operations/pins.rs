@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corediscover_host::console::Console;
-use corediscover_host::hint::{causes, fault};
+use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements};
 use corediscover_catalog::schedule::rows::{Phase, Presence, SignedUnit};
-use corediscover_base::shell::quote;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{causes, fault};
 
+use super::cluster::Cluster;
 use crate::model::forecast::Forecast;
 use crate::model::volumes::unprotected;
-use super::cluster::Cluster;
 
 /// How long to wait for the machines' first markers. Executors of release 0.3 never report any.
 const MARKERS_WAIT: Duration = Duration::from_secs(10);

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
 use corediscover_base::duration;
-use corediscover_catalog::schedule::detail::{NOT_RUNNING, PULLING, STARTING, STOPPING, self};
+use corediscover_catalog::schedule::detail::{self, NOT_RUNNING, PULLING, STARTING, STOPPING};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Drain, Phase};
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
 
-use crate::model::companions;
 use super::cluster::Cluster;
 use super::report::report_failure;
 use crate::fleetctl::scheduled::{is_online, place};
-use crate::fleetctl::tables::{View, self};
+use crate::fleetctl::tables::{self, View};
+use crate::model::companions;
 
 /// A command explains its delay after this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use corediscover_host::console::Console;
-use corediscover_host::hint::causes;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Drain, Presence};
+use corediscover_host::console::Console;
+use corediscover_host::hint::causes;
 
 use super::cluster::{Cluster, find_node};
 use super::drain::{check_movable, evacuate};

@@ -1,10 +1,10 @@
 //! Prints failures and alarms while a command continues.
 
-use corediscover_host::console::Console;
-use corediscover_host::hint;
+use corediscover_base::table::indented;
 use corediscover_catalog::schedule::detail::expanded;
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_base::table::indented;
+use corediscover_host::console::Console;
+use corediscover_host::hint;
 
 /// Prints the error of one unit or machine, always with a hint.
 pub fn report_failure(name: &str, error: &anyhow::Error, output: &mut dyn Console) {

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_host::console::Console;
-use corediscover_host::hint::{causes, fault};
 use corediscover_base::duration;
 use corediscover_catalog::schedule::change::{Change, Submission};
-use corediscover_catalog::schedule::detail::{NOT_REGISTERED, PULL_FAILED, self};
+use corediscover_catalog::schedule::detail::{self, NOT_REGISTERED, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::services::containers;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{causes, fault};
 
-use crate::model::executor::images;
 use super::cluster::Cluster;
 use super::deploy::Update;
 use super::interruption::Interruption;
 use super::progress::{Progress, progress};
 use super::report::report_failure;
+use crate::model::executor::images;
 
 const INCOMPLETE: &str = "to continue, run the same command again; to go back, run it with the previous file. \
     `corediscover fleet cat UNIT` prints that file for a unit that was not changed";

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use corediscover_host::console::Console;
-use corediscover_host::hint::fault;
+use corediscover_base::table::lay_out;
 use corediscover_catalog::schedule::change::Submission;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::signer::{Signer, fingerprint, parse_file};
-use corediscover_base::table::lay_out;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
 
 use super::cluster::Cluster;
 use crate::signing::{SigningKey, signing_keys};

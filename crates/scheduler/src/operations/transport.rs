@@ -1,10 +1,10 @@
 //! The requests of the scheduler's API, and the means of delivering them.
 
 use anyhow::Context as _;
-use corediscover_client::{Client, ClientError, Reply};
-use corediscover_host::runtime;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::{CHANGES_PATH, STATE_PATH, UNITS_PATH};
+use corediscover_client::{Client, ClientError, Reply};
+use corediscover_host::runtime;
 use serde::{Deserialize, Serialize};
 
 /// A request to the scheduler's API. Its JSON form is exchanged with the binaries of other releases.

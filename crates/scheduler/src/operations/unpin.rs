@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use corediscover_host::console::{Console, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
+use corediscover_base::shell::{command_line, quote};
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Phase;
-use corediscover_base::shell::{command_line, quote};
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
 
-use crate::model::forecast::Forecast;
-use crate::model::volumes::unprotected;
 use super::cluster::{Cluster, find_node};
 use super::pins::{all_files, has_rule, with_followers};
 use super::progress::finish;
+use crate::model::forecast::Forecast;
+use crate::model::volumes::unprotected;
 
 pub struct Options {
     /// The machine to pin the unit to instead.

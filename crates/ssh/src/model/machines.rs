@@ -1,13 +1,11 @@
 //! Parses the list of machines, from a flag or a file.
 
-
 use corediscover_base::metadata::{InvalidMetadata, Metadata, parse_pairs};
 
 /// Default port of SSH.
 pub const SSH_PORT: u16 = 22;
 /// Maximum number of machines per command. Each needs a connection.
 pub const MACHINES_MAX: usize = 500;
-
 
 /// A machine to connect to.
 #[derive(Debug, Clone, PartialEq, Eq)]

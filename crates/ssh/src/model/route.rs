@@ -30,7 +30,6 @@ pub struct LocalUser<'a> {
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
-
 /// How the connection gets to the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Via {

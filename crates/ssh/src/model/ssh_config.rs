@@ -35,7 +35,6 @@ pub struct MatchContext<'a> {
     pub local_user: &'a str,
 }
 
-
 /// The lines that apply to a host. If several set the same option, the first takes precedence.
 #[derive(Debug, Default)]
 pub struct Options<'a> {

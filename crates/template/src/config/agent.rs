@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use corediscover_client::Address;
 use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_client::Address;
 
 /// The settings from which the agent's client is built. `Debug` is not derived because they contain credentials.
 pub struct AgentConnection<'a> {

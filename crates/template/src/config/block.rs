@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_host::handler::Line;
 use corediscover_host::hint::fault;
-use corediscover_base::configuration::item::{Converted, Item};
 
 use super::process::Process;
 use super::values;

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use corediscover_host::files::read_text;
-use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_base::configuration::item::{Converted, Item};
-use corediscover_base::configuration::json::{Repeated, self};
+use corediscover_base::configuration::json::{self, Repeated};
 use corediscover_base::configuration::table::{Row, Support, find};
 use corediscover_base::hcl;
 use corediscover_base::lines::Lines;
+use corediscover_host::files::read_text;
+use corediscover_host::hint::{WithHint as _, fault};
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
@@ -21,7 +21,7 @@ use super::diagnostics::Diagnostics;
 use super::keys::{KEYS, MOVED_KEYS, TEMPLATE_KEYS};
 use super::process::Process;
 use super::values;
-use super::vault::{VaultDraft, self};
+use super::vault::{self, VaultDraft};
 use crate::{Preview, QuerySettings, Settings};
 
 /// The flag that names configuration files and directories.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use corediscover_host::handler::Line;
 use corediscover_base::configuration::item::{Converted, Item};
+use corediscover_host::handler::Line;
 use rustix::process::Signal;
 
 use super::values;

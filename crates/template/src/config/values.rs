@@ -3,10 +3,10 @@
 use std::str::FromStr as _;
 use std::time::Duration;
 
-use corediscover_host::handler::Line;
 use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_base::duration::parse_positive;
 use corediscover_base::glob::is_pattern;
+use corediscover_host::handler::Line;
 use rustix::process::Signal;
 
 use crate::Wait;
@@ -126,9 +126,9 @@ pub(super) fn check_mode_is_octal(item: Item<'_>, line: &str) -> Converted<()> {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_host::handler::Line;
     use corediscover_base::configuration::item::{Converted, Item};
     use corediscover_base::lines::Lines;
+    use corediscover_host::handler::Line;
     use rustix::process::Signal;
     use serde_json::{Value, json};
 

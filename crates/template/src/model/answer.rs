@@ -8,8 +8,12 @@ use jiff::tz::TimeZone;
 use serde_json::Value as Json;
 
 use super::Question;
-use super::names::{UnusualName, self};
-use super::value::records::{CA_ROOTS, CATALOG_NODE, CATALOG_NODE_SERVICE, CATALOG_SNIPPET, EXPORTED_SERVICES, HEALTH_SERVICE, IMPORTED_SERVICES, INSTANCES, KEY_PAIR, LEAF_CERT, NODE, NODE_SERVICES, NODES, PAIRS, PARTITIONS, PEERINGS, SNIPPETS};
+use super::names::{self, UnusualName};
+use super::value::records::{
+    CA_ROOTS, CATALOG_NODE, CATALOG_NODE_SERVICE, CATALOG_SNIPPET, EXPORTED_SERVICES, HEALTH_SERVICE,
+    IMPORTED_SERVICES, INSTANCES, KEY_PAIR, LEAF_CERT, NODE, NODE_SERVICES, NODES, PAIRS, PARTITIONS,
+    PEERINGS, SNIPPETS,
+};
 use super::value::types::{LIST, MAP};
 use super::value::{Key, List, Map, Schema, Text, Type, Value};
 

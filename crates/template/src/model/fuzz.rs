@@ -5,8 +5,8 @@ use std::sync::Arc;
 use corediscover_base::address;
 use jiff::Timestamp;
 
+use super::run::{self, Session};
 use super::{Answer, Body, Facts, Options, Question, Template};
-use super::run::{Session, self};
 
 /// Maximum number of actions that a fuzzed template may run.
 const ACTIONS: u64 = 500;

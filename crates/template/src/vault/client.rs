@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use corediscover_base::secret::Secret;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::names;
-use corediscover_host::tls::{Authorities, Identity, Trust, self};
-use corediscover_base::secret::Secret;
+use corediscover_host::tls::{self, Authorities, Identity, Trust};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::HeaderValue;
 use reqwest::redirect::Policy;

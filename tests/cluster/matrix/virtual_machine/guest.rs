@@ -1,6 +1,6 @@
 //! Runs the virtual machine under QEMU, and runs commands on it over SSH.
 
-use std::fs::{File, self};
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};

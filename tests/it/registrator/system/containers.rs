@@ -1,8 +1,8 @@
 //! Tests that registrations converge while real containers start, stop, pause and fail, and while the agent,
 //! the Docker engine or the registrator fails.
 
-use corediscover_client::Client;
 use corediscover_base::secret::Secret;
+use corediscover_client::Client;
 use nix::sys::signal::Signal;
 use serde_json::json;
 

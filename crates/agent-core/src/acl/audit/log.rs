@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use corediscover_host::accounts;
 use corediscover_catalog::acl::audit::{AuditReport, AuditedRequest};
+use corediscover_host::accounts;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;

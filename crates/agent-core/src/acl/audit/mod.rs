@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::socket_owner;
+use corediscover_base::secret::Secret;
 use corediscover_catalog::acl::audit::{AuditReport, UNKNOWN_TOKEN};
 use corediscover_catalog::acl::{Access, DefaultPolicy, Identity, Permissions, Resource, SecurityMode};
-use corediscover_base::secret::Secret;
+use corediscover_host::socket_owner;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;

@@ -11,20 +11,20 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use corediscover_agent_core::telemetry;
+use corediscover_base::names::{DOMAIN_BYTES_MAX, Datacenter, hidden_from_dns};
+use corediscover_catalog::state::Autopilot;
+use corediscover_catalog::sync::servers::Mode;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::log::Outputs;
-use corediscover_catalog::state::Autopilot;
-use corediscover_base::names::{DOMAIN_BYTES_MAX, Datacenter, hidden_from_dns};
-use corediscover_catalog::sync::servers::Mode;
 
 pub use self::protection::{PROTECTION_FILE, remember_acls, remember_protection};
 use self::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
-use crate::addresses::Addresses;
-use crate::fragment::Fragment;
-use crate::machine::{HttpAddress, ip};
-use crate::tls::{Tls, TlsContext};
-use crate::wan::Wan;
-use crate::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
+use crate::config::addresses::Addresses;
+use crate::config::fragment::Fragment;
+use crate::config::machine::{HttpAddress, ip};
+use crate::config::tls::{Tls, TlsContext};
+use crate::config::wan::Wan;
+use crate::config::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
 
 /// File with the addresses of members, so that an agent can rejoin its cluster after a restart.
 pub const PEERS_FILE: &str = "peers.json";
@@ -240,7 +240,7 @@ impl Settings {
     /// # Errors
     /// Fails if a setting is invalid. Errors use Consul's wording and add a hint.
     pub fn check(mut fragment: Fragment, hostname: &str) -> anyhow::Result<Self> {
-        crate::secure::check(&fragment)?;
+        crate::config::secure::check(&fragment)?;
         let dev = fragment.dev.unwrap_or(false);
         let mut warnings = std::mem::take(&mut fragment.warnings);
         let data_dir = resolve_data_dir(fragment.data_dir.take(), dev)?;

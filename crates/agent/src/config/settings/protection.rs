@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use corediscover_host::data_dir::has_cluster_state;
-use corediscover_host::disk::HostDisk;
-use corediscover_host::files::{MODE_PRIVATE, self};
 use corediscover_catalog::acl::{Announcement, Enforcement};
 use corediscover_election::INCARNATION_FILE;
+use corediscover_host::data_dir::has_cluster_state;
+use corediscover_host::disk::HostDisk;
+use corediscover_host::files::{self, MODE_PRIVATE};
 
 use super::Settings;
-use crate::fragment::Protection;
+use crate::config::fragment::Protection;
 
 /// File in the data directory that contains `REQUIRED` or `IGNORED`.
 pub const PROTECTION_FILE: &str = "protection";

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::bail;
+use corediscover_catalog::sync::servers::{Mode, SERVERS_MAX};
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::tasks::StopRequest;
 use corediscover_host::{interfaces, names};
-use corediscover_catalog::sync::servers::{Mode, SERVERS_MAX};
 
 use super::Settings;
 

@@ -8,11 +8,11 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_election::Incarnation;
 use corediscover_host::disk::{Disk, is_full};
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::versioned::Format;
-use corediscover_election::Incarnation;
 use corediscover_raft::consensus;
 use serde::{Deserialize, Serialize};
 

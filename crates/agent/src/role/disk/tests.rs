@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use corediscover_election::Incarnation;
 use corediscover_host::disk::simulated::SimulatedDisk;
 use corediscover_host::disk::{Disk as _, HostDisk};
 use corediscover_host::files::{write_atomic, write_atomic_on};
-use corediscover_election::Incarnation;
 use corediscover_raft::consensus::{FOLDER, NEXT_FOLDER, owner_of};
 
 use super::{MODE_PRIVATE, StartupRole, load, retire, startup_role, succeed};

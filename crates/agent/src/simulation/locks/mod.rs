@@ -5,8 +5,8 @@ mod holds;
 mod recipes;
 mod user;
 
-use corediscover_host::simulation::running;
 use corediscover_base::names::uuid_text;
+use corediscover_host::simulation::running;
 use histories::chance::Chance;
 use histories::explore::{Histories, explore, finds, replay};
 use histories::mutants::Mutant;

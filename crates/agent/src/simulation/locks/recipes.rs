@@ -4,10 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_host::simulation::running;
-use corediscover_catalog::state::tables::sessions::{Behavior, Session, SessionCommand};
-use corediscover_catalog::state::{Check, Command, Condition, Deregistration, KvQuery, KvWrite, NodeRegistration, Registration, Status};
 use corediscover_base::names::uuid_text;
+use corediscover_catalog::state::tables::sessions::{Behavior, Session, SessionCommand};
+use corediscover_catalog::state::{
+    Check, Command, Condition, Deregistration, KvQuery, KvWrite, NodeRegistration, Registration, Status,
+};
+use corediscover_host::simulation::running;
 use tokio::time::Instant;
 
 use super::holds::{Hold, Holds};

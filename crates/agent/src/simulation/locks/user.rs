@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, Order, OrderReply, ProposeError, ReadMode, ServerRead};
+use corediscover_base::names::ClusterId;
 use corediscover_catalog::state::tables::sessions::SessionCommand;
 use corediscover_catalog::state::{Command, KvEntry, KvQuery, KvRows, Reply, ServerQuery, TableCommand};
-use corediscover_base::names::ClusterId;
 use histories::chance::Chance;
 use tokio::time::{sleep, timeout};
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Order, OrderReply};
-use corediscover_host::simulation::running;
-use corediscover_scheduler::model::executor::{Executor, Inputs, Observed};
 use corediscover_catalog::schedule::messages::{Heartbeat, Plan, Report};
 use corediscover_catalog::schedule::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, LEASE, STOP_TIMEOUT};
+use corediscover_host::simulation::running;
+use corediscover_scheduler::model::executor::{Executor, Inputs, Observed};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};

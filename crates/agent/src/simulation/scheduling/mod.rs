@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::simulation::network::NetworkConditions;
-use corediscover_catalog::state::{Command, TableCommand};
 use corediscover_catalog::schedule::ScheduleCommand;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::rows::{Drain, Phase, SignedUnit};
+use corediscover_catalog::state::{Command, TableCommand};
+use corediscover_host::simulation::network::NetworkConditions;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::host::Host;

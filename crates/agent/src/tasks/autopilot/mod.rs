@@ -9,12 +9,18 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use corediscover_agent_core::handle::{AutopilotHandle as CommandHandler, Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError, Replica, ServerSelector, Topic};
+use corediscover_agent_core::handle::{
+    AutopilotHandle as CommandHandler, Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError,
+    Replica, ServerSelector, Topic,
+};
+use corediscover_catalog::state::{Catalog, Command, ServersCommand};
+use corediscover_catalog::sync::servers::{
+    Action, AutopilotState, ConfiguredServer, Policy, RequestRejected, ServerChange, ServerMember, View,
+    usable,
+};
+use corediscover_gossip::{Member, MemberList};
 use corediscover_host::platform::Platform;
 use corediscover_host::timers::next_tick;
-use corediscover_catalog::state::{Catalog, Command, ServersCommand};
-use corediscover_gossip::{Member, MemberList};
-use corediscover_catalog::sync::servers::{Action, AutopilotState, ConfiguredServer, Policy, RequestRejected, ServerChange, ServerMember, View, usable};
 use corediscover_raft::consensus::{Peer, Server};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};

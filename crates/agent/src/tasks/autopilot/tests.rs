@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_agent_core::handle::{AutopilotHandle, Consensus as _, Order, OrderError, OrderReply, Replica};
+use corediscover_agent_core::handle::{
+    AutopilotHandle, Consensus as _, Order, OrderError, OrderReply, Replica,
+};
 use corediscover_agent_core::testing::poll;
+use corediscover_base::names::ClusterId;
+use corediscover_catalog::state::{Command, ServersCommand};
+use corediscover_catalog::sync::servers::{Mode, Policy};
+use corediscover_election::Incarnation;
+use corediscover_gossip::MemberList;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::platform::HostPlatform;
 use corediscover_host::tasks::Tasks;
-use corediscover_catalog::state::{Command, ServersCommand};
-use corediscover_election::Incarnation;
-use corediscover_gossip::MemberList;
-use corediscover_base::names::ClusterId;
-use corediscover_catalog::sync::servers::{Mode, Policy};
 use corediscover_raft::consensus::{Peer, Server, Settings};
 use corediscover_raft::rpc::{Identity, Router};
 use tokio::sync::watch;

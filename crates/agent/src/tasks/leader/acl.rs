@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
-use corediscover_host::platform::Platform;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::state::Listed as _;
 use corediscover_catalog::state::tables::acl::AclTokens;
 use corediscover_catalog::sync::{next_expiry, plan_acl};
+use corediscover_host::platform::Platform;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

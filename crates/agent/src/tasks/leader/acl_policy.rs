@@ -8,8 +8,8 @@ use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
 use corediscover_catalog::acl::{Announcement, Enforcement, TAG_ACL_POLICY};
 use corediscover_catalog::state::tables::acl::{AclEnforcement, AclTokens};
 use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand};
-use corediscover_gossip::{Member, MemberList};
 use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::{Member, MemberList};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

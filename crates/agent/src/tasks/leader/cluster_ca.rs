@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, ReadMode, Replica};
-use corediscover_host::tls::cluster_ca::{new_key, new_root};
+use corediscover_base::names::uuid_text;
 use corediscover_catalog::state::tables::cluster_ca::{CaRoot, ClusterCa, SetClusterCa};
 use corediscover_catalog::state::{Command, TableCommand};
-use corediscover_base::names::uuid_text;
+use corediscover_host::tls::cluster_ca::{new_key, new_root};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

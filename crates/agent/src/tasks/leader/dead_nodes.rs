@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use corediscover_agent_core::handle::{Freshness, Replica};
-use corediscover_host::tasks::Spawner;
 use corediscover_catalog::sync::dead_nodes;
+use corediscover_host::tasks::Spawner;
 
 use super::MembersReceiver;
 

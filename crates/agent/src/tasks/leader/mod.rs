@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_agent_core::handle::{Consensus, ProposeError, ReadMode, Replica, Topic};
-use corediscover_host::tasks::Spawner;
-use corediscover_catalog::state::{Autopilot, Command, Key, Reply, ServersCommand, key_of};
-use corediscover_gossip::MemberList;
 use corediscover_base::pace;
+use corediscover_catalog::state::{Autopilot, Command, Key, Reply, ServersCommand, key_of};
 use corediscover_catalog::sync::{LeaderView, UNHEARD_GRACE, plan_members};
+use corediscover_gossip::MemberList;
+use corediscover_host::tasks::Spawner;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;

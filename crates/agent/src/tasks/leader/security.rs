@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
-use corediscover_catalog::acl::{SecurityMode, TAG_SECURE};
-use corediscover_catalog::state::tables::acl::{AclMachineCommand, AclMachines, AclSecurity, SecurityCommand};
-use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand};
-use corediscover_gossip::{Member, MemberList, MemberStatus, TAG_NODE_ID};
 use corediscover_base::pace;
+use corediscover_catalog::acl::{SecurityMode, TAG_SECURE};
+use corediscover_catalog::state::tables::acl::{
+    AclMachineCommand, AclMachines, AclSecurity, SecurityCommand,
+};
+use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand};
 use corediscover_catalog::sync::servers::ServerMember;
+use corediscover_gossip::{Member, MemberList, MemberStatus, TAG_NODE_ID};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

@@ -8,11 +8,17 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
-use corediscover_agent_core::handle::{Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError, ReadMode, Replica, ServerRead};
+use corediscover_agent_core::handle::{
+    Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Peer, ProposeError, ReadError, ReadMode,
+    Replica, ServerRead,
+};
 use corediscover_agent_core::testing::poll;
-use corediscover_host::tasks::Tasks;
-use corediscover_catalog::state::{Autopilot, Catalog, Command, Condition, Deregistration, KvDelete, KvWrite, Reply, SERF_HEALTH, ServerAnswer, ServersCommand, Status};
+use corediscover_catalog::state::{
+    Autopilot, Catalog, Command, Condition, Deregistration, KvDelete, KvWrite, Reply, SERF_HEALTH,
+    ServerAnswer, ServersCommand, Status,
+};
 use corediscover_gossip::{Member, MemberList, MemberStatus};
+use corediscover_host::tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

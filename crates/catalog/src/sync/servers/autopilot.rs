@@ -85,7 +85,6 @@ pub struct AutopilotState {
     pub(super) activity: Activity,
 }
 
-
 impl AutopilotState {
     /// Observes the server table as a follower. Discards what this server observed as leader, because it may
     /// be stale.

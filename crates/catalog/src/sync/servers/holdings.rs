@@ -23,7 +23,6 @@ pub struct DataSummary {
     pub age_seconds: Option<u64>,
 }
 
-
 /// Formats a summary such as `12 keys, 3 services, created 2 days ago, last written 5 minutes ago`.
 impl fmt::Display for DataSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -34,7 +34,7 @@ pub use self::eligibility::{
     Obstacle, ServerSettings, TAG_OBSTACLE, TAG_SERVER_SETTINGS, why_no_client_can_serve,
 };
 pub use self::health::Health;
-pub use self::holdings::{DataSummary};
+pub use self::holdings::DataSummary;
 pub use self::old_versions::usable;
 pub use self::replacement_limit::{COOL_DOWN, REPLACEMENTS_PER_HOUR_MAX, Replacement};
 pub use self::report::{Proposal, Report, ServerReport};

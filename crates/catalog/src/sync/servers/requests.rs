@@ -32,12 +32,10 @@ pub enum MembershipStatus {
     Unknown,
 }
 
-
 /// Why a request cannot be executed now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{0}")]
 pub struct RequestRejected(pub String);
-
 
 impl From<NoCandidate> for RequestRejected {
     fn from(none: NoCandidate) -> Self {

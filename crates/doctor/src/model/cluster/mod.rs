@@ -2,12 +2,11 @@
 
 mod disagreement;
 
-
 use corediscover_gossip::other_cluster::Place;
 
 pub use self::disagreement::{Disagreement, Peer, disagreements};
-use super::{other_cluster, Check, Finding};
-use super::gossip_port::{LocalMachine, self};
+use super::gossip_port::{self, LocalMachine};
+use super::{Check, Finding, other_cluster};
 
 pub const NAME: &str = "cluster";
 /// Maximum time without a message from the leader, in milliseconds. The leader sends several per second.
@@ -35,7 +34,6 @@ impl AgentView {
     }
 }
 
-
 /// The reason why the agent's view is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AgentUnavailable {
@@ -46,7 +44,6 @@ pub enum AgentUnavailable {
     /// The agent needs a server to handle the requests, and cannot reach one.
     Isolated(String),
 }
-
 
 impl AgentUnavailable {
     /// A short reason, for other checks that also need the agent.

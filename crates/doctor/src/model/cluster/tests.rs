@@ -2,7 +2,9 @@
 
 use corediscover_catalog::sync::Blocked;
 
-use super::{AgentUnavailable, AgentView, Disagreement, Facts, LocalMachine, Peer, Place, disagreements, judge};
+use super::{
+    AgentUnavailable, AgentView, Disagreement, Facts, LocalMachine, Peer, Place, disagreements, judge,
+};
 use crate::model::Level;
 use crate::model::gossip_port::CutOff;
 

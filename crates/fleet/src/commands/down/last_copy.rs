@@ -6,10 +6,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use corediscover_base::shell::quote;
 use corediscover_host::console::Console;
 use corediscover_host::files::{MODE_PRIVATE, sync_folder};
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_base::shell::quote;
 use corediscover_snapshot::snapshot_file;
 
 use crate::Machine;

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_host::console::Console;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_base::unit_file::hash;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_catalog::schedule::validation::parse_unit;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_scheduler::operations::cluster::{Cluster, find_node};
 use corediscover_scheduler::operations::deploy::{RequestedUnit, next_version};
 use corediscover_scheduler::operations::pins::before_submission;
 use corediscover_scheduler::operations::progress::finish;
 use corediscover_scheduler::operations::signers::sign;
-use corediscover_base::unit_file::hash;
 
 use crate::Machine;
 use crate::commands::connected::Fleet;

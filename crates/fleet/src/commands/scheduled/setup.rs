@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use corediscover_host::console::Console;
-use corediscover_host::hint::fault;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::signer::Signer;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
 use corediscover_provision::model::scheduler::SCHEDULER;
 use corediscover_scheduler::operations::cluster::find_node;
 use corediscover_scheduler::operations::report::{note_alarms, report_failure};

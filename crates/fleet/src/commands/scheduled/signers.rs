@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
+use corediscover_base::unit_file::lines;
 use corediscover_catalog::schedule::SIGNERS_FILE;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::{Signer, parse_file};
-use corediscover_base::unit_file::lines;
+use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::signers::{check_unused, table};
 
 use crate::Machine;

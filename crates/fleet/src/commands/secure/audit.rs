@@ -4,11 +4,11 @@ use std::iter::once;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
+use corediscover_base::table::lay_out;
 use corediscover_catalog::acl::SecurityMode;
 use corediscover_catalog::acl::audit::{AuditReport, AuditedRequest};
-use corediscover_base::table::lay_out;
+use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint::fault;
 
 use super::Run;
 use crate::model::securing::{mode, unlisted};

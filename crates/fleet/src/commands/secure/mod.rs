@@ -5,9 +5,9 @@ mod steps;
 
 use std::time::Duration;
 
+use corediscover_catalog::acl::SecurityMode;
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::{advise, fault};
-use corediscover_catalog::acl::SecurityMode;
 
 use super::connected::Fleet;
 use super::machines::MachineOptions;

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use corediscover_base::key_ring::PlainText;
+use corediscover_catalog::acl::{Level, SecurityMode};
 use corediscover_host::hint::{causes, fault};
 use corediscover_host::new_key::new_key;
-use corediscover_catalog::acl::{Level, SecurityMode};
-use corediscover_base::key_ring::PlainText;
 
 use super::Run;
 use crate::Machine;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_base::unit_file::template_of;
+use corediscover_base::unit_name;
+use corediscover_base::unit_name::is_template;
+use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::{Console, Usage};
 use corediscover_host::files;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_catalog::schedule::rows::Phase;
 use corediscover_scheduler::model::warnings::warnings;
-use corediscover_base::unit_file::template_of;
-use corediscover_base::unit_name;
 use corediscover_scheduler::operations::deploy::RequestedUnit;
-use corediscover_base::unit_name::is_template;
 
 use crate::model::schedule::whole_name;
 

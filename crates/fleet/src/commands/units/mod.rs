@@ -5,11 +5,11 @@ mod over_ssh;
 
 use std::time::Duration;
 
-use corediscover_host::console::Console;
-use corediscover_catalog::schedule::rows::Phase;
 use corediscover_base::unit_file::template_of;
-use corediscover_scheduler::operations::control::{Operation, self};
-use corediscover_scheduler::operations::deploy::{Options, RequestedUnit, self};
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_host::console::Console;
+use corediscover_scheduler::operations::control::{self, Operation};
+use corediscover_scheduler::operations::deploy::{self, Options, RequestedUnit};
 
 use self::files::{note_warnings, read_unit, whole_names};
 use super::backend::{Backend, Mode};

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
-use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_provision::model::lint::{Finding, Language, Rule, lint};
-use corediscover_scheduler::fleetctl::tables::{View, self};
+use corediscover_scheduler::fleetctl::tables::{self, View};
 use corediscover_scheduler::operations::control::Operation;
 use corediscover_scheduler::operations::deploy::{Options, RequestedUnit, difference_warning};
 use corediscover_scheduler::operations::report::report_failure;
 
 use crate::commands::backend::no_scheduler;
 use crate::commands::connected::Fleet;
-use crate::model::schedule::{Candidate, UnitToPlace, holders, homes, misfits, schedule, text_of, whole_name};
+use crate::model::schedule::{
+    Candidate, UnitToPlace, holders, homes, misfits, schedule, text_of, whole_name,
+};
 use crate::model::survey::{Desired, UnitRecord};
 use crate::units::Step;
 

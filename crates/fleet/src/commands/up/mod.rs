@@ -11,13 +11,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
-use corediscover_host::console::{Console, EXIT_FAILED};
-use corediscover_host::hint::fault;
-use corediscover_host::program::own_path;
-use corediscover_catalog::acl::SecurityMode;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::KeyRing;
 use corediscover_base::version::VERSION;
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_host::console::{Console, EXIT_FAILED};
+use corediscover_host::hint::fault;
+use corediscover_host::program::own_path;
 use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::wan::Wan;
@@ -33,7 +33,9 @@ use super::formed::{print_members, until_formed, until_units_have_tokens, until_
 use super::machines::MachineOptions;
 use super::scheduled::setup;
 use crate::Machine;
-use crate::model::formation::{Expected, Facts, Part, Plan, RequestedSettings, is_newer, keeps_program, plan, token_warning};
+use crate::model::formation::{
+    Expected, Facts, Part, Plan, RequestedSettings, is_newer, keeps_program, plan, token_warning,
+};
 use crate::up::InstallReport;
 
 /// The summary for a machine that already has its binary and units.

@@ -1,10 +1,10 @@
 //! The part of `fleet up` that chooses the cluster key and the security mode, and reports what stays open.
 
-use corediscover_host::hint::fault;
-use corediscover_host::new_key::new_key;
-use corediscover_catalog::acl::SecurityMode;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::{KeyRing, PlainText};
+use corediscover_catalog::acl::SecurityMode;
+use corediscover_host::hint::fault;
+use corediscover_host::new_key::new_key;
 
 use crate::model::formation::{Facts, Plan, security_mode};
 

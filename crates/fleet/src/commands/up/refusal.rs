@@ -1,9 +1,9 @@
 //! Explains why `fleet up` cannot form one cluster from the machines, and prepares the suggested remedy.
 
 use anyhow::ensure;
+use corediscover_base::key_ring::KeyRing;
 use corediscover_host::console::Console;
 use corediscover_host::hint::advise;
-use corediscover_base::key_ring::KeyRing;
 
 use crate::commands::connected::Fleet;
 use crate::commands::machines::{MachineOptions, SelectedMachines};

@@ -3,15 +3,17 @@
 use std::net::IpAddr;
 
 use anyhow::ensure;
-use corediscover_host::console::Console;
+use corediscover_base::address::AddressSource;
 use corediscover_catalog::acl::SecurityMode;
+use corediscover_host::console::Console;
 use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::in_force::InForce;
-use corediscover_base::address::AddressSource;
 use corediscover_provision::model::system::Systemd;
-use corediscover_provision::model::units::{AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at};
+use corediscover_provision::model::units::{
+    AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at,
+};
 use corediscover_provision::model::{Spec, tokens};
 
 use super::protection::Protection;

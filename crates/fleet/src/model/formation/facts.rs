@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use corediscover_catalog::acl::SecurityMode;
 use corediscover_base::cluster_key::KeyId;
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::acl::SecurityMode;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{InForce, flag_in_unit};
 use corediscover_provision::model::wan::Wan;
@@ -21,7 +21,6 @@ pub struct MemberView {
     /// The address that it advertises.
     pub address: IpAddr,
 }
-
 
 /// The state of a machine before any change.
 #[derive(Debug, Clone, Default)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use corediscover_provision::model::proxy::PROXY;
 use corediscover_doctor::model::proxy_exposure::ProxyCommand;
+use corediscover_provision::model::proxy::PROXY;
 
 use super::{Facts, Plan};
 

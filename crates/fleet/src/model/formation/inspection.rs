@@ -2,19 +2,19 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_catalog::acl::SecurityStatus;
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::acl::SecurityStatus;
+use corediscover_doctor::model::docker::make_group;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::{spec_file, units};
 use corediscover_resolver::model::version;
 use serde_json::Value;
-use corediscover_doctor::model::docker::make_group;
 
 use super::facts::{Facts, MemberView};
 use super::prerequisites::DOCKER_SOCKET;
 use crate::model::networks::Networks;
-use crate::model::probe::{Report, property, self};
+use crate::model::probe::{self, Report, property};
 
 /// Shell script that runs as root on a machine and prints its state for [`Facts::read`].
 pub const SCRIPT: &str = probe::script! {

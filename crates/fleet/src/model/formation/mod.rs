@@ -19,12 +19,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use corediscover_base::architecture::Architecture;
-use corediscover_gossip::OtherCluster;
 use corediscover_base::names::ClusterId;
+use corediscover_gossip::OtherCluster;
+use corediscover_gossip::other_cluster::{NO_KEY, Place, moving_command};
 use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::spec::{SERVERS_DEFAULT, Servers};
 use corediscover_provision::model::units::AGENT;
-use corediscover_gossip::other_cluster::{NO_KEY, Place, moving_command};
 
 pub use self::facts::{Facts, HEAD, MemberView};
 pub use self::inheritance::{Customisation, Inheritance};

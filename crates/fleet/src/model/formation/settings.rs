@@ -27,7 +27,6 @@ pub struct RequestedSettings {
     pub dns_port: Option<DnsPort>,
 }
 
-
 /// The settings for new machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {

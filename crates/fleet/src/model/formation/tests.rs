@@ -1,10 +1,13 @@
 //! Tests of the plan for typical groups of machines.
 
 use corediscover_base::names::ClusterId;
-use corediscover_provision::model::in_force::InForce;
 use corediscover_doctor::model::proxy_exposure::ProxyCommand;
+use corediscover_provision::model::in_force::InForce;
 
-use super::{Customisation, Facts, HEAD, Inheritance, Networks, Plan, RequestedSettings, Role, outsiders, plan, smaller_first};
+use super::{
+    Customisation, Facts, HEAD, Inheritance, Networks, Plan, RequestedSettings, Role, outsiders, plan,
+    smaller_first,
+};
 use crate::model::probe::output_of;
 
 fn blank(number: u8) -> Facts {

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_catalog::acl::{SecurityMode, SecurityStatus, TAG_SECURE};
 use corediscover_base::key_ring::RingState;
-use corediscover_gossip::{TAG_KEYS, TAG_CLUSTER};
+use corediscover_catalog::acl::{SecurityMode, SecurityStatus, TAG_SECURE};
+use corediscover_doctor::model::command_line::{commands, variable};
+use corediscover_gossip::{TAG_CLUSTER, TAG_KEYS};
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{FILE, InForce, VARIABLE};
 use corediscover_provision::model::spec_file;
 use corediscover_resolver::model::version;
 use serde::Deserialize;
-use corediscover_doctor::model::command_line::{commands, variable};
 
-use crate::model::probe::{Report, self};
+use crate::model::probe::{self, Report};
 
 /// Shell script that runs as root on a machine and prints its [`Installation`].
 pub const SCRIPT: &str = probe::script! {

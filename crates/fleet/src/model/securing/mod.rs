@@ -9,9 +9,9 @@ mod tests;
 
 use std::time::Duration;
 
-use corediscover_catalog::acl::SecurityMode;
 use corediscover_base::duration;
 use corediscover_base::key_ring::PlainText;
+use corediscover_catalog::acl::SecurityMode;
 use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::tokens::TOKENS;
 

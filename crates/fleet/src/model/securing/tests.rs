@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::acl::{SecurityMode, SecurityStatus, TAG_SECURE};
-use corediscover_catalog::acl::SecurityMode::{Audit, Off, On};
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::KeyRing;
-use corediscover_gossip::{TAG_KEYS, TAG_CLUSTER};
+use corediscover_catalog::acl::SecurityMode::{Audit, Off, On};
+use corediscover_catalog::acl::{SecurityMode, SecurityStatus, TAG_SECURE};
+use corediscover_gossip::{TAG_CLUSTER, TAG_KEYS};
 use corediscover_provision::model::in_force::drop_in;
 
 use super::{Goal, Installation, Member, Peer, Refusal, Step, plan};

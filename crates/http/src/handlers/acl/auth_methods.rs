@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use corediscover_catalog::api::acl::{AuthMethodRequest, AuthMethodRow};
-use corediscover_catalog::state::{Table as _, Command, ServerQuery, TableCommand};
-use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclQuery, AclRow, AuthMethod};
-use tokio::time::{Instant, sleep_until};
 use corediscover_agent_core::handle::{Order, OrderError, ReadMode, ServerRead};
+use corediscover_catalog::api::acl::{AuthMethodRequest, AuthMethodRow};
+use corediscover_catalog::state::tables::acl::{
+    AclAuthMethodCommand, AclAuthMethods, AclQuery, AclRow, AuthMethod,
+};
+use corediscover_catalog::state::{Command, ServerQuery, Table as _, TableCommand};
+use tokio::time::{Instant, sleep_until};
 
 use super::{decoded, missing, read, remove, write};
 use crate::api::Api;

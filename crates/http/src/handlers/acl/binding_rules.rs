@@ -1,11 +1,13 @@
 //! `/v1/acl/binding-rule`: creates, reads, updates and deletes binding rules.
 
-use corediscover_host::runtime::compute;
 use corediscover_catalog::acl::jwt::JwtConfig;
-use corediscover_catalog::login::{RULES_MAX, check_rule};
 use corediscover_catalog::api::acl::{BindingRuleRow, decode_binding_rule};
+use corediscover_catalog::login::{RULES_MAX, check_rule};
 use corediscover_catalog::state::TableCommand;
-use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclError, AclQuery, AclRow, BindingRule};
+use corediscover_catalog::state::tables::acl::{
+    AclAuthMethodCommand, AclError, AclQuery, AclRow, BindingRule,
+};
+use corediscover_host::runtime::compute;
 
 use super::auth_methods::{current_rows, delete_row, find_method, read_rows};
 use super::{decoded, missing, new_id, same_id, write};

@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
-use corediscover_host::hint::HINT_PREFIX;
+use corediscover_agent_core::handle::ProposeError;
+use corediscover_base::names::is_uuid;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::api::acl::{ReplicationRow, TokenRow, bootstrap_secret};
 use corediscover_catalog::state::tables::acl::{AclError, AclRow, AclTokenCommand};
 use corediscover_catalog::state::{CatalogError, TableCommand};
-use corediscover_base::names::is_uuid;
 use corediscover_catalog::sync::management_token;
+use corediscover_host::hint::HINT_PREFIX;
 use hyper::StatusCode;
-use corediscover_agent_core::handle::ProposeError;
 
 use super::{decoded, new_id, now, write};
 use crate::api::Api;

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use corediscover_catalog::acl_explain::{TokenRules, decide};
+use corediscover_agent_core::handle::{ReadMode, ServerRead};
 use corediscover_catalog::acl::{ANONYMOUS, Access, DefaultPolicy, Resource, SecurityMode};
+use corediscover_catalog::acl_explain::{TokenRules, decide};
 use corediscover_catalog::api::acl::{Explanation, parse_permission};
 use corediscover_catalog::state::ServerQuery;
 use corediscover_catalog::state::tables::acl::{AclQuery, AclRow};
-use corediscover_agent_core::handle::{ReadMode, ServerRead};
 
 use super::now;
 use crate::api::Api;

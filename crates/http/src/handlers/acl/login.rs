@@ -1,12 +1,14 @@
 //! `/v1/acl/login` and `/v1/acl/logout`: exchange a JWT for a token, and delete that token.
 
-use corediscover_catalog::login::{Bindings, Jwt};
+use corediscover_agent_core::handle::{NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode};
 use corediscover_catalog::acl::jwt::LoginError;
 use corediscover_catalog::api::acl::{LoginRequest, TokenRow};
-use corediscover_catalog::state::tables::acl::{AclAuthMethodCommand, AclError, AclQuery, AclRow, AclTokenCommand, Token};
+use corediscover_catalog::login::{Bindings, Jwt};
+use corediscover_catalog::state::tables::acl::{
+    AclAuthMethodCommand, AclError, AclQuery, AclRow, AclTokenCommand, Token,
+};
 use corediscover_catalog::state::{CatalogError, TableCommand};
 use hyper::StatusCode;
-use corediscover_agent_core::handle::{NoLeader, Order, OrderError, OrderReply, ProposeError, ReadMode};
 
 use super::auth_methods::{current_rows, has_table};
 use super::tokens::found;

@@ -14,28 +14,34 @@ mod rules;
 mod templates;
 mod tokens;
 
-use corediscover_host::platform::{HostPlatform, Platform as _};
+use corediscover_agent_core::acl::Denied;
+use corediscover_agent_core::handle::{Blocking, ProposeError, ServerRead};
+use corediscover_base::names::uuid_text;
 use corediscover_catalog::encoding::fields::DecodeError;
 use corediscover_catalog::encoding::syntax;
 use corediscover_catalog::state::tables::acl::{AclError, AclQuery, AclRow};
 use corediscover_catalog::state::{CatalogError, Command, Reply, ServerQuery, TableCommand};
-use corediscover_base::names::uuid_text;
+use corediscover_host::platform::{HostPlatform, Platform as _};
 use hyper::StatusCode;
 use serde_json::Value;
-use corediscover_agent_core::acl::Denied;
-use corediscover_agent_core::handle::{Blocking, ProposeError, ServerRead};
 
 pub(crate) use self::auth_methods::{auth_method, auth_methods, delete_auth_method, set_auth_method};
 pub(crate) use self::authorize::authorize;
-pub(crate) use self::binding_rules::{binding_rule, binding_rules, create_binding_rule, delete_binding_rule, update_binding_rule};
+pub(crate) use self::binding_rules::{
+    binding_rule, binding_rules, create_binding_rule, delete_binding_rule, update_binding_rule,
+};
 pub(crate) use self::bootstrap::{bootstrap, replication};
 pub(crate) use self::explain::{explain_own, explain_token};
 pub(crate) use self::login::{login, logout};
-pub(crate) use self::policies::{create_policy, delete_policy, policies, policy, policy_by_name, update_policy};
+pub(crate) use self::policies::{
+    create_policy, delete_policy, policies, policy, policy_by_name, update_policy,
+};
 pub(crate) use self::roles::{create_role, delete_role, role, role_by_name, roles, update_role};
 pub(crate) use self::rules::{translate_rules, translate_token};
 pub(crate) use self::templates::{preview_template, template, templates};
-pub(crate) use self::tokens::{clone_token, create_token, delete_token, own_token, token, tokens, update_token};
+pub(crate) use self::tokens::{
+    clone_token, create_token, delete_token, own_token, token, tokens, update_token,
+};
 use crate::api::Api;
 use crate::message::error::HttpError;
 use crate::message::request::Request;

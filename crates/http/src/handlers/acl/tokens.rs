@@ -1,14 +1,14 @@
 //! `/v1/acl/token`: creates, reads, updates, clones and deletes ACL tokens.
 
-use corediscover_catalog::acl::{Access, Resource, templates};
+use corediscover_agent_core::acl::Denied;
+use corediscover_agent_core::handle::{ReadMode, ServerRead};
+use corediscover_base::names::is_uuid;
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Resource, templates};
 use corediscover_catalog::api::acl::{TokenRow, changed_token, check_id, decode_token, new_token};
 use corediscover_catalog::state::tables::acl::{AclQuery, AclRow, AclTokenCommand, Token};
 use corediscover_catalog::state::{ServerQuery, TableCommand};
-use corediscover_base::names::is_uuid;
 use hyper::StatusCode;
-use corediscover_agent_core::acl::Denied;
-use corediscover_agent_core::handle::{ReadMode, ServerRead};
 
 use super::{decoded, new_id, now, read, remove, same_id, write};
 use crate::api::Api;

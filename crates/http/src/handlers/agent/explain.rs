@@ -3,15 +3,15 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use corediscover_agent_core::handle::{Freshness, Identity, ReadMode};
+use corediscover_base::dns::{Name, RecordType};
 use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::limits::Repeats;
 use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
 use corediscover_catalog::state::{Catalog, Extent, Instance, Selection, Visible, key_of};
-use corediscover_base::dns::{Name, RecordType};
+use corediscover_dns::explain::{self, Facts};
 use corediscover_dns::model::{Queries, Question, View, Zones, datacenter_in};
-use corediscover_dns::explain::{Facts, self};
-use corediscover_catalog::limits::Repeats;
 use corediscover_gossip::Member;
-use corediscover_agent_core::handle::{Freshness, Identity, ReadMode};
 
 use super::{reads_check, reads_service};
 use crate::api::Api;

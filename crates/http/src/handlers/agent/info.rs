@@ -3,25 +3,27 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_host::platform::{HostPlatform, Platform as _};
-use corediscover_host::runtime::spawn_blocking;
-use corediscover_catalog::acl::{Access, Kind, Resource};
+use corediscover_agent_core::codec::decode;
+use corediscover_agent_core::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
+use corediscover_agent_core::telemetry::Metrics;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS};
+use corediscover_base::version::{CONSUL_VERSION, REVISION};
+use corediscover_base::{protection, protocol};
+use corediscover_catalog::acl::{Access, Kind, Resource};
 use corediscover_catalog::api::agent as rows;
+use corediscover_catalog::api::debug_config::{
+    CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS,
+};
 use corediscover_catalog::encoding::json;
 use corediscover_catalog::state::Table as _;
 use corediscover_catalog::state::tables::acl::AclTokens;
 use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
-use corediscover_gossip::{Member, MemberList, MemberStatus};
 use corediscover_catalog::sync::servers::TAG_NOMINATION;
-use corediscover_base::version::{CONSUL_VERSION, REVISION};
-use corediscover_base::{protection, protocol};
+use corediscover_gossip::{Member, MemberList, MemberStatus};
+use corediscover_host::platform::{HostPlatform, Platform as _};
+use corediscover_host::runtime::spawn_blocking;
 use hyper::StatusCode;
 use serde_json::Value;
-use corediscover_agent_core::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
-use corediscover_agent_core::codec::decode;
-use corediscover_agent_core::telemetry::Metrics;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

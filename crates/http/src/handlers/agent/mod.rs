@@ -11,21 +11,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_host::{program, sockets};
-use corediscover_host::hint::{fault, self};
+use corediscover_agent_core::handle::{JoinReport, LeaveMode, MEETS_IN_ETCD, Topic};
+use corediscover_agent_core::telemetry::BLOCKING_QUERIES;
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::api::{agent as rows, filter};
 use corediscover_catalog::encoding::json;
-use corediscover_catalog::state::{Check, Service, key_of};
 use corediscover_catalog::history::Change;
 use corediscover_catalog::limits::Repeats;
+use corediscover_catalog::state::{Check, Service, key_of};
 use corediscover_gossip::Member;
-use corediscover_gossip::other_cluster::{Place, self};
+use corediscover_gossip::other_cluster::{self, Place};
+use corediscover_host::hint::{self, fault};
+use corediscover_host::{program, sockets};
 use hyper::StatusCode;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use corediscover_agent_core::handle::{JoinReport, LeaveMode, MEETS_IN_ETCD, Topic};
-use corediscover_agent_core::telemetry::BLOCKING_QUERIES;
 
 use super::operator::federation;
 use super::read::{fits, list};

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use corediscover_host::log::{Verbosity, follow};
-use corediscover_catalog::acl::{Access, Resource};
 use corediscover_agent_core::acl::{Acl, Caller, Peer, RequestSource};
+use corediscover_catalog::acl::{Access, Resource};
+use corediscover_host::log::{Verbosity, follow};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

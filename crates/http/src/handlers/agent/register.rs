@@ -1,11 +1,11 @@
 //! `/v1/agent/service` and `/v1/agent/check`: registrations at this agent, TTL updates, maintenance mode.
 
+use corediscover_agent_core::handle::{LocalChange, Maintenance};
 use corediscover_catalog::acl::{Access, Resource, SecurityMode};
 use corediscover_catalog::api::{agent as rows, decode_check, decode_service};
 use corediscover_catalog::state::{Service, Status};
 use corediscover_catalog::sync::CheckRegistration;
 use corediscover_catalog::{limits, reserved};
-use corediscover_agent_core::handle::{LocalChange, Maintenance};
 
 use crate::api::Api;
 use crate::authorization::catalog_writes::CatalogAuthorizer;

@@ -1,9 +1,9 @@
 //! `/v1/agent/token`: sets the agent's own tokens.
 
+use corediscover_agent_core::acl::TokenKind;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::api::ApiError;
 use corediscover_catalog::encoding::fields::Table;
-use corediscover_agent_core::acl::TokenKind;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -3,17 +3,17 @@
 use std::sync::Once;
 use std::time::Duration;
 
-use corediscover_host::tls::cluster_ca::{colon_hex, new_key, renewal_delay};
+use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ReadMode, ServerRead};
+use corediscover_base::duration;
+use corediscover_base::names::is_dns_label;
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::state::tables::cluster_ca::{CaRoot, ClusterCa, SigningRequest, Subject};
 use corediscover_catalog::state::{ServerQuery, ServerRows, Table as _};
-use corediscover_base::duration;
-use corediscover_base::names::is_dns_label;
+use corediscover_host::tls::cluster_ca::{colon_hex, new_key, renewal_delay};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
-use corediscover_agent_core::acl::Caller;
-use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ReadMode, ServerRead};
 
 use crate::api::Api;
 use crate::api::leaves::Leaf;

@@ -1,8 +1,8 @@
 //! The responses to requests for the parts of a service mesh that do not exist: intentions and discovery chains.
 
+use corediscover_agent_core::handle::Topic;
 use corediscover_catalog::state::Catalog;
 use hyper::StatusCode;
-use corediscover_agent_core::handle::Topic;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -3,15 +3,15 @@
 pub(crate) mod cluster_ca;
 pub(crate) mod mesh;
 
-use corediscover_host::runtime::compute;
+use corediscover_agent_core::handle::Topic;
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::api::authorize::{decide, decode_target};
 use corediscover_catalog::api::catalog::service_node;
 use corediscover_catalog::api::filter;
 use corediscover_catalog::api::health::service_row;
-use corediscover_catalog::state::{Catalog, Instance, Status, key_of};
 use corediscover_catalog::limits::Repeats;
-use corediscover_agent_core::handle::Topic;
+use corediscover_catalog::state::{Catalog, Instance, Status, key_of};
+use corediscover_host::runtime::compute;
 
 use super::read::list;
 use crate::api::Api;

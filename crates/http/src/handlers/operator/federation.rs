@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corediscover_agent_core::federation::Failure;
 use corediscover_catalog::acl::{Access, Level, Resource, SECURITY_PATH, SecurityStatus};
 use corediscover_catalog::federation::Problem;
 use corediscover_gossip::{Member, MemberStatus};
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use corediscover_agent_core::federation::Failure;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

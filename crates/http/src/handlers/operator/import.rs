@@ -2,11 +2,11 @@
 //!
 //! It needs the same permission as restoring a snapshot, which can write the same rows.
 
-use corediscover_host::runtime::compute;
-use corediscover_catalog::state::{Command, Reply, TxnOp};
-use corediscover_snapshot::import::{COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection, self};
-use corediscover_agent_core::handle::ProposeError;
 use corediscover_agent_core::codec;
+use corediscover_agent_core::handle::ProposeError;
+use corediscover_catalog::state::{Command, Reply, TxnOp};
+use corediscover_host::runtime::compute;
+use corediscover_snapshot::import::{self, COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use corediscover_base::cluster_key::{ClusterKey, KeyId, WrongKey};
+use corediscover_base::key_ring::{KeyRing, PlainText, RingError, RingState};
 use corediscover_catalog::acl::{Access, Resource, SecurityMode};
 use corediscover_catalog::api::ApiError;
 use corediscover_catalog::encoding::fields::Table;
-use corediscover_base::cluster_key::{ClusterKey, KeyId, WrongKey};
-use corediscover_base::key_ring::{KeyRing, PlainText, RingError, RingState};
 use corediscover_gossip::{Member, MemberList, MemberStatus, TAG_KEYS};
 use serde::Serialize;
 use tokio::time::timeout;

@@ -1,10 +1,10 @@
 //! Extends keyring operations to all datacenters. Each has its own keyring, and checks the request's token itself.
 
 use bytes::Bytes;
+use corediscover_agent_core::federation::Failure;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::{KEYS_MAX, KeyRing};
 use futures_util::future::join_all;
-use corediscover_agent_core::federation::Failure;
 
 use super::keyring::{PATH, Pool};
 use crate::api::Api;

@@ -12,16 +12,18 @@ pub(crate) mod usage;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_catalog::encoding::fields::{Table, DecodeError};
-use corediscover_catalog::encoding::syntax;
-use corediscover_catalog::state::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
-use corediscover_gossip::MemberStatus;
-use corediscover_catalog::sync::servers::{Health, Report, SERVERS_MAX, ServerReport, why_no_client_can_serve};
+use corediscover_agent_core::handle::{Order, OrderError, OrderReply, ServerSelector};
 use corediscover_base::version::CONSUL_VERSION;
 use corediscover_base::{duration, protocol};
+use corediscover_catalog::encoding::fields::{DecodeError, Table};
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::state::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
+use corediscover_catalog::sync::servers::{
+    Health, Report, SERVERS_MAX, ServerReport, why_no_client_can_serve,
+};
+use corediscover_gossip::MemberStatus;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
-use corediscover_agent_core::handle::{Order, OrderError, OrderReply, ServerSelector};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -4,15 +4,15 @@
 
 use std::net::IpAddr;
 
+use corediscover_agent_core::acl::TokenKind;
+use corediscover_agent_core::handle::{ProposeError, ReadMode};
 use corediscover_catalog::acl::{Access, Resource, SecurityMode};
+use corediscover_catalog::reboot::{Denial, alarm, decide, is_over};
 use corediscover_catalog::state::tables::reboot_lock::{Grant, RebootLock, RebootLockCommand};
 use corediscover_catalog::state::{Catalog, CatalogError, Command, Reply, TableCommand};
-use corediscover_catalog::reboot::{Denial, alarm, decide, is_over};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use corediscover_agent_core::acl::TokenKind;
-use corediscover_agent_core::handle::{ProposeError, ReadMode};
 
 use crate::api::Api;
 use crate::handlers::operator;

@@ -1,16 +1,16 @@
 //! `/v1/operator/security`: reads and sets the cluster's security mode.
 
-use corediscover_catalog::acl::{Access, Resource, SecurityMode, TAG_SECURE};
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::acl::{AclSecurity, SecurityCommand};
-use corediscover_catalog::state::{Command, Reply, TableCommand};
-use corediscover_base::key_ring::{PlainText, RingState};
-use corediscover_gossip::{Member, MemberStatus, TAG_KEYS};
-use corediscover_base::protocol;
-use hyper::StatusCode;
-use serde::Deserialize;
 use corediscover_agent_core::acl::Caller;
 use corediscover_agent_core::handle::ReadMode;
+use corediscover_base::key_ring::{PlainText, RingState};
+use corediscover_base::protocol;
+use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Resource, SecurityMode, TAG_SECURE};
+use corediscover_catalog::state::tables::acl::{AclSecurity, SecurityCommand};
+use corediscover_catalog::state::{Command, Reply, TableCommand};
+use corediscover_gossip::{Member, MemberStatus, TAG_KEYS};
+use hyper::StatusCode;
+use serde::Deserialize;
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_agent_core::handle::{ReadMode, Topic};
 use corediscover_catalog::state::{CONSUL_SERVICE, Catalog};
 use serde_json::{Value, json};
-use corediscover_agent_core::handle::{ReadMode, Topic};
 
 use crate::api::Api;
 use crate::message::error::HttpError;

@@ -37,9 +37,7 @@ macro_rules! routes {
             headers: $headers:ident,
             log: $log:ident;
     )*) => {
-        use super::{Api, Request, Route, route};
-        use crate::message::response::{ApiResponse, not_found};
-        use crate::message::error::HttpError;
+        use super::{Api, ApiResponse, HttpError, Request, Route, not_found, route};
 
         pub(super) const ROUTES: &[Route] = &[$(Route {
             method: stringify!($method),

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use corediscover_catalog::acl::{DefaultPolicy, SecurityMode, self};
+use corediscover_agent_core::handle::Local as _;
+use corediscover_catalog::acl::{self, DefaultPolicy, SecurityMode};
 use corediscover_catalog::api::prepared_query;
 use corediscover_catalog::api::session::decode_session;
 use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQueryCommand};
@@ -11,9 +12,8 @@ use corediscover_catalog::state::tables::reboot_lock::{Grant, RebootLock, Reboot
 use corediscover_catalog::state::tables::sessions::SessionCommand;
 use corediscover_catalog::state::{Catalog, Changes, Command, NodeRegistration, TableCommand};
 use corediscover_catalog::sync::plan_acl;
+use corediscover_local::local::{self, LocalState};
 use serde_json::{Value, json};
-use corediscover_agent_core::handle::Local as _;
-use corediscover_local::local::{LocalState, self};
 
 use super::pause::PausedLocal;
 use crate::Settings;

@@ -4,8 +4,8 @@
 mod cluster;
 pub(super) mod pause;
 
-use corediscover_catalog::acl::{DefaultPolicy, SecurityMode};
 use corediscover_base::protocol;
+use corediscover_catalog::acl::{DefaultPolicy, SecurityMode};
 use rand::prelude::*;
 
 use self::cluster::{Cluster, ID, REGISTER};

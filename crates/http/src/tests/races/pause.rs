@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use corediscover_catalog::state::{Check, Service, Status};
-use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use corediscover_agent_core::acl::Caller;
 use corediscover_agent_core::handle::{Local, LocalChange, LocalChangeError, LocalError, Maintenance};
+use corediscover_catalog::state::{Check, Service, Status};
+use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use corediscover_local::local::LocalState;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// Counts the steps of a request: its calls to the servers, and its changes to the agent's registrations.
 #[derive(Default)]

@@ -4,11 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_catalog::health::CheckKind;
+use corediscover_catalog::state::Status;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use corediscover_host::tasks::Tasks;
-use corediscover_host::tls::{Authorities, Authority, CertificateRequest, Identity, Issued, Requirements, self};
-use corediscover_catalog::state::Status;
-use corediscover_catalog::health::CheckKind;
+use corediscover_host::tls::{
+    self, Authorities, Authority, CertificateRequest, Identity, Issued, Requirements,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;

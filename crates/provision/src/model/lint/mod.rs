@@ -23,7 +23,6 @@ mod unit_parser;
 
 use std::fmt;
 
-
 pub use self::butane::butane;
 pub use self::cloud_config::cloud_config;
 use self::cloud_config::in_original_order;

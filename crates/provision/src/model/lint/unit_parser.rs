@@ -1,6 +1,6 @@
 //! Parses unit files and reports lines that systemd, fleet or Ignition cannot parse.
 
-use corediscover_base::unit_file::{Position, Remark, UnitOption, lines, LINE_BYTES_LIMIT, self};
+use corediscover_base::unit_file::{self, LINE_BYTES_LIMIT, Position, Remark, UnitOption, lines};
 
 use super::{Finding, Rule};
 

@@ -12,11 +12,11 @@
 //! The functions in this module do no I/O.
 
 use bytes::Bytes;
+use corediscover_agent_core::codec::decode as decode_value;
 use openraft::EntryPayload;
 use openraft::impls::leader_id_std::LeaderId;
 
 use crate::consensus::types::{Entry, LogId, Proposal, Vote};
-use crate::rpc::decode as decode_value;
 
 /// Frames begin at multiples of this many bytes, which shortens the search for an intact frame after a broken one.
 pub(super) const ALIGNMENT: usize = 8;

@@ -3,9 +3,9 @@
 
 use corediscover_base::address::template;
 
-use super::super::{address, FileToWrite, Question};
 use super::super::value::numbers::signed;
 use super::super::value::{Channel, Type, Value};
+use super::super::{FileToWrite, Question, address};
 use super::{Function, Outcome, fixed, open};
 
 const STRING: Type = Type::String;

@@ -1,5 +1,5 @@
 //! The tables of ACL tokens, policies and roles. Only servers hold them; clients send an [`AclQuery`] or a
-//! [`WhoIs`](crate::acl::WhoIs).
+//! [`ResolveToken`](crate::acl::ResolveToken).
 
 mod auth_methods;
 mod delta;
