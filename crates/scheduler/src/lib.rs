@@ -22,6 +22,13 @@
 //!
 //! - Exclusive units use the scheduler's own lease. A session would end as soon as its node leaves the catalog,
 //!   before the unit has stopped.
+//! - The executor kills exclusive units itself (`model/executor/fence.rs`), because services and drop-ins can override
+//!   systemd's timeouts.
+//! - The executor caches the state of idle units (`executor/observer.rs`), and pulls images and reads logs in the
+//!   background (`executor/jobs.rs`). A log is part of a unit's `Detail`, so any route that returns details must call
+//!   `remove_logs` for callers without `operator:write`.
+//! - `snapshot restore -units` submits ordinary changes after a trial run of the planner (`model/restore.rs`). Restoring
+//!   old placements could start a second copy of an exclusive unit.
 //! - The operations reach the cluster through [`operations::transport::Transport`], so that this crate needs no SSH
 //!   client. The crate `fleet` implements the trait over SSH.
 //!
