@@ -14,7 +14,6 @@ type Imports<'a> = BTreeMap<&'a str, BTreeMap<&'a str, &'a str>>;
 /// The code of a crate's files, by their paths below `src/`.
 type Files = BTreeMap<String, String>;
 
-static COMMENT: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?m)(^| )//.*").unwrap());
 static PATH_START: LazyLock<Regex> = LazyLock::new(|| Regex::new("crate::|(super::)+").unwrap());
 static IMPORT: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("use (?:self::|crate::)?([[:word:]]+)::([^;]+);").unwrap());
@@ -24,7 +23,10 @@ fn no_crate_has_a_cycle_between_its_top_level_modules() {
     let mut crates: BTreeMap<String, Files> = BTreeMap::new();
     for path in sources() {
         let (directory, file) = path.to_str().unwrap().split_once("src/").unwrap();
-        let code = COMMENT.replace_all(&code_of(&path), "").into_owned();
+        let code = code_of(&path)
+            .split_inclusive('\n')
+            .filter(|line| !line.trim_start().starts_with("//"))
+            .collect();
         crates.entry(directory.to_owned()).or_default().insert(file.to_owned(), code);
     }
     let cycles: Vec<String> = crates

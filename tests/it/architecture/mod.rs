@@ -1,23 +1,44 @@
 //! Enforces architecture rules that Cargo cannot: pure modules do no I/O, certain libraries are used only in
-//! designated modules, and files stay small.
+//! designated modules, modules form no cycles, and files stay small.
+
+mod cycles;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 /// The maximum number of lines in a file, excluding its tests.
 const LINES_MAX: usize = 500;
 
-/// The directories with pure logic, and the only modules of their own crate that they may import. `None` allows all.
-const PURE: &[(&str, Option<&[&str]>)] = &[
-    ("crates/model/src/", None),
-    ("crates/fleet/src/doctor/", Some(&["doctor", "model"])),
-    ("crates/fleet/src/model/", Some(&["doctor", "model"])),
-    ("crates/migrate/src/model/", Some(&["model"])),
-    ("crates/provision/src/model/", Some(&["model"])),
-    ("crates/proxy/src/model/", Some(&["model"])),
-    ("crates/resolver/src/model/", Some(&["model"])),
-    ("crates/template/src/model/", Some(&["model"])),
+/// The crates and top-level modules with pure logic. Of our own code, they may import only each other.
+const PURE: &[&str] = &[
+    "crates/base",
+    "crates/catalog",
+    "crates/election",
+    "crates/gossip",
+    "crates/registration",
+    "crates/snapshot",
+    "crates/dns/src/explain",
+    "crates/dns/src/model",
+    "crates/doctor/src/model",
+    "crates/fleet/src/model",
+    "crates/migrate/src/model",
+    "crates/provision/src/model",
+    "crates/proxy/src/model",
+    "crates/resolver/src/model",
+    "crates/scheduler/src/fleetctl",
+    "crates/scheduler/src/model",
+    "crates/scheduler/src/signature",
+    "crates/scheduler/src/unmanaged",
+    "crates/ssh/src/model",
+    "crates/template/src/model",
 ];
+
+/// The start of a path into one of our crates: the crate, unless it is the current one, and the top-level module.
+static OWN_PATH: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new("(?:crate|corediscover_([a-z_]+))::([[:word:]]*)").unwrap());
 
 /// Names that pure logic must not use, because they give access to I/O, clocks, randomness, the environment
 /// or logging.
@@ -47,51 +68,56 @@ const IMPURE: &[&str] = &[
     "SystemTime",
 ];
 
-/// The agent's subsystems. They may interact only through `handle`, `rpc` and the code that starts them.
-const AGENT_PARTS: &[&str] =
-    &["checks", "config", "consensus", "dns", "http", "leader", "local", "membership", "replica"];
+/// The agent's subsystems, each with the paths that name it. They may interact only through the agent's handle, `rpc`,
+/// their pure logic, and the code that starts them.
+const AGENT_PARTS: &[(&str, &[&str])] = &[
+    ("crates/agent/src/config", &["crate::config"]),
+    ("crates/agent/src/membership", &["crate::membership"]),
+    ("crates/agent/src/tasks/leader", &["crate::tasks::leader"]),
+    ("crates/dns", &["corediscover_dns::"]),
+    ("crates/http", &["corediscover_http::"]),
+    ("crates/local/src/checks", &["crate::checks", "corediscover_local::checks"]),
+    ("crates/local/src/local", &["crate::local", "corediscover_local::local"]),
+    ("crates/raft/src/consensus", &["crate::consensus", "corediscover_raft::consensus"]),
+    ("crates/raft/src/replica", &["crate::replica", "corediscover_raft::replica"]),
+];
 
 /// Restricted crates and calls, each with the only paths that may use it.
 const PLACES: &[(&str, &[&str])] = &[
     (
         "bollard",
         &[
-            "crates/registrator/src/docker.rs",
             "crates/registrator/src/docker/",
-            "crates/agent/src/checks/docker.rs",
+            "crates/local/src/checks/docker.rs",
             "crates/host/src/docker_client.rs",
         ],
     ),
     ("etcd_client", &["crates/bootstrap/src/etcd_v3/"]),
-    ("openraft::", &["crates/agent/src/consensus/"]),
-    ("hickory_", &["crates/agent/src/dns/", "crates/host/src/names/"]),
+    ("openraft::", &["crates/raft/src/consensus/"]),
+    ("hickory_", &["crates/dns/src/", "crates/host/src/names/"]),
     // These functions call `getaddrinfo` when given a string, and Clippy cannot forbid just that case. The
     // listed files pass IP addresses.
     (
         "TcpStream::connect(",
-        &["crates/host/src/names/", "crates/agent/src/checks/dial.rs", "crates/agent/src/dns/forward.rs"],
+        &["crates/host/src/names/", "crates/local/src/checks/dial.rs", "crates/dns/src/forward.rs"],
     ),
     (
         "TcpListener::bind(",
-        &[
-            "crates/agent/src/http/transport/listeners.rs",
-            "crates/provision/src/server.rs",
-            "crates/proxy/src/",
-        ],
+        &["crates/http/src/transport/listeners.rs", "crates/provision/src/server.rs", "crates/proxy/src/"],
     ),
     (
         "UdpSocket::bind(",
         &[
             "crates/host/src/",
-            "crates/agent/src/checks/udp.rs",
-            "crates/agent/src/dns/forward.rs",
-            "crates/agent/src/telemetry/push.rs",
-            "src/cli/up/dns_probe.rs",
+            "crates/local/src/checks/udp.rs",
+            "crates/dns/src/forward.rs",
+            "crates/agent-core/src/telemetry/push.rs",
+            "crates/sandbox/src/dns_probe.rs",
             "crates/resolver/src/probe.rs",
         ],
     ),
     ("jwtk::", &["crates/agent/src/login/"]),
-    ("ssh2::", &["crates/fleet/src/"]),
+    ("ssh2::", &["crates/ssh/src/"]),
     ("tera::", &["crates/provision/src/model/render.rs", "crates/template/src/model/native/"]),
     (
         "reqwest",
@@ -101,11 +127,12 @@ const PLACES: &[(&str, &[&str])] = &[
             "crates/agent/src/login/fetch.rs",
             "crates/agent/src/watches/post.rs",
             "crates/template/src/vault/client.rs",
+            "crates/template/src/vault_error.rs",
             "crates/host/src/names/",
         ],
     ),
     ("clap::", &["src/cli/"]),
-    ("hyper::", &["crates/agent/src/http/", "crates/agent/src/checks/http", "crates/provision/src/"]),
+    ("hyper::", &["crates/http/src/", "crates/local/src/checks/http", "crates/provision/src/"]),
     ("println!", &["src/cli/output.rs"]),
     ("eprintln!", &["src/cli/output.rs"]),
     ("unsafe ", &["crates/host/src/openssl.rs"]),
@@ -121,13 +148,13 @@ fn pure_logic_does_no_io_and_libraries_are_used_only_where_allowed() {
 fn forbidden_imports_are_reported_with_file_and_line() {
     let clock = "//! Fine: crate::agent in a comment.\nuse std::net::IpAddr;\nlet now = SystemTime::now();\n";
     assert_eq!(
-        violations(Path::new("crates/model/src/a.rs"), clock),
-        ["crates/model/src/a.rs:3: must not use `SystemTime`"]
+        violations(Path::new("crates/base/src/a.rs"), clock),
+        ["crates/base/src/a.rs:3: must not use `SystemTime`"]
     );
-    let sideways = "use crate::http::Server;\n";
+    let sideways = "use corediscover_http::Server;\n";
     assert_eq!(
-        violations(Path::new("crates/agent/src/dns/a.rs"), sideways),
-        ["crates/agent/src/dns/a.rs:1: dns must not import its sibling module http"]
+        violations(Path::new("crates/dns/src/a.rs"), sideways),
+        ["crates/dns/src/a.rs:1: must reach crates/http through the agent's handle"]
     );
     let impure = "use crate::model::Site;\nuse crate::process::Running;\nuse corediscover_resolver::model::Mode;\n\
                   use corediscover_resolver::status;\n";
@@ -142,6 +169,30 @@ fn forbidden_imports_are_reported_with_file_and_line() {
         violations(Path::new("crates/fleet/src/a.rs"), "use clap::Args;\n"),
         ["crates/fleet/src/a.rs:1: `clap::` may only be used in src/cli/"]
     );
+}
+
+#[test]
+fn the_command_line_does_not_use_the_paths_of_earlier_releases() {
+    let through_root = Regex::new("crate::([[:word:]]*)").unwrap();
+    for path in sources().iter().filter(|path| path.starts_with("src")) {
+        for import in through_root.captures_iter(&code_of(path)) {
+            assert!(
+                matches!(&import[1], "cli" | "fuzz"),
+                "{}: name the crate instead of `{}`",
+                path.display(),
+                &import[0]
+            );
+        }
+    }
+}
+
+#[test]
+fn the_rules_name_only_code_that_exists() {
+    let sources = sources();
+    let places = PLACES.iter().flat_map(|(_, places)| *places);
+    for prefix in PURE.iter().chain(AGENT_PARTS.iter().map(|(part, _)| part)).chain(places) {
+        assert!(sources.iter().any(|path| path.to_str().unwrap().starts_with(prefix)), "{prefix} is gone");
+    }
 }
 
 #[test]
@@ -162,37 +213,49 @@ fn every_file_is_small_and_begins_with_a_module_comment() {
 
 fn violations(path: &Path, code: &str) -> Vec<String> {
     let name = path.to_str().unwrap();
+    let must_be_pure = is_pure(path);
+    let is_agent_part = AGENT_PARTS.iter().any(|(part, _)| path.starts_with(part));
+    let siblings: Vec<_> =
+        AGENT_PARTS.iter().filter(|(part, _)| is_agent_part && !path.starts_with(part)).collect();
     let mut found = Vec::new();
     for (number, line) in code.lines().enumerate() {
         let line = line.split("//").next().unwrap_or_default();
-        let mut say = |what: String| found.push(format!("{name}:{}: {what}", number + 1));
-        if let Some((_, own)) = PURE.iter().find(|(directory, _)| name.starts_with(directory)) {
+        let mut report = |problem: String| found.push(format!("{name}:{}: {problem}", number + 1));
+        if must_be_pure {
             for word in IMPURE.iter().filter(|word| names(line, word)) {
-                say(format!("must not use `{word}`"));
+                report(format!("must not use `{word}`"));
             }
-            let features =
-                ["corediscover_provision::", "corediscover_resolver::"].map(|root| (root, &["model"][..]));
-            for (root, allowed) in features.into_iter().chain(own.map(|own| ("crate::", own))) {
-                for module in modules_below(line, root).filter(|module| !allowed.contains(module)) {
-                    say(format!("pure logic must not import `{root}{module}`"));
-                }
+            for import in impure_imports(name, line) {
+                report(format!("pure logic must not import `{import}`"));
             }
         }
         for (word, places) in PLACES {
-            let allowed = places.iter().any(|place| name.starts_with(place));
-            if names(line, word) && !allowed {
-                say(format!("`{word}` may only be used in {}", places.join(", ")));
+            if names(line, word) && !places.iter().any(|place| name.starts_with(place)) {
+                report(format!("`{word}` may only be used in {}", places.join(", ")));
             }
         }
-        if let Some(part) = part_of(name) {
-            for other in AGENT_PARTS.iter().filter(|other| **other != part) {
-                if line.contains(&format!("crate::{other}")) {
-                    say(format!("{part} must not import its sibling module {other}"));
-                }
+        for (sibling, paths) in &siblings {
+            if paths.iter().any(|path| line.contains(path)) && !impure_imports(name, line).is_empty() {
+                report(format!("must reach {sibling} through the agent's handle"));
             }
         }
     }
     found
+}
+
+fn is_pure(path: &Path) -> bool {
+    let module = path.with_extension("");
+    PURE.iter().any(|pure| module.starts_with(pure))
+}
+
+/// The paths in a line of `file` that lead to our own code, but not to pure logic.
+fn impure_imports<'a>(file: &str, line: &'a str) -> Vec<&'a str> {
+    let own_crate = file.split('/').nth(1).unwrap();
+    let impure = OWN_PATH.captures_iter(line).filter(|path| {
+        let directory = path.get(1).map_or(own_crate, |name| name.as_str()).replace('_', "-");
+        !is_pure(Path::new(&format!("crates/{directory}/src/{}", &path[2])))
+    });
+    impure.map(|path| path.get(0).unwrap().as_str()).collect()
 }
 
 /// Whether `line` contains `word` as a whole word.
@@ -201,16 +264,6 @@ fn names(line: &str, word: &str) -> bool {
         let before = line[..at].chars().next_back();
         !before.is_some_and(|c| c.is_alphanumeric() || c == '_')
     })
-}
-
-/// The first segment of each path in `line` that begins with `root`.
-fn modules_below<'a>(line: &'a str, root: &'a str) -> impl Iterator<Item = &'a str> {
-    line.split(root).skip(1).filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next())
-}
-
-fn part_of(name: &str) -> Option<&str> {
-    let part = name.strip_prefix("crates/agent/src/")?.split('/').next()?;
-    AGENT_PARTS.contains(&part).then_some(part)
 }
 
 fn sources() -> Vec<PathBuf> {

@@ -12,6 +12,7 @@ use corediscover_host::descriptors;
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::site::Site;
 use corediscover_host::tasks::Tasks;
+use corediscover_http::InProcessApi;
 use corediscover_local::checks;
 use corediscover_local::local::LocalState;
 use corediscover_raft::rpc;
@@ -116,10 +117,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     }
     tasks::start(&agent, settings.remote_exec, &spawner);
     telemetry::start(agent.clone(), settings.telemetry.clone(), &spawner);
-    let watches = Watches::new(
-        corediscover_http::InProcessApi::new(agent.clone(), spawner.stop_token()),
-        spawner.clone(),
-    );
+    let watches = Watches::new(InProcessApi::new(agent.clone(), spawner.stop_token()), spawner.clone());
     watches.set(watches::prepare(&settings.watches)?);
     let (reload_sender, requests) = reload::channel();
     let inspector = protection::inspector(&settings, &sockets, &encryption);
@@ -133,8 +131,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     };
     tasks.start("reload", reload::run(source, parts, requests, spawner.stop_token()));
     let http_settings = assembly::http_settings(&settings, open_files_max, reload_sender, inspector)?;
-    let api =
-        corediscover_http::InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
+    let api = InProcessApi::with(agent.clone(), http_settings.clone(), spawner.stop_token());
     federation::serve_agent(&federation, &agent, api, &spawner);
     tasks.start("http", corediscover_http::run(http, agent, http_settings, spawner.stop_token()));
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;

@@ -1,7 +1,7 @@
 //! Resolves host names for the whole program.
 //!
 //! `getaddrinfo` must never be called: a static glibc loads the NSS modules that `/etc/nsswitch.conf` names, and crashes
-//! if they were built for another glibc. `clippy.toml` and `tests/it/architecture.rs` forbid the calls that lead there.
+//! if they were built for another glibc. `clippy.toml` and `tests/it/architecture` forbid the calls that lead there.
 //!
 //! The sources are, in this order: address literals, `/etc/hosts`, `localhost`, DNS, and the machine's own host name.
 //! Nothing is cached, so every lookup sees the current files and records.

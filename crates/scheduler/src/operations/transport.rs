@@ -1,6 +1,5 @@
 //! The requests of the scheduler's API, and the means of delivering them.
 
-use anyhow::Context as _;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::{CHANGES_PATH, STATE_PATH, UNITS_PATH};
 use corediscover_client::{Client, ClientError, Reply};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use corediscover_base::count::counted;
-use corediscover_gossip::OtherCluster;
+use corediscover_gossip::{OtherCluster, other_cluster};
 
+use crate::model::acl_policy;
 use crate::model::gossip_port::CutOff;
-use crate::model::{acl_policy, other_cluster};
 
 /// A gossip member.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::cloud_init_keys::{CHECKED, OTHERS};
 use super::schema::{self, Expected, Strictness};
 use super::yaml::{Kind, Node, Type, parse};
-use super::{Finding, Rule, Severity, embedded_unit, is_temporary, looks_octal, ports, python, unit_name};
+use super::{Finding, Rule, Severity, embedded_unit, is_temporary, looks_octal, ports, python};
 
 const TOP: Expected = Expected::Open(CHECKED, OTHERS);
 /// The start of every cloud-config.
