@@ -71,6 +71,8 @@ pub(super) struct Report<'a> {
     pub(super) fields: Vec<Field<'a>>,
     /// The first line that belongs to no field.
     pub(super) stray_line: Option<String>,
+    /// Whether the output reaches the last field.
+    pub(super) is_complete: bool,
 }
 
 impl<'a> Report<'a> {
@@ -85,10 +87,12 @@ impl<'a> Report<'a> {
             fields.push(field);
             rest = after;
         }
+        let end = fields.pop_if(|field| field.name == END);
+        let is_complete = end.is_some();
         // An incomplete last line, such as an escape sequence that resets the terminal, is ignored.
-        let after = fields.pop_if(|field| field.name == END).filter(|end| end.bytes.contains(&b'\n'));
+        let after = end.filter(|end| end.bytes.contains(&b'\n'));
         let stray_line = first_line(before).or_else(|| first_line(after.map_or(rest, |end| end.bytes)));
-        Self { fields, stray_line }
+        Self { fields, stray_line, is_complete }
     }
 
     /// Whether a field has this name.

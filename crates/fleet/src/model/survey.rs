@@ -235,6 +235,9 @@ pub fn parse(output: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
     if survey.machine_id.is_empty() {
         return Err(SurveyError("machine-id".to_owned()));
     }
+    if !report.is_complete {
+        return Err(SurveyError("end".to_owned()));
+    }
     survey.units.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(survey)
 }
@@ -295,6 +298,7 @@ mod tests {
             ("own corediscover-agent.service launched 0", ""),
             running,
             ("settings 17", "client: 10.0.0.7\n"),
+            ("end", ""),
         ]);
         let survey = parse(&output).unwrap();
         assert_eq!((survey.machine_id.as_str(), survey.user, survey.systemd), ("0123", 1000, true));
@@ -321,9 +325,10 @@ mod tests {
         for output in [
             "",
             "hello\n",
-            &output_of(&[("machine-id", "a"), ("user", "x")]),
+            &output_of(&[("machine-id", "a"), ("user", "x"), ("end", "")]),
             &output_of(&[("machine-id", "a"), ("unit b launched 5", "ab")]),
-            &output_of(&[("machine-id", "a"), ("unit b gone 0", ""), ("state", "")]),
+            &output_of(&[("machine-id", "a"), ("unit b gone 0", ""), ("state", ""), ("end", "")]),
+            &output_of(&[("machine-id", "a"), ("unit b loaded 0", ""), ("state", "LoadSt")]),
         ] {
             assert!(parse(output).is_err(), "{output}");
         }
