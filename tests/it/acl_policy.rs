@@ -64,8 +64,12 @@ fn client_without_an_acl_block_never_allows_anonymous_writes() {
     assert!(client.put("/v1/agent/service/register", r#"{"Name": "early"}"#));
     manage(&client, "PUT", "/v1/agent/service/register", &json!({"Name": "web"}));
     std::thread::scope(|scope| {
-        for (method, path) in [("GET", "/v1/operator/keyring"), ("PUT", "/v1/agent/maintenance?enable=true")]
-        {
+        for (method, path) in [
+            ("GET", "/v1/operator/keyring"),
+            ("PUT", "/v1/agent/maintenance?enable=true"),
+            ("PUT", "/v1/agent/scheduler"),
+            ("DELETE", "/v1/agent/scheduler"),
+        ] {
             let client = &client;
             scope.spawn(move || assert_eq!(anonymous(client, method, path), 503, "{path}"));
         }

@@ -168,12 +168,12 @@ routes! {
     /// Sends the heartbeat of this machine's executor.
     PUT "/v1/agent/scheduler" => scheduler::heartbeat.await,
         permission: AgentWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
-        new_member: Serves, forward: Never, body: General, headers: Plain, log: Path;
+        new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
 
     /// Removes this machine from the scheduler.
     DELETE "/v1/agent/scheduler" => scheduler::leave.await,
         permission: AgentWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
-        new_member: Serves, forward: Never, body: General, headers: Plain, log: Path;
+        new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
 
     /// Acquires the reboot lock through the FleetLock protocol.
     POST "/v1/pre-reboot" => reboot::pre_reboot.await,
