@@ -54,21 +54,7 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
             r#"{ "debug" : true, "a\"}": -1.5e3 }"#,
         ]),
         "etcd_v2" => etcd_responses(),
-        "fleet" => texts(&[
-            "\n\x1emachine-id\n0123\n\x1euser\n0\n\x1ehostname\na\n\x1earchitecture\nx86_64\
-             \n\x1econnection\n10.0.0.9 5 10.0.0.1 22\n\x1esystemd\n\
-             \n\x1eunit a.service launched 27\n[Service]\nExecStart=/bin/a\n\
-             \n\x1estate\nLoadState=loaded\nActiveState=active\n\x1eend\n",
-            "\n\x1eaddresses\n     |-- 10.0.0.1\n        /32 host LOCAL\
-             \n\x1eroutes\nIface\neth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\
-             \n\x1ebootstrap\n{\"born\":true}\n\x1emembers\n[{\"name\":\"a\"}]\n",
-            "host,!h?st*,|1|AAAA|BBBB ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAA x\n@revoked * ssh-rsa AAAA\n",
-            "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaC1rZXktdjEAAAAACmFlczI1Ni1jdHI=\n",
-            "core@[fd00::1]:22 role=web,disk=ssd # x\nHost a\n  HostName 10.0.0.1\n  Port 22\n  IdentityFile \"/k\"\n",
-            "[X-Fleet]\nMachineMetadata=\"a=b\" \"c=d\"\nConflicts=%p@*.service [a-c]?\\*\nMachineOf=x\n",
-            "w*[^a-c]?b@*.service\nweb@1.service",
-            "1700000090\n",
-        ]),
+        "fleet" => fleet(),
         "gossip" => gossip(),
         "gossip_birth" => bootstrap_messages(),
         "gossip_encrypted" => corediscover_gossip::fuzz::encrypted_seeds(),
@@ -118,6 +104,25 @@ pub(super) fn of(target: &str) -> Vec<(String, Vec<u8>)> {
         other => panic!("no seeds for {other}"),
     };
     seeds.into_iter().enumerate().map(|(number, seed)| (format!("{:02}", number + 1), seed)).collect()
+}
+
+/// The output of probes, SSH's files, lists of machines, and placement rules.
+fn fleet() -> Vec<Vec<u8>> {
+    texts(&[
+        "\n\x1emachine-id\n0123\n\x1euser\n0\n\x1ehostname\na\n\x1earchitecture\nx86_64\
+         \n\x1econnection\n10.0.0.9 5 10.0.0.1 22\n\x1esystemd\n\
+         \n\x1eunit a.service launched 27\n[Service]\nExecStart=/bin/a\n\
+         \n\x1estate\nLoadState=loaded\nActiveState=active\n\x1eend\n",
+        "\n\x1eaddresses\n     |-- 10.0.0.1\n        /32 host LOCAL\
+         \n\x1eroutes\nIface\neth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\
+         \n\x1ebootstrap\n{\"born\":true}\n\x1emembers\n[{\"name\":\"a\"}]\n",
+        "host,!h?st*,|1|AAAA|BBBB ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAA x\n@revoked * ssh-rsa AAAA\n",
+        "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaC1rZXktdjEAAAAACmFlczI1Ni1jdHI=\n",
+        "core@[fd00::1]:22 role=web,disk=ssd # x\nHost a\n  HostName 10.0.0.1\n  Port 22\n  IdentityFile \"/k\"\n",
+        "[X-Fleet]\nMachineMetadata=\"a=b\" \"c=d\"\nConflicts=%p@*.service [a-c]?\\*\nMachineOf=x\n",
+        "w*[^a-c]?b@*.service\nweb@1.service",
+        "1700000090\n",
+    ])
 }
 
 /// A JWT, its claims, a key set, and the bodies of requests.

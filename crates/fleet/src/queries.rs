@@ -5,13 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use corediscover_host::hint::WithHint as _;
-use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::in_force::{InForce, flag_in_unit};
 use corediscover_provision::model::units::AGENT;
 use serde_json::Value;
 
 use super::Machine;
 use crate::model::examination::Clock;
-use crate::model::formation::{Facts, flag_in_unit};
+use crate::model::formation::Facts;
 use crate::model::overview::{CONTAINERS_SCRIPT, Runs};
 
 /// The agent's HTTP port, unless its unit sets a different one.

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corediscover_fleet::model::formation::flag_in_unit;
 use corediscover_host::hint::fault;
 use corediscover_host::runtime::block_on;
 use corediscover_host::{machine_id, program, unit_files};
+use corediscover_provision::model::in_force::flag_in_unit;
 use corediscover_provision::model::units::{AGENT, KNOWN};
 
 /// Directory of locally installed (not packaged) units.

@@ -7,7 +7,6 @@ use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::{MACHINE_PATH, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use corediscover_client::Client;
 use corediscover_fleet::cluster_key::KEY_FILE;
-use corediscover_fleet::model::survey as fleet;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_host::runtime::block_on;
@@ -16,6 +15,7 @@ use corediscover_provision::model::units::REGISTRATOR;
 use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
 use corediscover_resolver::model::LINK_ADDRESS;
 use corediscover_resolver::withdraw;
+use corediscover_scheduler::unmanaged;
 
 use crate::checks::{Leaving, check_data, prepare};
 use crate::installation::{CONFIGURATION, FLEET_DATA, data_dir, installed_units, node_name, systemctl};
@@ -93,7 +93,7 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
             "the cluster key is kept in {KEY_FILE}; delete that file if you retire this machine"
         ));
     }
-    for dir in [fleet::UNITS, fleet::LOADED, FLEET_DATA] {
+    for dir in [unmanaged::UNITS, unmanaged::LOADED, FLEET_DATA] {
         // This fails if the directory still contains the user's units, which are kept.
         drop(std::fs::remove_dir(dir));
     }

@@ -1,9 +1,10 @@
 //! The released paths below `corediscover::model::registration`.
 
 pub use corediscover_base::container::facts::{Binding, Facts, Health, NetworkMode, Port, Protocol, State};
+pub use corediscover_registration::diff::diff;
 pub use corediscover_registration::{
     Command, Compat, DesiredService, DesiredService as Wanted, Drain, Hidden, Layout, Ownership, Reading,
-    Registered, RegisteredCheck, RegisteredService, Remark, Rules, Service, Survey, diff, read,
+    Registered, RegisteredCheck, RegisteredService, Remark, Rules, Service, Survey, read,
 };
 pub mod address {
     pub use corediscover_registration::address::{bare_address, is_loopback};

@@ -1,6 +1,6 @@
 //! The state of a machine and its units: the script that reads it, and the parser for its output.
 //!
-//! There is no central store: each submitted unit is a file in [`UNITS`] on its machine. A unit is *loaded* if systemd has it
+//! There is no central store: each submitted unit is a file in `unmanaged::UNITS` on its machine. A unit is *loaded* if systemd has it
 //! too, and *launched* if it also starts at boot.
 
 use std::net::IpAddr;
@@ -9,11 +9,10 @@ use std::str::FromStr;
 use corediscover_base::text;
 use corediscover_base::unit_file::hash;
 use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::flag_in_unit;
 use corediscover_provision::model::spec_file;
 use corediscover_provision::model::units::AGENT;
-use corediscover_scheduler::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
-use super::formation::flag_in_unit;
 use super::probe::{self, Field, Report, property};
 
 /// Prints the state of a machine. It contains no user input, and runs in any POSIX shell, as any user.
@@ -260,7 +259,9 @@ fn parse_unit<'a>(file: &Field<'a>, state: Option<&Field<'_>>) -> Option<(&'a st
 
 #[cfg(test)]
 mod tests {
-    use super::{CLOSED, Desired, IpAddr, LOADED, SCRIPT, SYSTEM, TARGET, UNITS, hash, parse};
+    use corediscover_scheduler::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
+
+    use super::{CLOSED, Desired, IpAddr, SCRIPT, hash, parse};
     use crate::model::probe::output_of;
 
     #[test]

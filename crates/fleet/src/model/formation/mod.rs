@@ -32,7 +32,7 @@ pub use self::inspection::SCRIPT;
 pub use self::program::{is_newer, keeps_program};
 pub use self::refusal::Refusal;
 pub use self::security::security_mode;
-pub use self::settings::{RequestedSettings, Settings, flag_in_unit};
+pub use self::settings::{RequestedSettings, Settings};
 pub use self::tokens::token_warning;
 use super::networks::{Networks, common};
 
