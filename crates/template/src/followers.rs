@@ -91,7 +91,7 @@ impl Followers {
         }
     }
 
-    /// Like [`Questions::next`], but returns `None` instead of waiting.
+    /// Like [`Self::next`], but returns `None` instead of waiting.
     pub(super) fn waiting(&mut self) -> Option<Update> {
         loop {
             let news = self.news.try_recv().ok()?;
