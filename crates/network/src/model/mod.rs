@@ -1,0 +1,3 @@
+//! Pure logic.
+
+pub mod status;
