@@ -34,6 +34,7 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "status",
     "doctor",
     "proxy",
+    "network",
     "reboot",
     "operator",
     "uninstall",

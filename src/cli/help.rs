@@ -2,7 +2,10 @@
 
 /// The headings and their commands, with the everyday commands first.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Everyday commands", &["status", "members", "doctor", "explain", "catalog", "services", "kv", "maint"]),
+    (
+        "Everyday commands",
+        &["status", "members", "doctor", "explain", "catalog", "services", "kv", "network", "maint"],
+    ),
     ("Set up a cluster", &["up", "fleet", "migrate", "serve-provision", "address", "resolved", "uninstall"]),
     (
         "Generate user-data and units",

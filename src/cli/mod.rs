@@ -48,6 +48,7 @@ mod members;
 mod migrate;
 mod missing;
 mod monitor;
+mod network;
 mod operator;
 mod output;
 mod pass_tokens;
@@ -157,6 +158,8 @@ enum Command {
     Reboot(reboot::Args),
     /// Run the units that the cluster assigns to this machine.
     Scheduler(scheduler::Args),
+    /// Connect containers across machines, in isolated networks.
+    Network(Box<network::Args>),
     /// Run a local cluster on this machine, for trying things out.
     Up(up::Args),
     /// List the members of the cluster.
@@ -307,6 +310,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Resolved(args) => resolved::run(args, output),
         Command::Reboot(args) => reboot::run(args, output),
         Command::Scheduler(args) => scheduler::run(args, output),
+        Command::Network(args) => network::run(*args, output),
         Command::Up(args) => up::run(args, output),
         Command::Members(args) => members::run(args, output),
         Command::Join(args) => join::run(args, output),

@@ -1,41 +1,52 @@
-//! The container network.
-#![allow(clippy::unused_async, reason = "interface only")]
+//! The container network on one machine: WireGuard, bridges, routes, firewall rules and Docker's networks.
+//!
+//! [`run`] follows the cluster's topology and configures the machine. It is not in the data path, so traffic continues
+//! without it. [`corediscover_catalog::network`] describes the addresses.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`model`] | Pure logic: the plan for a topology, and the commands that make a machine match the plan. |
+//! | `machine`, `problem` | The machine's files, and the conversion of errors into problems. |
+//! | `kernel`, `docker` | Reading and changing the kernel's configuration and Docker's networks. |
+//! | [`cluster`] | Requests to the agent. |
+//! | `follower`, `daemon` | Joining and following the cluster, and the loop that applies the plan. |
+//! | `inspection`, `removal` | `network status` and `network leave`. |
+//!
+//! # From one container to another
+//!
+//! The container sends an ARP request for the remote address → the bridge responds (proxy ARP) → the firewall accepts the
+//! packet if both addresses are in the bridge's network → WireGuard selects the peer by the destination's block → the peer
+//! checks that the source is in one of the sender's blocks → its firewall repeats the check → its bridge.
+//!
+//! # Design decisions
+//!
+//! * Docker gets the network's whole subnet, and assigns addresses only from the machine's block. If it got only the block,
+//!   a container in two networks would send all remote traffic through its default route, with the wrong source address.
+//! * We create the bridges before Docker starts, so that containers have their routes and rules from their first packet.
+//! * Docker's masquerading is off, and ours exempts the range. Docker inserts its rules at the top whenever it starts, so
+//!   it would otherwise override that exemption.
+//! * The WireGuard device has no address. Traffic of Docker's other networks can therefore not be masqueraded as this
+//!   machine's, even while our rules are missing.
+//! * The rules use iptables, because a packet that another nftables table accepts is still dropped by Docker's chains.
+//! * The userspace implementation is the program wireguard-go. The boringtun crate cannot change a peer's addresses
+//!   without ending its session, so every new network would interrupt all others.
 
+pub mod cluster;
+mod daemon;
+mod docker;
+mod follower;
+mod inspection;
+mod kernel;
+mod machine;
 pub mod model;
+mod problem;
+mod removal;
 
-use std::path::PathBuf;
+pub use self::cluster::release;
+pub use self::daemon::{Options, run};
+pub use self::inspection::{inspect, wait_for_network, wait_until_working};
+pub use self::machine::{DOCKER_SOCKET, Machine, RUNTIME_DIR, STATE_DIR};
+pub use self::removal::{attached_containers, remove};
 
+/// The unit that runs [`run`].
 pub const UNIT: &str = "corediscover-network.service";
-
-/// The directories and sockets of this machine.
-#[derive(Debug, Clone, Default)]
-pub struct Machine {
-    pub state_dir: PathBuf,
-}
-
-impl Machine {
-    /// Whether `network run` has ever run here. Works for any user.
-    pub fn has_network(&self) -> bool {
-        self.state_dir.exists()
-    }
-}
-
-/// Compares the machine with its stored state. Needs root, changes nothing, and works while the unit is stopped.
-pub async fn inspect(_machine: &Machine) -> anyhow::Result<model::status::Status> {
-    unimplemented!()
-}
-
-/// The names of the containers, running or not, that are attached to one of the networks.
-pub async fn attached_containers(_machine: &Machine) -> anyhow::Result<Vec<String>> {
-    unimplemented!()
-}
-
-/// Disconnects all containers, and removes Docker's networks, devices, routes, rules and the state. The unit must be stopped.
-pub async fn remove(_machine: &Machine) -> anyhow::Result<()> {
-    unimplemented!()
-}
-
-/// Releases this machine's peer and blocks through its agent. The unit must be stopped.
-pub async fn release(_client: &corediscover_client::Client) -> anyhow::Result<()> {
-    unimplemented!()
-}

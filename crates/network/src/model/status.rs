@@ -22,6 +22,12 @@ pub struct Status {
     pub problems: Vec<Problem>,
 }
 
+impl Status {
+    pub fn is_working(&self) -> bool {
+        self.problems.iter().all(|problem| problem.kind.is_warning())
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceStatus {
     pub implementation: Implementation,

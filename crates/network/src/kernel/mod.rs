@@ -1,0 +1,73 @@
+//! Reads and changes the kernel's links, routes and firewall rules.
+
+mod programs;
+pub(crate) mod wireguard;
+
+use std::io::Write as _;
+
+use anyhow::Context as _;
+use corediscover_host::bounded;
+
+pub(crate) use self::programs::DOCKERD;
+use self::programs::{IP, IPTABLES_RESTORE, IPTABLES_SAVE};
+use crate::model::firewall::Rules;
+use crate::model::plan::Plan;
+use crate::model::routing::Routing;
+
+pub(crate) async fn routing() -> anyhow::Result<Routing> {
+    let links = IP.run(&["-json", "address", "show"], "").await?;
+    let routes = IP.run(&["-json", "-4", "route", "show", "table", "all"], "").await?;
+    Ok(Routing {
+        links: serde_json::from_str(&links).context("cannot parse the output of `ip -json address`")?,
+        routes: serde_json::from_str(&routes).context("cannot parse the output of `ip -json route`")?,
+    })
+}
+
+/// Runs commands of `ip`. A failure does not keep the later commands from running, since they may serve other networks.
+pub(crate) async fn change_routing(commands: &[String]) -> anyhow::Result<()> {
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let result = IP.run(&["-force", "-batch", "-"], &(commands.join("\n") + "\n")).await;
+    result.with_context(|| {
+        format!("cannot change the links and routes, beginning with `ip {}`", commands[0])
+    })?;
+    tracing::info!(changes = commands.len(), "updated the links and routes");
+    Ok(())
+}
+
+/// Passes the current firewall rules to `evaluate`.
+pub(crate) async fn with_rules<T>(evaluate: impl FnOnce(&Rules<'_>) -> T) -> anyhow::Result<T> {
+    let saved = IPTABLES_SAVE.run(&[], "").await?;
+    Ok(evaluate(&Rules::parse(&saved)?))
+}
+
+/// Runs the script that `script` derives from the current firewall rules.
+pub(crate) async fn change_rules(script: impl FnOnce(&Rules<'_>) -> String) -> anyhow::Result<()> {
+    let script = with_rules(script).await?;
+    if !script.is_empty() {
+        IPTABLES_RESTORE
+            .run(&["--noflush", "--wait"], &script)
+            .await
+            .context("cannot change the firewall rules")?;
+        tracing::info!("updated the firewall rules");
+    }
+    Ok(())
+}
+
+/// Makes the bridges respond to ARP requests for remote containers, without the default delay of up to 0.8 s.
+pub(crate) fn enable_proxy_arp(plan: &Plan) -> anyhow::Result<()> {
+    for bridge in plan.networks.iter().map(|network| &network.bridge) {
+        set_parameter(&format!("/proc/sys/net/ipv4/neigh/{bridge}/proxy_delay"), "0")?;
+        set_parameter(&format!("/proc/sys/net/ipv4/conf/{bridge}/proxy_arp"), "1")?;
+    }
+    Ok(())
+}
+
+fn set_parameter(path: &str, value: &str) -> anyhow::Result<()> {
+    if bounded::read_to_string(path).is_ok_and(|current| current.trim() == value) {
+        return Ok(());
+    }
+    let file = std::fs::File::options().write(true).open(path);
+    file.and_then(|mut file| file.write_all(value.as_bytes())).with_context(|| format!("cannot write {path}"))
+}

@@ -1,0 +1,188 @@
+//! Links, addresses and routes: the output of `ip -json`, and the commands for `ip -batch`.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use corediscover_catalog::network::DEVICE;
+use ipnet::Ipv4Net;
+use serde::Deserialize;
+
+use super::plan::{Network, Plan, is_own_bridge};
+use super::status::{Problem, ProblemKind};
+
+/// The protocol number that marks our routes. Neither the kernel nor iproute2 assigns it.
+const PROTOCOL: &str = "83";
+/// The metric of the route that rejects the unused parts of the range. It must not replace a bridge's own route.
+const FALLBACK_METRIC: u32 = 4096;
+/// The size of WireGuard's headers over IPv6, which wg-quick also subtracts for IPv4.
+const OVERHEAD: u32 = 80;
+/// Shorter prefixes are default routes, which VPN clients divide into parts such as `0.0.0.0/1`.
+const SPECIFIC_PREFIX_MIN: u8 = 8;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Link {
+    pub ifname: String,
+    pub mtu: u32,
+    flags: Vec<String>,
+    addr_info: Vec<Address>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Address {
+    local: Option<IpAddr>,
+}
+
+impl Link {
+    fn has_flag(&self, flag: &str) -> bool {
+        self.flags.iter().any(|found| found == flag)
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        self.addr_info.iter().any(|found| found.local == Some(address))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Route {
+    dst: String,
+    dev: Option<String>,
+    prefsrc: Option<Ipv4Addr>,
+    protocol: String,
+    /// `None` for the main table.
+    table: Option<String>,
+}
+
+impl Route {
+    fn destination(&self) -> Option<Ipv4Net> {
+        self.dst.parse().ok().or_else(|| self.dst.parse::<Ipv4Addr>().ok().map(Ipv4Net::from))
+    }
+
+    /// The arguments of `ip route` that describe this route, if it is one of ours.
+    fn as_own(&self) -> Option<String> {
+        let destination = self.destination().filter(|_| self.protocol == PROTOCOL && self.table.is_none())?;
+        match &self.dev {
+            Some(device) => Some(device_route(destination, device, self.prefsrc?)),
+            None => Some(fallback_route(destination)),
+        }
+    }
+}
+
+fn device_route(destination: Ipv4Net, device: &str, source: Ipv4Addr) -> String {
+    format!("{destination} dev {device} src {source} proto {PROTOCOL}")
+}
+
+/// Without this route, packets for an unknown network would leave unencrypted through the default route.
+fn fallback_route(range: Ipv4Net) -> String {
+    format!("unreachable {range} metric {FALLBACK_METRIC} proto {PROTOCOL}")
+}
+
+/// The kernel routes the whole subnet to the bridge. The two halves of the subnet override that route, and the block
+/// overrides them in turn.
+fn routes_of(network: &Network) -> impl Iterator<Item = String> {
+    let halves = network.subnet.subnets(network.subnet.prefix_len() + 1).into_iter().flatten();
+    let remote = halves.map(|half| device_route(half, DEVICE, network.gateway()));
+    std::iter::once(device_route(network.block, &network.bridge, network.gateway())).chain(remote)
+}
+
+/// The machine's links, and the IPv4 routes of all its tables.
+#[derive(Debug, Default)]
+pub(crate) struct Routing {
+    pub links: Vec<Link>,
+    pub routes: Vec<Route>,
+}
+
+impl Routing {
+    pub(crate) fn link(&self, name: &str) -> Option<&Link> {
+        self.links.iter().find(|link| link.ifname == name)
+    }
+
+    pub(crate) fn bridges(&self) -> impl Iterator<Item = &str> {
+        self.links.iter().map(|link| link.ifname.as_str()).filter(|name| is_own_bridge(name))
+    }
+
+    /// The largest MTU that fits the interface with the advertised address. If that address is on loopback or behind NAT,
+    /// the interface of the default route is used. Early in a boot, neither may exist.
+    pub(crate) fn fitting_mtu(&self, advertised: IpAddr) -> Option<u32> {
+        let own = self.links.iter().find(|link| link.has_address(advertised) && !link.has_flag("LOOPBACK"));
+        let link = own.or_else(|| {
+            let route = self.routes.iter().find(|route| route.dst == "default" && route.table.is_none())?;
+            self.link(route.dev.as_deref()?)
+        })?;
+        link.mtu.checked_sub(OVERHEAD)
+    }
+
+    /// The commands that make links and routes match the plan. The WireGuard device must exist when they run.
+    pub(crate) fn changes(&self, plan: &Plan, mtu: Option<u32>) -> Vec<String> {
+        let mut commands = Vec::new();
+        if let Some(mtu) = mtu.filter(|mtu| self.link(DEVICE).is_none_or(|device| device.mtu != *mtu)) {
+            commands.push(format!("link set {DEVICE} mtu {mtu}"));
+        }
+        commands.extend(self.bring_up(DEVICE));
+        for network in &plan.networks {
+            commands.extend(self.bridge_changes(network));
+        }
+        let mut wanted = vec![fallback_route(plan.settings.range)];
+        wanted.extend(plan.networks.iter().flat_map(routes_of));
+        let mut obsolete: BTreeSet<String> = self.routes.iter().filter_map(Route::as_own).collect();
+        wanted.retain(|route| !obsolete.remove(route));
+        commands.extend(obsolete.iter().map(|route| format!("route delete {route}")));
+        commands.extend(wanted.iter().map(|route| format!("route add {route}")));
+        commands
+    }
+
+    fn bridge_changes(&self, network: &Network) -> Vec<String> {
+        let (bridge, gateway) = (&network.bridge, network.gateway());
+        let link = self.link(bridge);
+        let mut commands = Vec::new();
+        if link.is_none() {
+            // A bridge without its own MAC address borrows one from its ports, and changes it when a container stops.
+            let suffix = gateway.octets().map(|octet| format!("{octet:02x}")).join(":");
+            commands.push(format!("link add {bridge} address 02:cd:{suffix} type bridge"));
+        }
+        if !link.is_some_and(|link| link.has_address(gateway.into())) {
+            let prefix = network.subnet.prefix_len();
+            commands.push(format!("address replace {gateway}/{prefix} broadcast + dev {bridge}"));
+        }
+        commands.extend(self.bring_up(bridge));
+        commands
+    }
+
+    fn bring_up(&self, name: &str) -> Option<String> {
+        self.link(name).is_none_or(|link| !link.has_flag("UP")).then(|| format!("link set {name} up"))
+    }
+
+    /// The commands that remove all our routes and links.
+    pub(crate) fn removal(&self) -> Vec<String> {
+        let routes =
+            self.routes.iter().filter_map(Route::as_own).map(|route| format!("route delete {route}"));
+        let links = self.bridges().chain(self.link(DEVICE).map(|_| DEVICE));
+        routes.chain(links.map(|link| format!("link delete {link}"))).collect()
+    }
+
+    /// Describes the widest foreign route that overlaps the range.
+    pub(crate) fn overlap(&self, range: Ipv4Net) -> Option<Problem> {
+        let foreign = self
+            .routes
+            .iter()
+            .filter(|route| route.protocol != PROTOCOL && !route.dev.as_deref().is_some_and(is_own_bridge));
+        let (destination, route) = foreign
+            .filter_map(|route| Some((route.destination()?, route)))
+            .filter(|(destination, _)| destination.prefix_len() >= SPECIFIC_PREFIX_MIN)
+            .filter(|(destination, _)| destination.contains(&range) || range.contains(destination))
+            .min_by_key(|(destination, _)| destination.prefix_len())?;
+        let device = route.dev.as_ref().map(|device| format!(" on {device}")).unwrap_or_default();
+        let table = route.table.as_ref().map(|table| format!(" table {table}")).unwrap_or_default();
+        Some(Problem {
+            kind: ProblemKind::Overlap,
+            message: format!(
+                "the route to {destination}{device} overlaps the container network's range {range}"
+            ),
+            fix: format!(
+                "if the route is not needed, run `ip route delete {destination}{table}`; otherwise turn the network off \
+                 on all machines, and choose another range with --network-range or COREDISCOVER_NETWORK_RANGE"
+            ),
+        })
+    }
+}
