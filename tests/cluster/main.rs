@@ -16,10 +16,12 @@ mod docker;
 mod doctor;
 mod fleet;
 mod growing;
+mod host;
 #[path = "../it/support/ignition.rs"]
 mod ignition;
 mod machines;
 mod matrix;
+mod operator;
 mod over_ssh;
 mod package;
 #[allow(dead_code, reason = "only `soak` uses it here")]

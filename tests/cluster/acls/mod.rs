@@ -3,13 +3,8 @@
 mod from_the_start;
 mod while_running;
 
-use std::process::Command;
-
-use corediscover_host::files::write_atomic;
-
 use crate::machines::Machine;
-use crate::over_ssh::vagrant_key;
-use crate::released::binary;
+use crate::operator::Operator;
 use crate::story::{create_http_image, until_resolved};
 
 const NAME: &str = "web.service.consul";
@@ -17,35 +12,6 @@ const NAME: &str = "web.service.consul";
 const PROXIED: [&str; 5] = ["curl", "-fsSI", "-H", "Host: web", "http://127.0.0.1/bin/httpd"];
 const API: &str = "http://127.0.0.1:8500/v1";
 const AS_NOBODY: [&str; 4] = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
-
-/// An operator who logs in as `core`, has sudo, and has no ACL token.
-struct Operator(tempfile::TempDir);
-
-impl Operator {
-    fn new() -> Self {
-        let home = tempfile::tempdir().unwrap();
-        write_atomic(&home.path().join("key"), &vagrant_key(), 0o600).unwrap();
-        Self(home)
-    }
-
-    /// Runs `fleet` on these machines. Returns the exit code, stdout and stderr.
-    fn fleet(&self, machines: &[&Machine], words: &[&str]) -> (i32, String, String) {
-        let addresses: Vec<&str> = machines.iter().map(|machine| machine.address.as_str()).collect();
-        let mut command = Command::new(binary());
-        command.env_clear().env("HOME", self.0.path()).current_dir(self.0.path());
-        command.args(["fleet", "--accept-new", "--user", "core", "--identity", "key", "--timeout", "1m"]);
-        let output = command.args(["--machines", &addresses.join(",")]).args(words).output().unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
-    }
-
-    #[track_caller]
-    fn run_ok(&self, machines: &[&Machine], words: &[&str]) -> String {
-        let (code, stdout, stderr) = self.fleet(machines, words);
-        assert_eq!(code, 0, "{words:?}: {stdout}{stderr}");
-        stdout
-    }
-}
 
 /// Starts a container on `host`, and waits until all `machines` resolve it and reach it through their proxies.
 fn serve_container(host: &Machine, machines: &[&Machine]) {

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use super::host::Host;
+use crate::host::Host;
 use crate::fleet::INSTALLED;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;

@@ -6,7 +6,7 @@ use std::process::Command;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
-use super::host::Host;
+use crate::host::Host;
 use super::job::{main_job, main_job_with_proxies, until_formed};
 use crate::fleet::INSTALLED;
 use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};

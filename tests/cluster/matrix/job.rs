@@ -6,7 +6,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::host::Host;
+use crate::host::Host;
 use crate::fleet::INSTALLED;
 
 const SERVICE: &str = "web.service.consul";

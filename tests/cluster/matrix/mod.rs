@@ -3,7 +3,6 @@
 
 mod aarch64;
 mod distributions;
-mod host;
 mod job;
 mod podman;
 mod release_page;

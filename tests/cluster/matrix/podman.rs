@@ -1,6 +1,6 @@
 //! Registers the containers and pods of a real Podman, and runs the main job on it.
 
-use super::host::Host;
+use crate::host::Host;
 use super::job::main_job;
 use super::swarm::{FLEET, fleet_up, until_ports};
 use crate::fleet::INSTALLED;

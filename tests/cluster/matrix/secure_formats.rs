@@ -5,7 +5,7 @@ use std::path::Path;
 
 use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
 
-use super::host::Host;
+use crate::host::Host;
 use super::job::start_container;
 use super::secure_user_data::other_users_have_no_token;
 use crate::ignition;

@@ -2,7 +2,7 @@
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use super::host::Host;
+use crate::host::Host;
 use super::job::{start_container, uninstall, until_formed};
 use crate::machines::{Machine, Network};
 use crate::released::{ProvisionServer, corediscover};

@@ -2,7 +2,7 @@
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use super::host::Host;
+use crate::host::Host;
 use super::job::main_job;
 use crate::machines::{Machine, Network};
 use crate::over_ssh::vagrant_key;

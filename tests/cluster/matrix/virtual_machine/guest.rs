@@ -11,7 +11,7 @@ use corediscover_host::files::write_atomic;
 use tempfile::TempDir;
 
 use super::network::{ADDRESS, MAC, NAME, Process, TAP};
-use crate::matrix::host::Host;
+use crate::host::Host;
 use crate::over_ssh::vagrant_key;
 use crate::wait::eventually;
 

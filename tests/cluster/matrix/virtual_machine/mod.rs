@@ -4,7 +4,7 @@
 mod guest;
 mod network;
 
-use super::host::Host as _;
+use crate::host::Host as _;
 use super::job::main_job;
 use crate::released::ProvisionServer;
 use crate::wait::print_panics_at_once;

@@ -1,4 +1,4 @@
-//! The operations that the main job needs from a machine, whether it is a container or a virtual machine.
+//! The operations that tests need from a machine, whether it is a container or a virtual machine.
 
 use std::process::Output;
 
@@ -8,7 +8,7 @@ use crate::machines::{Machine, TIMEOUT};
 use crate::wait::eventually;
 
 /// A running machine on which a test runs commands as root.
-pub(super) trait Host: Sync {
+pub(crate) trait Host: Sync {
     /// The host name, which is also the node name.
     fn name(&self) -> &str;
 
