@@ -2,8 +2,10 @@
 
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
+use crate::host::Host;
 use crate::ignition::apply;
 use crate::machines::{Machine, Network};
+use crate::network::status::{Diagnostics, until_connected};
 use crate::released::ProvisionServer;
 use crate::story::{until_agreed, until_resolved};
 use crate::wait::print_panics_at_once;
@@ -15,7 +17,7 @@ fn machines_provisioned_by_ignition_form_a_cluster_without_etcd() {
     let machines: Vec<Machine> = (1..=4).map(|number| Machine::blank(&network, number)).collect();
     let all: Vec<&Machine> = machines.iter().collect();
     let servers: Vec<&str> = machines[..3].iter().map(|machine| machine.address.as_str()).collect();
-    let server = ProvisionServer::start(&network.host(), &["--join", &servers.join(",")]);
+    let server = ProvisionServer::start(&network.host(), &["--join", &servers.join(","), "--network"]);
     let work = tempfile::tempdir().unwrap();
     let root = apply(work.path(), &server.get("ignition"));
     // Make systemd treat this as the first boot, so that it enables the units from Ignition. Flatcar's image
@@ -29,4 +31,7 @@ fn machines_provisioned_by_ignition_form_a_cluster_without_etcd() {
     for machine in &all {
         until_resolved(machine, "consul.service.consul", &servers);
     }
+    let hosts: Vec<&dyn Host> = machines.iter().map(|machine| machine as &dyn Host).collect();
+    let _diagnostics = Diagnostics(&hosts);
+    until_connected(&hosts);
 }

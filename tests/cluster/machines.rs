@@ -18,6 +18,8 @@ use crate::wait::eventually;
 /// The images built by `make node-image`.
 const DEBIAN_12: &str = "corediscover-node";
 pub(crate) const DEBIAN_13: &str = "corediscover-node-trixie";
+/// An image built by `make test-matrix`.
+pub(crate) const UNSTABLE: &str = "corediscover-node-sid";
 /// The address of each machine's Docker bridge. It is the same as on CoreOS, because legacy user-data
 /// hard-codes it.
 pub(crate) const BRIDGE: &str = "172.17.42.1";
@@ -44,6 +46,7 @@ const PRIVILEGES: &[&str] = &[
     "--security-opt=seccomp=unconfined",
     "--security-opt=systempaths=unconfined",
     "--cgroupns=private",
+    "--device=/dev/net/tun",
     "--tmpfs=/run",
     "--tmpfs=/run/lock",
     "--tmpfs=/tmp:exec",
@@ -291,6 +294,12 @@ impl Machine {
         }
         command.args(["-", name]);
         eventually(TIMEOUT, &format!("{}: {command:?}", self.name), || feed(&mut command, tar));
+    }
+
+    /// Disconnects the running machine from `network`, and returns the id of a process in its network namespace.
+    pub(crate) fn unplug(&self, network: &Network) -> String {
+        docker(&["network", "disconnect", &network.name, &self.container]);
+        docker(&["inspect", "-f", "{{.State.Pid}}", &self.container])
     }
 
     pub(crate) fn machine_id(&self) -> String {

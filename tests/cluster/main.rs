@@ -21,6 +21,7 @@ mod host;
 mod ignition;
 mod machines;
 mod matrix;
+mod network;
 mod operator;
 mod over_ssh;
 mod package;

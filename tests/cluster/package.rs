@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::machines::{Machine, Network, TIMEOUT};
+use crate::network::status::{Diagnostics, assert_removed, until_connected};
 use crate::story::cluster_ids;
 use crate::wait::{eventually, print_panics_at_once};
 
@@ -111,6 +112,10 @@ fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     });
     let cluster = cluster_ids(&machine);
     registers_units(&machine);
+    assert_removed(&machine);
+    let _diagnostics = Diagnostics(&[&machine]);
+    machine.run(&["systemctl", "enable", "--now", "corediscover-network"]);
+    until_connected(&[&machine]);
 
     machine.run(&["sh", "-ec", MAKE_LATER]);
     machine.run(&["dpkg", "-i", "/root/later.deb"]);
@@ -120,9 +125,11 @@ fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     let log = machine.run(&["journalctl", "-o", "cat", "-u", AGENT]);
     let stops = log.lines().filter(|line| line.starts_with("Stopping ")).count();
     assert_eq!(stops, 1, "the upgrade restarts the agent once: {log}");
+    until_connected(&[&machine]);
 
     machine.run(&["dpkg", "-r", "corediscover"]);
     assert_eq!(agent(&machine, "is-active"), "inactive");
+    assert_removed(&machine);
     machine.run(&["dpkg", "-i", "/root/later.deb"]);
     machine.run(&["systemctl", "start", AGENT]);
     until_key_is_kept(&machine);

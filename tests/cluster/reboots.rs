@@ -1,12 +1,14 @@
 //! Machines provisioned from user-data reboot one at a time after an update, without interrupting DNS.
-//! Afterwards `fleet apply` changes one of their settings.
+//! Afterwards `fleet apply` changes one of their settings. The container network survives both.
 
 use std::process::Command;
 
 use corediscover_host::files::write_atomic;
 use serde_json::Value;
 
+use crate::host::Host;
 use crate::machines::{Machine, Network, TIMEOUT};
+use crate::network::status::{Diagnostics, until_connected};
 use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary};
 use crate::story::{RequestLoop, create_http_image, until_agreed, until_resolved};
@@ -69,7 +71,7 @@ fn all_machines_reboot_after_an_update_without_failed_dns_queries() {
     let [one, two, three] = &machines[..] else { panic!("three machines") };
     let all_machines = [one, two, three];
     let addresses = all_machines.map(|machine| machine.address.as_str());
-    let server = ProvisionServer::start(&network.host(), &["--join", &addresses.join(",")]);
+    let server = ProvisionServer::start(&network.host(), &["--join", &addresses.join(","), "--network"]);
     let user_data = server.get("cloud-init/user-data");
     for machine in all_machines {
         machine.user_data(&user_data);
@@ -96,4 +98,7 @@ fn all_machines_reboot_after_an_update_without_failed_dns_queries() {
         questions.assert_no_failures();
     }
     change_dns_port(&all_machines);
+    let hosts: [&dyn Host; 3] = [one, two, three];
+    let _diagnostics = Diagnostics(&hosts);
+    until_connected(&hosts);
 }

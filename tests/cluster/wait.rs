@@ -27,3 +27,16 @@ pub(crate) fn eventually<T>(deadline: Duration, what: &str, mut probe: impl FnMu
         found
     })
 }
+
+/// Polls `probe` until it succeeds; panics with its last error after `deadline`.
+#[track_caller]
+pub(crate) fn until_ok<T>(deadline: Duration, mut probe: impl FnMut() -> Result<T, String>) -> T {
+    let begin = Instant::now();
+    let last = eventually(Duration::MAX, "the probe succeeds", || {
+        Some(probe()).filter(|result| result.is_ok() || begin.elapsed() >= deadline)
+    });
+    match last {
+        Ok(value) => value,
+        Err(error) => panic!("not within {deadline:?}: {error}"),
+    }
+}

@@ -8,8 +8,8 @@ use std::process::Command;
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use crate::host::Host;
 use crate::fleet::INSTALLED;
+use crate::host::Host;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary, binary_for};

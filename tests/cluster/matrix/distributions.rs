@@ -6,17 +6,16 @@ use std::process::Command;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
-use crate::host::Host;
 use super::job::{main_job, main_job_with_proxies, until_formed};
 use crate::fleet::INSTALLED;
-use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
+use crate::host::Host;
+use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT, UNSTABLE};
 use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary};
 use crate::wait::{eventually, print_panics_at_once};
 
-/// The images built by `make test-matrix`.
+/// The image built by `make test-matrix`.
 const DEBIAN_11: &str = "corediscover-node-bullseye";
-const UNSTABLE: &str = "corediscover-node-sid";
 
 /// Creates a blank machine from each image.
 fn machines(network: &Network, images: &[&str]) -> Vec<Machine> {

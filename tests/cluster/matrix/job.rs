@@ -6,8 +6,8 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::host::Host;
 use crate::fleet::INSTALLED;
+use crate::host::Host;
 
 const SERVICE: &str = "web.service.consul";
 /// Creates the image `web`, whose HTTP server responds with the machine's name in `$NAME`. `$ENGINE` is

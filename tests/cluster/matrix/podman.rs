@@ -1,9 +1,9 @@
 //! Registers the containers and pods of a real Podman, and runs the main job on it.
 
-use crate::host::Host;
 use super::job::main_job;
 use super::swarm::{FLEET, fleet_up, until_ports};
 use crate::fleet::INSTALLED;
+use crate::host::Host;
 use crate::machines::{Machine, Network};
 use crate::story::{until_resolved, until_resolver_is};
 use crate::wait::print_panics_at_once;

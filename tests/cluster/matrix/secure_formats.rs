@@ -5,9 +5,9 @@ use std::path::Path;
 
 use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, write_atomic};
 
-use crate::host::Host;
 use super::job::start_container;
 use super::secure_user_data::other_users_have_no_token;
+use crate::host::Host;
 use crate::ignition;
 use crate::machines::{DEBIAN_13, Machine, Network};
 use crate::released::{binary, corediscover};

@@ -2,8 +2,8 @@
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use crate::host::Host;
 use super::job::{start_container, uninstall, until_formed};
+use crate::host::Host;
 use crate::machines::{Machine, Network};
 use crate::released::{ProvisionServer, corediscover};
 use crate::wait::print_panics_at_once;

@@ -2,8 +2,8 @@
 
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use crate::host::Host;
 use super::job::main_job;
+use crate::host::Host;
 use crate::machines::{Machine, Network};
 use crate::over_ssh::vagrant_key;
 use crate::released::binary;

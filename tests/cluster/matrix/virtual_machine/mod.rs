@@ -1,11 +1,12 @@
 //! Boots a real virtual machine, with its own kernel. It gets its address and name from DHCP, and its
 //! user-data from `serve-provision`.
 
+mod container_network;
 mod guest;
 mod network;
 
-use crate::host::Host as _;
 use super::job::main_job;
+use crate::host::Host as _;
 use crate::released::ProvisionServer;
 use crate::wait::print_panics_at_once;
 use guest::VirtualMachine;

@@ -8,6 +8,8 @@ use std::process::{Child, Command, Stdio};
 use nix::sched::{CloneFlags, unshare};
 use tempfile::NamedTempFile;
 
+use crate::machines::{Machine, Network};
+
 /// The address of the test's servers.
 pub(super) const GATEWAY: &str = "10.77.0.1";
 /// The only name in the network's DNS besides the machine's own. It resolves to [`GATEWAY`].
@@ -50,6 +52,21 @@ pub(super) fn isolated(test: fn()) {
     if let Err(panic) = thread.join() {
         std::panic::resume_unwind(panic);
     }
+}
+
+/// Moves a running machine from its Docker network to the namespace of [`isolated`], which then routes between it
+/// and the virtual machine. The machine keeps its address, and must not reboot.
+pub(super) fn attach(machine: &Machine, network: &Network) {
+    // The device exists only in that namespace, so the host's own network is never changed.
+    ip(&["link", "show", TAP]);
+    let (process, router) = (machine.unplug(network), network.host());
+    ip(&["link", "add", "veth0", "type", "veth", "peer", "name", "eth0", "netns", &process]);
+    ip(&["address", "add", &format!("{router}/24"), "dev", "veth0"]);
+    ip(&["link", "set", "veth0", "up"]);
+    File::create("/proc/sys/net/ipv4/ip_forward").unwrap().write_all(b"1").unwrap();
+    machine.run(&["ip", "address", "add", &format!("{}/24", machine.address), "dev", "eth0"]);
+    machine.run(&["ip", "link", "set", "eth0", "up"]);
+    machine.run(&["ip", "route", "add", "default", "via", &router]);
 }
 
 #[track_caller]

@@ -1,0 +1,69 @@
+//! The container network keeps working through reboots, restarts and the loss of the cluster.
+
+use super::status::{topology, until_connected, until_problem};
+use super::workload::Workload;
+use super::{UNIT, in_parallel};
+use crate::host::Host;
+use crate::machines::Machine;
+
+/// Removes the network's chains and all jumps to them, as the reload of a firewall does.
+pub(super) const FLUSH_RULES: &str =
+    r#"rules=$(iptables-save) && echo "$rules" | grep -v COREDISCOVER | iptables-restore -w"#;
+const LIST_RULES: &str = "iptables-save | grep '^-A.*COREDISCOVER' | sort";
+/// Stops the agent, and keeps it from starting at boot or as another unit's dependency.
+const DISABLE_AGENT: &str = r"set -e; dir=/etc/systemd/system/corediscover-agent.service.d; mkdir -p $dir
+    printf '[Unit]\nConditionPathExists=!/root/no-agent\n' >$dir/50-test.conf; touch /root/no-agent
+    systemctl daemon-reload; systemctl stop corediscover-agent";
+const ENABLE_AGENT: &str = "rm /root/no-agent && systemctl start --no-block corediscover-agent";
+
+pub(super) fn survives_a_reboot(workload: &Workload<'_>, machine: &Machine) {
+    let before = topology(machine);
+    machine.reboot();
+    workload.check();
+    assert_eq!(topology(machine), before, "a machine keeps its key and its blocks");
+}
+
+pub(super) fn survives_a_restart_of_docker(workload: &Workload<'_>, machine: &Machine) {
+    // Docker's unit allows only three starts per minute.
+    machine.shell("systemctl reset-failed docker && systemctl restart docker");
+    workload.check();
+    workload.check_nat_and_published_port();
+}
+
+pub(super) fn restores_flushed_rules(workload: &Workload<'_>, machine: &Machine) {
+    until_connected(&workload.hosts);
+    let before = machine.shell(LIST_RULES);
+    assert_ne!(before, "");
+    machine.shell(FLUSH_RULES);
+    machine.shell_until(LIST_RULES, &|rules| rules == before);
+    workload.check();
+}
+
+/// Traffic needs neither the agents nor the network's units, and `rebooted` comes up from its local state.
+pub(super) fn survives_the_loss_of_all_agents(workload: &Workload<'_>, rebooted: &Machine) {
+    let on_all_machines = |script: &str| in_parallel(&workload.hosts, |host| drop(host.shell(script)));
+    let before = topology(rebooted);
+    // The server stops last, so that it removes the clients from the catalog.
+    for host in workload.hosts.iter().rev() {
+        host.shell(DISABLE_AGENT);
+    }
+    for host in workload.hosts {
+        until_problem(host, "cluster", "agent");
+    }
+    workload.check_connectivity();
+
+    // The boot does not finish, because the resolver unit waits for the agent.
+    rebooted.shut_down();
+    rebooted.power_on();
+    rebooted.until(&["systemctl", "is-active", "docker"], |_| true);
+    workload.check_connectivity();
+
+    on_all_machines(&format!("systemctl stop {UNIT}"));
+    workload.check_by_address();
+    on_all_machines(&format!("! systemctl is-active corediscover-agent {UNIT}"));
+
+    on_all_machines(&format!("{ENABLE_AGENT} && systemctl start {UNIT}"));
+    until_connected(&workload.hosts);
+    workload.check_names();
+    assert_eq!(topology(rebooted), before, "stopped agents keep their blocks");
+}
