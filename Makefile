@@ -69,7 +69,7 @@ SYSTEM_TESTS := system::
   test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program dependencies \
   compile-tests compile-unit compile-it node-image system-images simulate simulate-mutants lint doc fmt \
   release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
-  build-tools quick-tools test-tools test-clients cross-tools bench-tools fuzz-tools \
+  build-tools quick-tools test-tools test-clients cross-tools bench-tools bench-network-tools fuzz-tools \
   soak soak-simulations soak-storage soak-processes soak-fuzz
 
 up: build
@@ -326,13 +326,15 @@ screenshot: build
 	$(call need,chromium:chromium curl:curl fc-list:fontconfig /usr/share/fonts/truetype/dejavu:fonts-dejavu-core)
 	docs/screenshot target/debug/corediscover docs/web-ui.png
 
-# Only the part `consul` needs micromamba. All parts run if ARGS has nothing but options and numbers.
+# Only the part `consul` needs micromamba, and only `network` needs the node image.
+# All parts run if ARGS has nothing but options and numbers.
 BENCH_PARTS := $(filter-out --% $(addsuffix %,0 1 2 3 4 5 6 7 8 9),$(ARGS))
 BENCH_CONSUL := $(if $(CONSUL),,$(if $(filter consul,$(or $(BENCH_PARTS),consul)),$(CONSUL_INSTALLED)))
+BENCH_NETWORK := $(if $(filter network,$(or $(BENCH_PARTS),network)),bench-network-tools)
 
 # Prints the tables for docs/benchmarks.md, which takes about 25 minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
 # ARGS=scale and ARGS=churn run the two parts that take much memory or time.
-bench: bench-tools $(BENCH_CONSUL) release
+bench: bench-tools $(BENCH_CONSUL) $(BENCH_NETWORK) release
 	$(STATIC_BUILD) --features bench --bin corediscover-bench
 	cmp --silent $(BUILT)/corediscover-bench $(RELEASE)-bench || install $(BUILT)/corediscover-bench $(RELEASE)-bench
 	COREDISCOVER_CONSUL='$(or $(CONSUL),target/consul/bin/consul)' $(RELEASE)-bench $(ARGS)
@@ -403,3 +405,6 @@ fuzz-tools: build-tools
 
 bench-tools:
 	$(call need,$(BENCH_TOOLS))
+
+bench-network-tools: node-image
+	$(call need,iperf3:iperf3 wg:wireguard-tools,--no-install-recommends)

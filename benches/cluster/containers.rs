@@ -4,7 +4,7 @@
 //! name, and nothing else is removed.
 
 use std::net::Ipv4Addr;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -14,6 +14,7 @@ use tokio::net::UdpSocket;
 
 use super::agents::Cluster;
 use super::bootstrap::median;
+use super::docker::{Cleanup, docker, engine};
 use super::latency::ANSWER_BYTES;
 use super::lookup::query;
 use super::place::{START_TIMEOUT, Sandbox};
@@ -22,23 +23,10 @@ use super::table::{Better, Figure, Row, say};
 
 /// The image that `make image` builds.
 const IMAGE: &str = "corediscover:latest";
-/// The Docker engine that the registrator watches, regardless of the user's environment.
-const ENGINE: &str = "unix:///var/run/docker.sock";
 /// Number of containers, started sequentially.
 const SAMPLES: usize = 20;
 /// Delay between DNS queries to an agent, so that polling does not starve the Docker engine of CPU.
 const ASK_INTERVAL: Duration = Duration::from_millis(2);
-
-/// Removes a Docker object on drop. Holds the removal command and the object's name.
-struct Cleanup(&'static [&'static str], String);
-
-impl Drop for Cleanup {
-    fn drop(&mut self) {
-        if let Err(error) = docker(&[self.0, &[self.1.as_str()]].concat()) {
-            say(&format!("cannot remove {}: {error:#}", self.1));
-        }
-    }
-}
 
 pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     if let Err(error) = docker(&["image", "inspect", "--format", "{{.Id}}", IMAGE]) {
@@ -115,22 +103,4 @@ async fn answered(agent: Ipv4Addr, name: &str) -> Result<(Instant, Timestamp)> {
         }
         tokio::time::sleep(ASK_INTERVAL).await;
     }
-}
-
-fn engine(arguments: &[&str]) -> Command {
-    let mut command = Command::new("docker");
-    command.args(["--host", ENGINE]).args(arguments).stdin(Stdio::null());
-    command
-}
-
-/// Runs `docker` and returns its output without the trailing newline.
-fn docker(arguments: &[&str]) -> Result<String> {
-    let output = engine(arguments).output().context("cannot run docker")?;
-    ensure!(
-        output.status.success(),
-        "docker {}: {}",
-        arguments.join(" "),
-        String::from_utf8_lossy(&output.stderr).trim_end()
-    );
-    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }

@@ -1,9 +1,9 @@
 //! The benchmarks of `make bench`: each figure is compared with another program measured in the same run. The output
 //! is a Markdown table.
 //!
-//! Uses only loopback addresses, plus Docker for `containers`. All processes are stopped and all directories
-//! removed afterwards. The binary under test is `COREDISCOVER_PROGRAM`, or else `corediscover` in the same directory.
-//! Consul's binary is `COREDISCOVER_CONSUL`.
+//! Uses only loopback addresses, plus Docker for `containers` and `network`. All processes are stopped and all
+//! directories removed afterwards. The binary under test is `COREDISCOVER_PROGRAM`, or else `corediscover` in the
+//! same directory. Consul's binary is `COREDISCOVER_CONSUL`.
 //!
 //! Usage: `corediscover-bench [--seconds N] [--only TEXT]… [PART]…`, where the parts are [`PARTS`], [`CHURN`] and [`SCALE`].
 
@@ -14,6 +14,7 @@ mod consul;
 mod containers;
 mod datacenters;
 mod dns;
+mod docker;
 mod echo;
 mod etcd;
 mod growth;
@@ -24,6 +25,7 @@ mod load;
 mod locks;
 mod lookup;
 mod names;
+mod network;
 mod place;
 mod placement;
 mod process;
@@ -65,6 +67,7 @@ const PARTS: &[&str] = &[
     "templates",
     "proxy",
     "containers",
+    "network",
     "placement",
     GROWTH,
 ];
@@ -137,6 +140,7 @@ async fn bench(arguments: &[String]) -> Result<()> {
             "templates" => templates::measure(&place).await,
             "proxy" => proxy::measure(&place, seconds).await,
             "containers" => containers::measure(&place).await,
+            "network" => network::measure(&place, seconds).await,
             "placement" => placement::measure(),
             GROWTH => growth::report(&place, seconds, &only).await.map(|()| Vec::new()),
             CHURN => growth::churn::report(&place, seconds).await.map(|()| Vec::new()),

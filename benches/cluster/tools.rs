@@ -12,6 +12,8 @@ const TOOLS: &[(&str, &str, Option<&str>, &[&str])] = &[
     ("unbound", "unbound", Some("-V"), &["dns"]),
     ("haproxy", "haproxy", Some("-v"), &["proxy", "growth"]),
     ("dnsperf", "dnsperf", None, &["consul", "datacenters", "dns", "resources"]),
+    ("iperf3", "iperf3", None, &["network"]),
+    ("wg", "wireguard-tools", None, &["network"]),
 ];
 
 /// Returns the versions of the peers of these parts.
