@@ -10,7 +10,7 @@
 //! | [`encoding`], [`cost`] | Go's rules for JSON, and the estimated size of a string |
 //! | [`acl`] | ACL rules and policies, evaluated by [`acl::Permissions::allows`] |
 //! | [`schedule`] | the scheduler's table, its changes and its messages |
-//! | [`network`] | the container network's settings, addresses and messages |
+//! | [`network`] | the container network's settings, addresses, table and messages |
 //! | [`state`] | the replicated state machine, [`state::Catalog::apply`]; a catalog is cheap to clone |
 //! | [`acl_explain`] | the rule that decides a request, and its source |
 //! | [`health`] | check definitions, thresholds and output |

@@ -1,16 +1,22 @@
-//! The container network's addresses, and the bodies of the routes under `/v1/network`.
+//! The container network's addresses, its replicated table, and the bodies of the routes under `/v1/network`.
 //!
 //! The cluster's range is divided into one subnet for each network, and each subnet into one block for each machine.
 //! The log therefore assigns only two kinds of numbers: one to each network, and a slot to each machine.
 
+mod command;
 mod settings;
+mod table;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::command::{Join, NetworkCommand, NetworkError};
 pub use self::settings::{PORT_DEFAULT, RequestedSettings, Settings, gateway};
+pub use self::table::ContainerNetwork;
+pub use self::validation::{check_name, check_public_key};
 
 /// The network that always exists. Its number is 0.
 pub const DEFAULT_NETWORK: &str = "corediscover";

@@ -259,4 +259,7 @@ pub enum CatalogError {
     /// A change to the scheduler's table was rejected.
     #[error(transparent)]
     Schedule(#[from] crate::schedule::change::ChangeError),
+    /// A change to the container network was rejected.
+    #[error(transparent)]
+    Network(#[from] crate::network::NetworkError),
 }

@@ -55,6 +55,7 @@ impl Selection {
                 may.reads_all(Kind::Service)
                     && others.into_iter().all(|other| may.allows(other, Access::Read))
             }
+            Self::Table(TableName::ContainerNetwork) => may.allows(Resource::Operator, Access::Read),
             Self::Table(name) if *name != TableName::Coordinates => false,
             _ => may.reads_all(Kind::Node) && may.reads_all(Kind::Service),
         }

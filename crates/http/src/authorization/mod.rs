@@ -5,4 +5,5 @@ mod audit;
 mod audited_rows;
 pub(crate) mod browser;
 pub(crate) mod catalog_writes;
+pub(crate) mod local_caller;
 mod new_member;

@@ -15,6 +15,7 @@ pub(crate) mod health;
 pub(crate) mod internal;
 pub(crate) mod kv;
 mod near;
+pub(crate) mod network;
 pub(crate) mod operator;
 pub(crate) mod proxy_routes;
 pub(crate) mod query;

@@ -76,7 +76,7 @@ impl Read {
     }
 }
 
-fn is_large(catalog: &Catalog) -> bool {
+pub(super) fn is_large(catalog: &Catalog) -> bool {
     let mut rows = 0;
     catalog.nodes().any(|node| {
         rows += 1 + node.services.len() + node.checks.len();

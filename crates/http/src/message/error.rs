@@ -12,6 +12,8 @@ use corediscover_catalog::api::ApiError;
 use corediscover_catalog::api::filter::{self, FilterError};
 use corediscover_catalog::encoding::fields::DecodeError;
 use corediscover_catalog::limits::LimitError;
+use corediscover_catalog::network::NetworkError;
+use corediscover_catalog::state::CatalogError;
 use hyper::StatusCode;
 
 use super::response::ApiResponse;
@@ -77,6 +79,9 @@ pub(crate) enum HttpError {
     /// 404 with the given message.
     #[error("{0}")]
     NotFound(String),
+    /// 409 with the given message.
+    #[error("{0}")]
+    Conflict(String),
     /// 415 for `?format=prometheus` while Prometheus metrics are disabled.
     #[error("Prometheus is not enabled since its retention time is not positive")]
     NoPrometheus,
@@ -136,6 +141,12 @@ impl From<LocalChangeError> for HttpError {
     }
 }
 
+impl From<NetworkError> for HttpError {
+    fn from(error: NetworkError) -> Self {
+        Self::Propose(ProposeError::Rejected(error.into()))
+    }
+}
+
 impl From<ReadError> for HttpError {
     fn from(error: ReadError) -> Self {
         match error {
@@ -179,6 +190,12 @@ impl HttpError {
             | Self::Forbidden(_)
             | Self::Denied(_) => StatusCode::FORBIDDEN,
             Self::Propose(error) if error.is_over_limit() => StatusCode::BAD_REQUEST,
+            Self::Propose(ProposeError::Rejected(CatalogError::Network(error))) => match error {
+                NetworkError::UnknownNetwork { .. } => StatusCode::NOT_FOUND,
+                NetworkError::DefaultNetwork => StatusCode::BAD_REQUEST,
+                _ => StatusCode::CONFLICT,
+            },
+            Self::Conflict(_) => StatusCode::CONFLICT,
             Self::Remote(status, _) => *status,
             Self::AclDisabled => StatusCode::UNAUTHORIZED,
             Self::NoPrometheus => StatusCode::UNSUPPORTED_MEDIA_TYPE,

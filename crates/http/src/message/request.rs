@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_agent_core::acl::Caller;
+use corediscover_agent_core::acl::{Caller, Peer};
 use corediscover_agent_core::handle::{Identity, ReadMode};
 use corediscover_base::duration;
 use corediscover_base::url::{escape_query, unescape};
@@ -127,6 +127,8 @@ pub(crate) struct Request {
     pub(crate) body: Bytes,
     /// The client's address; `None` through a Unix socket.
     pub(crate) client: Option<IpAddr>,
+    /// The connection of a write. Reads omit it, to keep blocking queries small.
+    pub(crate) peer: Option<Box<Peer>>,
     /// The original client according to `X-Forwarded-For`. It can be forged, so it grants no permissions.
     pub(crate) forwarded_for: Option<IpAddr>,
     /// Whether the request has the `fleet-lock-protocol: true` header.
@@ -208,6 +210,11 @@ impl Request {
         self.query.has("recurse") || self.query.has("keys")
     }
 
+    /// Whether `?force` is set.
+    pub(crate) fn is_forced(&self) -> bool {
+        matches!(self.query.first("force"), Some("" | "1" | "true"))
+    }
+
     /// Whether it is a blocking query.
     pub(crate) fn may_wait(&self) -> bool {
         self.query.has("index") || self.query.has("hash")
@@ -220,6 +227,7 @@ impl Request {
             query: self.query.without(&["index", "hash"]),
             body: self.body.clone(),
             client: self.client,
+            peer: self.peer.clone(),
             forwarded_for: self.forwarded_for,
             is_fleet_lock: self.is_fleet_lock,
             cache_control: self.cache_control.clone(),

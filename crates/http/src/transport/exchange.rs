@@ -174,6 +174,7 @@ impl Api {
             query,
             body,
             client,
+            peer: (head.method != Method::GET).then(|| Box::new(*peer)),
             forwarded_for,
             is_fleet_lock,
             cache_control,

@@ -128,7 +128,10 @@ impl Listeners {
             let accepted = match listener {
                 Listener::Tcp(listener, tls) => listener.poll_accept(context).map_ok(|(stream, peer)| {
                     let bound = listener.local_addr().ok();
-                    let ends = Peer::Tcp { client: peer, listener: bound };
+                    // A wildcard address would not identify the connection, and with it the client's user.
+                    let local =
+                        bound.filter(|own| !own.ip().is_unspecified()).or_else(|| stream.local_addr().ok());
+                    let ends = Peer::Tcp { client: peer, listener: local };
                     let own = bound.filter(|own| own.ip().to_canonical().is_loopback());
                     let (peer, loopback_port) = (peer.ip().to_canonical(), own.map(|own| own.port()));
                     Stream::Tcp { stream, peer, ends, tls: tls.clone(), loopback_port }

@@ -41,6 +41,11 @@ pub enum Peer {
 }
 
 impl Peer {
+    /// The UID of the client's socket; `None` if it is unknown, or the socket is on another machine or in a container.
+    pub fn local_user(self) -> Option<u32> {
+        self.identify().1
+    }
+
     fn identify(self) -> Client {
         match self {
             Self::Tcp { client, listener } => {

@@ -9,6 +9,7 @@ pub mod cluster_ca;
 pub mod config_entries;
 pub mod coordinates;
 pub mod datacenters;
+mod network;
 pub mod prepared_queries;
 pub mod reboot_lock;
 pub mod restoring;
@@ -38,6 +39,7 @@ use super::change::Changes;
 use super::command::{CatalogError, Reply};
 use super::{Catalog, Key};
 use crate::acl::Permissions;
+use crate::network::ContainerNetwork;
 use crate::schedule::Schedule;
 
 /// Which agents hold a table.
@@ -145,12 +147,14 @@ macro_rules! tables {
 
         /// Identifies a registered table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
         pub enum TableName {
             $(#[doc = concat!("`", stringify!($field), "`")] $table,)*
         }
 
         /// A change to one registered table.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        #[non_exhaustive]
         pub enum TableCommand {
             $(#[doc = concat!("A change to `", stringify!($field), "`.")] $table(<$table as Table>::Command),)*
         }
@@ -315,4 +319,5 @@ tables! {
     cluster_ca: ClusterCa,
     datacenters: Datacenters,
     acl_replication: AclReplication,
+    container_network: ContainerNetwork,
 }

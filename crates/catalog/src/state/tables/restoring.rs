@@ -106,7 +106,8 @@ impl Catalog {
     }
 
     /// Replaces all rows with those of `saved`. Keeps the cluster id, the protocol version, the server table,
-    /// the cluster's ACL policy, the security mode, the reboot lock and the list of datacenters.
+    /// the cluster's ACL policy, the security mode, the reboot lock, the list of datacenters and the addresses of
+    /// the container network.
     fn restore(&mut self, mut saved: Self) -> Result<(), CatalogError> {
         // The snapshot's machine tokens may have been revoked, or belong to another cluster. The agents notice that
         // their current tokens are missing, and register them again.
@@ -124,6 +125,10 @@ impl Catalog {
         saved.tables.acl_replication.rows.restart_with(&self.tables.acl_replication.rows);
         let rows = self.tables.schedule.rows.restored(std::mem::take(&mut saved.tables.schedule.rows));
         saved.tables.schedule = Indexed { index: if rows.epoch == 0 { 0 } else { self.index }, rows };
+        let live = &self.tables.container_network;
+        let rows = live.rows.restored(&saved.tables.container_network.rows)?;
+        saved.tables.container_network =
+            Indexed { index: if rows == live.rows { live.index } else { self.index }, rows };
         // A snapshot without a CA must not invalidate the certificates that are in use.
         if saved.tables.cluster_ca.rows.root.is_none() {
             saved.tables.cluster_ca = self.tables.cluster_ca.clone();

@@ -27,6 +27,7 @@ use hyper::StatusCode;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::network::release_departed;
 use super::operator::federation;
 use super::read::{fits, list};
 use crate::api::Api;
@@ -314,9 +315,18 @@ pub(crate) async fn force_leave(api: &Api, request: &Request) -> Result<ApiRespo
     // Consul before 1.11 has no `?wan`, and recognizes a WAN member by its name.
     let is_wan =
         request.query.has("wan") || name.contains('.') && api.agent.members.members().get(name).is_none();
+    // An unknown name with a dot can also be that of a former member.
+    if is_wan && !request.query.has("wan") && Box::pin(release_departed(api, name)).await? {
+        return Ok(ApiResponse::empty());
+    }
     let local = name.strip_suffix(&format!(".{}", api.agent.identity.datacenter)).filter(|_| is_wan);
     if !is_wan || local.is_some() {
-        api.agent.members.force_leave(local.unwrap_or(name), request.query.has("prune")).await?;
+        let node = local.unwrap_or(name);
+        let in_gossip = api.agent.members.force_leave(node, request.query.has("prune")).await;
+        // A peer of the container network remains after gossip has forgotten its machine.
+        if !Box::pin(release_departed(api, node)).await? {
+            in_gossip?;
+        }
     } else if !Box::pin(api.agent.federation.force_leave(name)).await? {
         return Err(corediscover_agent_core::handle::NoSuchMember(name.to_owned()).into());
     }
@@ -326,8 +336,7 @@ pub(crate) async fn force_leave(api: &Api, request: &Request) -> Result<ApiRespo
 /// Responds once the agent has left the cluster. The process then exits, after completing open requests such
 /// as this one. A server that the cluster cannot spare responds with 409 and keeps running, unless `?force` is set.
 pub(crate) async fn leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
-    let is_forced = request.query.has("force") && ["", "1", "true"].contains(&request.query.text("force"));
-    request_leave(api, if is_forced { LeaveMode::Forced } else { LeaveMode::Checked }).await
+    request_leave(api, if request.is_forced() { LeaveMode::Forced } else { LeaveMode::Checked }).await
 }
 
 /// Replaces this server and fails as `leave` does, but the agent stays in the cluster.

@@ -12,6 +12,7 @@ mod acl;
 mod agent;
 mod cluster;
 mod data;
+mod network;
 mod operator;
 #[cfg(test)]
 mod tests;
@@ -93,7 +94,7 @@ macro_rules! areas {
     };
 }
 
-areas!(data, agent, cluster, acl, operator);
+areas!(data, agent, cluster, acl, operator, network);
 
 /// Concatenates the areas, and sets each route's position in the result.
 const fn joined<const COUNT: usize>(mut areas: &[&[Route]]) -> [Route; COUNT] {
