@@ -17,7 +17,7 @@ pub(crate) struct Args {
     /// Remove an unreachable datacenter, or one of its servers (`NODE.DATACENTER`).
     #[arg(long)]
     wan: bool,
-    /// Name of the member.
+    /// Name of the member. Unless it is alive, it also loses its addresses in the container network.
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }

@@ -17,7 +17,7 @@ use crate::support::machine::{Machine, TIMEOUT, exchange};
 const STALL: Duration = Duration::from_millis(700);
 
 /// Starts the servers and, as the last machine, a client.
-fn cluster(servers: usize) -> Vec<Machine> {
+pub(crate) fn cluster(servers: usize) -> Vec<Machine> {
     let settings = json!({"acl": {
         "enabled": true, "default_policy": "deny", "token_ttl": "1h", "tokens": {"initial_management": MANAGEMENT},
     }});

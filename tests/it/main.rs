@@ -52,6 +52,7 @@ mod login;
 mod manual;
 mod messages;
 mod migrate;
+mod network;
 mod prepared_queries;
 mod provision;
 mod proxy;

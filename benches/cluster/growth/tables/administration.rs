@@ -12,6 +12,11 @@ const AUTHORIZE: &str = r#"POST agent/connect/authorize {"Target": "web",
 const LOCK: &str = r#"POST pre-reboot {"client_params": {"group": "default", "id": "node-1"}}"#;
 const UNLOCK: &str = r#"POST steady-state {"client_params": {"group": "default", "id": "node-1"}}"#;
 const FORCE_UNLOCK: &str = "DELETE operator/reboot-lock?id=node-1";
+const JOIN_NETWORK: &str = r#"PUT network/peer {"PublicKey": "Hx4dHBsaGRgXFhUUExIREA8ODQwLCgkIBwYFBAMCAQA=",
+    "Settings": {"Range": "10.188.0.0/14", "BlockPrefix": 26, "MaxMachines": 128, "Port": 8303}}"#;
+const LEAVE_NETWORK: &str = "DELETE network/peer";
+const CREATE_NETWORK: &str = "PUT network/networks/shop";
+const DELETE_NETWORK: &str = "DELETE network/networks/shop";
 
 pub(super) const INSTANCES: DataSet = DataSet {
     name: "instances, for administration",
@@ -39,6 +44,11 @@ pub(super) const INSTANCES: DataSet = DataSet {
         flat(LOCK, "").undo(&[FORCE_UNLOCK]),
         flat(UNLOCK, "").before(&[LOCK]).undo(&[FORCE_UNLOCK]),
         flat(FORCE_UNLOCK, "true").before(&[LOCK]),
+        flat(JOIN_NETWORK, "true").before(&[LEAVE_NETWORK]),
+        flat(LEAVE_NETWORK, "true").before(&[JOIN_NETWORK]),
+        flat("GET network/topology", "PublicKey").before(&[JOIN_NETWORK]),
+        flat(CREATE_NETWORK, "true").before(&[JOIN_NETWORK]).undo(&[DELETE_NETWORK]),
+        linear(DELETE_NETWORK, "true").before(&[JOIN_NETWORK, CREATE_NETWORK]),
         flat("GET operator/keyring", "Keys"),
         flat(INSTALL_KEY, "").undo(&[REMOVE_KEY]),
         flat(REMOVE_KEY, "").before(&[INSTALL_KEY]),

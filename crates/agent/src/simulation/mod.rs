@@ -9,6 +9,7 @@ mod final_checks;
 mod keys;
 mod locks;
 mod machine;
+mod network;
 mod operators;
 mod oracle;
 mod plan;

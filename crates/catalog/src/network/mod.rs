@@ -6,6 +6,8 @@
 mod command;
 mod settings;
 mod table;
+#[cfg(test)]
+mod tests;
 mod validation;
 
 use std::collections::BTreeMap;

@@ -13,6 +13,7 @@ mod keyring_paths;
 mod kv_paths;
 mod listings;
 mod near;
+mod network_paths;
 mod operator_paths;
 mod permissions;
 mod protected;
