@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use corediscover_base::container::facts::{Binding, Facts, NetworkMode, Port};
 
+use crate::network::is_member;
 use crate::rules::Rules;
 
 /// The network of Swarm's routing mesh. A container's address in it is not reachable by other clients.
@@ -22,6 +23,9 @@ pub(crate) enum Publication<'a> {
 /// Determines how clients reach `port`. If it has several bindings, picks the first that other machines can
 /// reach, because container engines list loopback bindings first.
 pub(crate) fn publication<'a>(facts: &'a Facts, rules: &Rules, port: Port) -> Publication<'a> {
+    if is_member(facts) {
+        return Publication::Direct;
+    }
     let bindings = facts.published.get(&port);
     if let Some(binding) = bindings.and_then(|all| all.iter().min_by_key(|one| detour(one, rules))) {
         return Publication::At(binding);

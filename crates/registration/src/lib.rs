@@ -14,6 +14,7 @@
 //! * `check_*` keys are not added to the metadata.
 //!
 //! systemd units are treated as containers on the host network ([`corediscover_base::container::unit`]).
+//! Containers in the cluster's networks are registered with their own addresses ([`network`]).
 //! In secure mode, [`confinement`] restricts the services and checks that a container may register.
 //!
 //! This crate is pure: it uses no async code, I/O, clock, environment, random source or log. Time, randomness and
@@ -29,6 +30,7 @@ pub mod keys;
 pub mod metadata;
 pub mod mistake;
 pub mod naming;
+pub mod network;
 pub mod ownership;
 pub mod registered;
 pub mod remark;

@@ -12,6 +12,7 @@ use crate::check_keys;
 use crate::checks::{Target, check_of};
 use crate::drain::{hidden, wanted_drain};
 use crate::metadata::{Metadata, is_no, names_a_service};
+use crate::network;
 use crate::remark::Remark;
 use crate::rules::Rules;
 use crate::service::{DesiredService, META_CONTAINER, META_HOSTNAME, META_OWNER, Service};
@@ -120,7 +121,9 @@ fn service(
         _ => port.number,
     };
     let hidden = hidden(facts, wanted_drain(&metadata, rules.drain, remarks), port)?;
-    let address = address(facts, rules, publication, metadata.get("network"));
+    let requested = metadata.get("network");
+    let address = network::address(facts, requested, remarks)
+        .map_or_else(|| address(facts, rules, publication, requested), str::to_owned);
     if address.is_empty() && rules.internal && !shares_the_machines(&facts.network) {
         return Err(Remark::NoOwnAddress(port));
     }
@@ -139,7 +142,7 @@ fn service(
     let service = Service {
         id,
         name,
-        tags: tags(&metadata, rules, port),
+        tags: tags(facts, &metadata, rules, port),
         port: number,
         address,
         meta: meta(facts, rules, &metadata, remarks),
@@ -206,7 +209,7 @@ fn image_name(image: &str) -> Option<&str> {
     base.split([':', '@']).next().filter(|name| !name.is_empty())
 }
 
-fn tags(metadata: &Metadata, rules: &Rules, port: Port) -> Vec<String> {
+fn tags(facts: &Facts, metadata: &Metadata, rules: &Rules, port: Port) -> Vec<String> {
     let mut own = split_tags(metadata.get("tags").unwrap_or_default());
     let mut common = rules.tags.clone();
     if rules.compat.tags_reversed {
@@ -216,6 +219,9 @@ fn tags(metadata: &Metadata, rules: &Rules, port: Port) -> Vec<String> {
     own.extend(common);
     if port.protocol == Protocol::Udp {
         own.push("udp".to_owned());
+    }
+    if network::is_member(facts) {
+        network::hide_from_proxy(&mut own);
     }
     own
 }
@@ -246,6 +252,7 @@ fn meta(
         (META_HOSTNAME.to_owned(), rules.hostname.clone()),
         (META_CONTAINER.to_owned(), facts.short_id().to_owned()),
     ]);
+    meta.extend(network::meta(facts));
     for (key, value) in metadata.iter() {
         let is_ours =
             matches!(key, "id" | "name" | "tags" | "ignore" | META_OWNER | META_HOSTNAME | META_CONTAINER);
@@ -258,6 +265,8 @@ fn meta(
             Some("keys may contain only letters, digits, `-` and `_`")
         } else if key.starts_with(META_RESERVED_PREFIX) {
             Some("the prefix `consul-` is reserved")
+        } else if key.starts_with(network::META_PREFIX) {
+            Some("the prefix `corediscover-network-` is reserved")
         } else if value.len() > META_VALUE_BYTES_MAX {
             Some("values are limited to 512 characters")
         } else if meta.len() >= META_PAIRS_MAX {

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::checks::{Check, CheckStatus, health_check, output_of, status_of, user_check_id};
 use crate::drain::Hidden;
+use crate::network;
 
 /// Metadata key that marks our services. Its value is the owner ([`crate::Rules::owner`]).
 pub const META_OWNER: &str = "corediscover-registrator";
@@ -93,6 +94,9 @@ impl DesiredService {
             tags: &service.tags,
             port: service.port,
             address: &service.address,
+            tagged_addresses: network::tagged_addresses(&service.meta)
+                .map(|(tag, address)| (tag, TaggedAddress { address, port: service.port }))
+                .collect(),
             meta: &service.meta,
             check,
             checks,
@@ -112,7 +116,16 @@ pub struct Body<'a> {
     port: u16,
     address: &'a str,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tagged_addresses: BTreeMap<String, TaggedAddress<'a>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     meta: &'a BTreeMap<String, String>,
     check: Option<Check>,
     checks: Option<Vec<Check>>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TaggedAddress<'a> {
+    address: &'a str,
+    port: u16,
 }

@@ -3,6 +3,7 @@
 use corediscover_base::container::facts::{Binding, Facts, NetworkMode, Port, Protocol};
 
 use crate::address::{is_loopback, is_unspecified};
+use crate::network::memberships;
 use crate::{Rules, Service};
 
 /// The addresses and ports of the container that offers `service`.
@@ -16,6 +17,9 @@ impl Endpoints<'_> {
     /// Hosts are compared as strings and never resolved, because a name's address can change afterwards.
     pub(super) fn contain(&self, host: &str, port: Port) -> bool {
         let Self { facts, rules, service } = self;
+        if memberships(facts).any(|(_, address)| address == host) {
+            return true;
+        }
         let is_forced = rules.forced_address.as_deref() == Some(host);
         let is_machine = is_forced || rules.machine_address.as_deref() == Some(host);
         let is_direct = match &facts.network {

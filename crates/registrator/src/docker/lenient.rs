@@ -50,6 +50,11 @@ pub(super) fn info(response: Response<SystemInfo>) -> Response<SystemInfo> {
     response.or_else(|error| reread(error, |body| keep(body, &["ID", "Name"])))
 }
 
+/// Reads a network's name and labels.
+pub(super) fn network<T: DeserializeOwned>(response: Response<T>) -> Response<T> {
+    response.or_else(|error| reread(error, |body| keep(body, &["Name", "Labels"])))
+}
+
 /// Reads the event that ended an event stream with `error`.
 pub(super) fn event(error: Error) -> Response<EventMessage> {
     reread(error, |body| keep(body, &["Action", "Actor", "timeNano"]))

@@ -7,6 +7,7 @@ mod facts;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod lenient;
+mod networks;
 mod pods;
 mod queries;
 mod stopping;
@@ -27,11 +28,13 @@ use bollard::query_parameters::{
 use corediscover_base::container::facts::{Facts, NetworkMode, State, short_id};
 use corediscover_host::docker_client;
 use corediscover_host::hint::WithHint as _;
+use corediscover_registration::network;
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::facts::{facts_of, is_id_of, names_of};
+use self::networks::Networks;
 use self::pods::{Inspected, PortAssignment, Role};
 pub use self::queries::{EngineVersion, a_container, bridge_address, version};
 use self::stopping::Signals;
@@ -60,6 +63,7 @@ pub struct DockerEngine {
     /// Whether the exposed ports of a pod's member are its own. Podman before 5.3 reports none or all of the pod's.
     reports_exposed_ports: bool,
     cache: Mutex<Cache>,
+    networks: Networks,
 }
 
 /// Cache of the containers that have had no event since they were inspected.
@@ -104,12 +108,13 @@ impl DockerEngine {
             reports_exposed_ports: !is_podman
                 || pods::reports_exposed_ports(&version.version.unwrap_or_default()),
             cache: Mutex::new(Cache { last_event_nanoseconds, ..Cache::default() }),
+            networks: Networks::default(),
         })
     }
 
     async fn inspect(&self, id: &str) -> Result<Option<Inspected>, Error> {
         match inspect_container(&self.docker, id).await {
-            Ok(container) => Ok(Some(self.facts(container).await?)),
+            Ok(container) => Ok(Some(Box::pin(self.facts(container)).await?)),
             Err(Error::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -123,7 +128,7 @@ impl DockerEngine {
             container.host_config.as_ref().and_then(|host| host.network_mode.clone()).unwrap_or_default();
         let image_id = container.image.clone().unwrap_or_default();
         let stop_signal = container.config.as_ref().and_then(|config| config.stop_signal.clone());
-        let mut facts = facts_of(container);
+        let mut facts = self.facts_with_networks(container).await?;
         let got_stop_signal = self.cache.lock().signals.got_stop_signal(&facts.id, stop_signal.as_deref());
         if got_stop_signal && facts.state == State::Running {
             facts.state = State::Stopping;
@@ -150,6 +155,14 @@ impl DockerEngine {
         Ok(inspected)
     }
 
+    async fn facts_with_networks(&self, container: ContainerInspectResponse) -> Result<Facts, Error> {
+        // The container network does not support Podman.
+        if self.is_podman {
+            return Ok(facts_of(container));
+        }
+        self.networks.facts_of(&self.docker, container).await
+    }
+
     /// Completes the facts of a container that uses the network of the container `owner`.
     async fn share_network(&self, mut facts: Facts, owner: &str) -> Result<Inspected, Error> {
         let owner = match inspect_container(&self.docker, owner).await {
@@ -162,7 +175,12 @@ impl DockerEngine {
             Err(error) => return Err(error),
         };
         let is_infra = pods::is_infra(&owner);
-        let owner = facts_of(owner);
+        let owner = self.facts_with_networks(owner).await?;
+        if let Some(address) = network::default_address(&owner) {
+            facts.network = NetworkMode::Container(Some(address.to_owned()));
+            facts.addresses = owner.addresses;
+            return Ok(Inspected::new(facts, Role::Standalone));
+        }
         let pod_labels = if is_infra { owner.labels.clone() } else { BTreeMap::new() };
         // Docker reports no ports for such a container, which is then registered at the owner's address.
         let has_ports = facts.published.values().any(|bindings| !bindings.is_empty());
@@ -245,6 +263,7 @@ impl Engine for DockerEngine {
         let events = {
             let mut cache = self.cache.lock();
             if resync {
+                self.networks.clear();
                 cache.facts.clear();
             }
             cache.events
