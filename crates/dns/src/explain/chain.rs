@@ -9,6 +9,7 @@ use corediscover_base::names::{DNS_LABEL_BYTES_MAX, is_dns_label};
 use corediscover_base::url::escape;
 use corediscover_catalog::state::{CONSUL_SERVICE, Instance, NodeRow, Service};
 use corediscover_registration::address::is_loopback;
+use corediscover_registration::network::address_tag;
 
 use super::instances::{FoundInstance, container_of};
 use super::report::{Chain, Link, State, Step};
@@ -19,6 +20,8 @@ use crate::model;
 pub(super) enum LookupKind<'a> {
     /// A service lookup, optionally filtered by a tag.
     Service(Option<&'a str>),
+    /// A service lookup in a container network.
+    Network { tag: Option<&'a str>, network: &'a str },
     /// A prepared query.
     Query {
         /// The query's name.
@@ -39,12 +42,17 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, requeste
         None if !service.address.is_empty() => &service.address,
         None => facts.view.catalog.node(found.node).map_or("", |row| &row.node.address),
     };
+    let in_network = match requested {
+        LookupKind::Network { network, .. } => model::tagged_endpoint(service, &address_tag(network)),
+        _ => None,
+    };
+    let (address, port) = in_network.unwrap_or((address, service.port));
     let mut links = Vec::new();
     links.extend(container.map(|id| Link::fine(Step::Container, format!("{id} on {}", found.node))));
     links.push(registration(facts, found));
     let mut checks = check::of_instance(facts, found);
     let is_found = match requested {
-        LookupKind::Service(_) => {
+        LookupKind::Service(_) | LookupKind::Network { .. } => {
             found.listed.is_some_and(|instance| model::is_healthy(&facts.view, &instance))
         }
         LookupKind::Query { found: all, .. } => all.contains(&(found.node, service.id.as_str())),
@@ -59,14 +67,20 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, requeste
         links.push(replica(facts));
     }
     links.push(match requested {
-        LookupKind::Service(_)
+        LookupKind::Service(_) | LookupKind::Network { .. }
             if found.listed.is_some() && !dns_reads(facts, found.node, Some(&service.id)) =>
         {
             forbidden()
         }
-        LookupKind::Service(tag) => in_service(service, *tag, is_found).unwrap_or_else(|| {
-            under_name(&service.name, reachable(address, found.listed.map(|instance| instance.row)))
-        }),
+        LookupKind::Network { network, .. } if in_network.is_none() => Link::missing(
+            Step::Dns,
+            format!("the instance has no address in the network `{network}`"),
+            format!("connect its container with `docker network connect` on {}", found.node),
+        ),
+        LookupKind::Service(tag) | LookupKind::Network { tag, .. } => in_service(service, *tag, is_found)
+            .unwrap_or_else(|| {
+                under_name(&service.name, reachable(address, found.listed.map(|instance| instance.row)))
+            }),
         LookupKind::Query { has_token: false, .. }
             if is_found && !dns_reads(facts, found.node, Some(&service.id)) =>
         {
@@ -84,7 +98,7 @@ pub(super) fn of_instance(facts: &Facts<'_>, found: &FoundInstance<'_>, requeste
         id: service.id.clone(),
         node: found.node.to_owned(),
         address: address.to_owned(),
-        port: service.port,
+        port,
         container: container.unwrap_or_default().to_owned(),
         in_dns: links.iter().all(|link| link.state != State::Missing),
         links,

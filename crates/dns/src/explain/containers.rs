@@ -5,6 +5,7 @@ use corediscover_base::container::facts::{Facts, State};
 use corediscover_base::shell::quote;
 use corediscover_registration::metadata::misspelt;
 use corediscover_registration::naming::names;
+use corediscover_registration::network::is_member;
 use corediscover_registration::{Remark, Survey};
 
 use super::instances::is_id;
@@ -114,7 +115,7 @@ fn unregistered(explanation: &mut Explanation, machine: &Machine<'_>, facts: &Fa
     }
     let remarks = survey.remarks.iter().filter(|(id, remark)| id == facts.short_id() && remark.is_ignored());
     missing.extend(remarks.map(|(_, remark)| {
-        let (text, remedy) = reason(remark);
+        let (text, remedy) = reason(facts, remark);
         chain(machine, facts, vec![runs.clone(), Link::missing(Step::Registration, text, remedy)])
     }));
     let is_requested = |value: &str| value.eq_ignore_ascii_case(&explanation.subject);
@@ -136,7 +137,7 @@ fn ignored_settings(survey: &Survey, facts: &Facts) -> Vec<Link> {
             Remark::Setting { .. } | Remark::Meta { .. } => Step::Registration,
             _ => return None,
         };
-        let (text, remedy) = reason(remark);
+        let (text, remedy) = reason(facts, remark);
         Some(Link::doubtful(step, text, remedy))
     });
     warnings.collect()
@@ -166,9 +167,13 @@ fn state(machine: &Machine<'_>, facts: &Facts) -> Link {
 }
 
 /// Returns the reason why a container, port or setting is not registered, and a hint on how to fix it.
-fn reason(remark: &Remark) -> (String, String) {
+fn reason(facts: &Facts, remark: &Remark) -> (String, String) {
     let name_it = || "start the container with the variable or label `SERVICE_NAME`".to_owned();
     match remark {
+        Remark::NoPorts if is_member(facts) => (
+            "the container exposes no ports".to_owned(),
+            "add `EXPOSE` to its image, or start the container with `--expose 80` for port 80".to_owned(),
+        ),
         Remark::NoPorts => (
             "the container publishes no ports, and `EXPOSE` alone is not enough".to_owned(),
             "start the container with `-P` if its image has `EXPOSE`, or with `-p 80` for port 80".to_owned(),

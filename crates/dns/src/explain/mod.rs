@@ -70,7 +70,10 @@ pub fn explain(facts: &Facts<'_>, requested: &str, kind: Option<RecordType>) -> 
     }
     let record = record_type(requested, kind);
     let (subject, name) = Subject::find(facts, requested, record);
-    let SubjectReport { kind, subject: named, summary, mut chains } = subject.meaning(facts);
+    let network =
+        name.as_ref().and_then(|name| Question::parse(name, record, facts.view.zones).container_network());
+    let SubjectReport { kind, subject: named, summary, mut chains } =
+        subject.meaning(facts, network.as_deref());
     let suggestions = match &subject {
         Subject::Target(target @ Target::Service { tag: Some(_), .. }) => {
             wrong_name::suggest(facts, requested, target)

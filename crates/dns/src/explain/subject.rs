@@ -73,8 +73,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Builds the subject's summary and chains.
-    pub(super) fn meaning(&self, facts: &Facts<'a>) -> SubjectReport {
+    /// Builds the subject's summary and chains. `network` is the container network in the DNS name.
+    pub(super) fn meaning(&self, facts: &Facts<'a>, network: Option<&str>) -> SubjectReport {
         let target = match self {
             Self::Instances(kind, found) => return of_instances(facts, *kind, found),
             Self::Target(target) => target,
@@ -87,9 +87,11 @@ impl<'a> Subject<'a> {
         };
         let domain = wrong_name::domain(facts);
         match target {
-            Target::Service { name, tag } => of_service(facts, name, tag.as_deref()).unwrap_or_else(|| {
-                without_chains(Kind::Nothing, name, format!("there is no service `{name}`"))
-            }),
+            Target::Service { name, tag } => {
+                of_service(facts, name, tag.as_deref(), network).unwrap_or_else(|| {
+                    without_chains(Kind::Nothing, name, format!("there is no service `{name}`"))
+                })
+            }
             Target::Connect(name) => {
                 let mut found = instances::of_service(facts, name);
                 found.retain(|found| found.service.mesh.is_native());
@@ -185,7 +187,12 @@ fn of_instances(facts: &Facts<'_>, kind: Kind, found: &[FoundInstance<'_>]) -> S
 }
 
 /// Explains a service; returns `None` if it has no instances.
-fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<SubjectReport> {
+fn of_service(
+    facts: &Facts<'_>,
+    name: &str,
+    tag: Option<&str>,
+    network: Option<&str>,
+) -> Option<SubjectReport> {
     let mut found = instances::of_service(facts, name);
     let subject = found.first()?.service.name.clone();
     let fits = |found: &FoundInstance<'_>| {
@@ -195,7 +202,7 @@ fn of_service(facts: &Facts<'_>, name: &str, tag: Option<&str>) -> Option<Subjec
     if found.iter().any(fits) {
         found.retain(fits);
     }
-    let requested = LookupKind::Service(tag);
+    let requested = network.map_or(LookupKind::Service(tag), |network| LookupKind::Network { tag, network });
     let chains: Vec<Chain> = found.iter().map(|found| chain::of_instance(facts, found, &requested)).collect();
     let what = tag.map_or_else(|| format!("`{subject}`"), |tag| format!("`{subject}` with the tag `{tag}`"));
     Some(SubjectReport { kind: Kind::Service, summary: count(&what, &chains), subject, chains })

@@ -13,9 +13,10 @@ use corediscover_catalog::state::tables::prepared_queries::{
     PreparedQuery, PreparedQueryCommand, ServiceQuery,
 };
 use corediscover_catalog::state::{
-    Catalog, Check, Command, NodeRegistration, Registration, Service, TableCommand,
+    Catalog, Check, Command, NodeRegistration, Registration, Service, ServiceAddress, TableCommand,
 };
 use corediscover_gossip::{Member, MemberList, MemberStatus};
+use corediscover_registration::network::add_membership;
 use corediscover_registration::service::META_CONTAINER;
 use corediscover_registration::{Hidden, Registered, RegisteredService, Rules, Survey};
 
@@ -420,4 +421,25 @@ fn chain_shows_the_state_of_a_registered_container() {
     assert_eq!((chain.links[0].step, chain.links[0].text.as_str()), (Step::Container, "cache-box is paused"));
     let other = with_container("web", nginx(), &[], true);
     assert_eq!(other.chains.len(), 2, "a container of another service is not shown");
+}
+
+#[test]
+fn name_in_a_container_network_is_explained_with_the_addresses_in_that_network() {
+    let mut world = World::new();
+    let address = ServiceAddress { address: "10.188.64.2".to_owned(), port: 80 };
+    let tagged_addresses = [("network_back".to_owned(), address)].into();
+    world.register("m2", "10.0.0.2", Service { tagged_addresses, ..service("web", "web-3") }, None);
+    let found = world.explain("web.back.network.consul");
+    assert_eq!(found.summary, "`web`: 1 of 3 instances in DNS");
+    assert_eq!(found.chains[2].address, "10.188.64.2");
+    let link = world.missing("web.back.network.consul", "web-1");
+    assert_eq!(link.text, "the instance has no address in the network `back`");
+}
+
+#[test]
+fn container_in_a_cluster_network_needs_only_an_exposed_port() {
+    let mut facts = docker::Facts { published: BTreeMap::new(), ..nginx() };
+    add_membership(&mut facts, "back", "10.188.64.2");
+    let found = with_container("box", facts, &[], true);
+    assert_eq!(found.chains[0].missing().unwrap().text, "the container exposes no ports");
 }

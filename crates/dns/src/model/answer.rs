@@ -15,6 +15,7 @@ use super::prepared_query::prepared_query;
 use super::question::{Question, Target, Zones};
 use super::resolve::{Resolved, address_record, answers, host_of, host_records, node_name, node_text};
 use super::reverse::AddressIndex;
+use super::scope::Scope;
 
 /// Maximum number of name servers in one answer, as in Consul.
 const NAME_SERVERS_MAX: usize = 3;
@@ -208,9 +209,13 @@ fn healthy<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'
 }
 
 fn service(view: &View<'_>, question: &Question, name: &str, tag: Option<&str>, depth: usize) -> Answer {
-    let instances = healthy(view, name, tag);
+    let scope = Scope::new(question.container_network());
+    let mut instances = healthy(view, name, tag);
+    if scope != Scope::Cluster {
+        instances.retain(|instance| scope.endpoint(instance).is_some());
+    }
     if instances.is_empty() {
-        return nothing(view, question, has_names_below(view, name, tag));
+        return nothing(view, question, has_names_below(view, &scope, name, tag));
     }
     of_instances(view, question, &instances, view.policy.ttl_of_service(name), depth)
 }
@@ -245,9 +250,11 @@ pub(super) fn of_instances(
 
 /// Whether a name below this one resolves to a service. For example, `_web._tcp` is below `_tcp`, and
 /// `v1.2.web` (tag `v1.2`) is below `2.web`.
-fn has_names_below(view: &View<'_>, name: &str, tag: Option<&str>) -> bool {
+fn has_names_below(view: &View<'_>, scope: &Scope, name: &str, tag: Option<&str>) -> bool {
     let Some(tag) = tag else { return name.starts_with('_') };
-    healthy(view, name, None).iter().any(|instance| has_tag_below(instance, tag))
+    healthy(view, name, None)
+        .iter()
+        .any(|instance| has_tag_below(instance, tag) && scope.endpoint(instance).is_some())
 }
 
 pub(super) fn has_tag_below(instance: &Instance<'_>, tag: &str) -> bool {
@@ -266,10 +273,11 @@ fn service_addresses(
     let mut seen = HashSet::with_capacity(instances.len());
     let mut records = Vec::with_capacity(instances.len());
     let mut host = None;
-    for instance in instances {
-        let Ok(address) = instance.address().parse::<IpAddr>() else {
-            if host.is_none() && super::is_host_address(instance.address()) {
-                host = Some(instance.address());
+    let scope = Scope::new(question.container_network());
+    for (address, _) in instances.iter().filter_map(|instance| scope.endpoint(instance)) {
+        let Ok(address) = address.parse::<IpAddr>() else {
+            if host.is_none() && super::is_host_address(address) {
+                host = Some(address);
             }
             continue;
         };
@@ -294,18 +302,21 @@ fn service_addresses(
 fn srv_records(view: &View<'_>, question: &Question, instances: &[Instance<'_>], ttl: u32) -> Answer {
     let mut answer = Answer::empty(Rcode::NoError);
     let (mut seen, mut added, mut described) = (HashSet::new(), HashSet::new(), HashSet::new());
+    let scope = Scope::new(question.container_network());
     for instance in instances {
+        let Some((address, port)) = scope.endpoint(instance) else { continue };
         let node = instance.node();
-        if !seen.insert((node.node.as_str(), instance.address(), instance.service.port)) {
+        if !seen.insert((node.node.as_str(), address, port)) {
             continue;
         }
         let host = node_name(view, &question.zone, &node.node);
-        let own_name = host.clone().filter(|_| instance.service.address.is_empty());
-        let found = host_of(view, &question.zone, ttl, instance.address(), own_name);
+        let own_name =
+            host.clone().filter(|_| scope == Scope::Cluster && instance.service.address.is_empty());
+        let found = host_of(view, &question.zone, ttl, address, own_name);
         let Some((target, glue)) = found else { continue };
         let weights = instance.service.weights;
         let weight = if instance.status() == Status::Warning { weights.warning } else { weights.passing };
-        let data = RecordData::Srv { priority: 1, weight, port: instance.service.port, target };
+        let data = RecordData::Srv { priority: 1, weight, port, target };
         answer.answers.push(Record { name: question.name.clone(), ttl, data });
         let host = host.filter(|_| view.policy.node_meta_txt && described.insert(node.node.as_str()));
         let text = host.map(|host| node_text(&host, ttl, node));

@@ -12,6 +12,7 @@ mod question;
 mod remote;
 mod resolve;
 mod reverse;
+mod scope;
 #[cfg(test)]
 mod tests;
 
@@ -24,3 +25,4 @@ pub use self::prepared_query::depends_on_client;
 pub use self::question::{Network, Question, Target, Zones};
 pub use self::remote::{answer_remote, datacenter_in};
 pub use self::reverse::AddressIndex;
+pub(crate) use self::scope::tagged_endpoint;

@@ -1,4 +1,5 @@
-//! Parses the names of services, nodes and addresses, as Consul defines them.
+//! Parses the names of services, nodes and addresses, as Consul defines them, and the names of services in a
+//! container network.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -28,7 +29,7 @@ impl Zones {
 pub enum Target {
     /// The zone itself.
     Apex,
-    /// The instances of a service, or those with a tag.
+    /// The instances of a service, or those with a tag. The name may restrict them to a container network.
     Service {
         /// The service name, in lower case.
         name: String,
@@ -104,6 +105,42 @@ impl Question {
         };
         Self { name: name.clone(), kind, target, zone: zone.clone() }
     }
+
+    /// The container network in `[TAG.]SERVICE.NETWORK.network.consul`, in lower case. It is read from the name
+    /// because [`Target`] is a released type that cannot get new fields.
+    pub(crate) fn container_network(&self) -> Option<String> {
+        let count = self.name.label_count().checked_sub(self.zone.label_count())?;
+        if count < 3 || !matches!(self.target, Target::Service { .. }) {
+            return None;
+        }
+        let mut labels = self.name.labels().skip(count - 2);
+        let (network, word) = (labels.next()?, labels.next()?);
+        is_network_suffix(network, word).then(|| String::from_utf8_lossy(network).to_ascii_lowercase())
+    }
+}
+
+/// Whether a label selects the kind of lookup, and may be followed by a datacenter.
+pub(super) fn is_keyword(label: &[u8]) -> bool {
+    ["service", "connect", "node", "query", "addr"]
+        .iter()
+        .any(|word| label.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Whether the two labels in front of the zone name a container network. In `web.service.network.consul` and
+/// `_web._tcp.network.consul`, `network` is a datacenter.
+fn is_network_suffix(network: &[u8], word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"network") && !is_keyword(network) && !network.starts_with(b"_")
+}
+
+/// Interprets the labels as a name in a container network, or as a parent of such a name.
+fn in_network(labels: &[String]) -> Target {
+    match labels {
+        [word] if word == "network" => Target::Between,
+        [parts @ .., network, word] if is_network_suffix(network.as_bytes(), word.as_bytes()) => {
+            parts.split_last().map_or(Target::Between, |(last, first)| service(first, last))
+        }
+        _ => Target::Nothing,
+    }
 }
 
 fn in_zone(name: &Name, kind: RecordType, zone: &Name, datacenter: &str) -> Target {
@@ -120,7 +157,7 @@ fn in_zone(name: &Name, kind: RecordType, zone: &Name, datacenter: &str) -> Targ
     match meaning(&labels, kind, datacenter) {
         Some(target) => target,
         None if has_names_below(&labels, datacenter) => Target::Between,
-        None => Target::Nothing,
+        None => in_network(&labels),
     }
 }
 
@@ -135,7 +172,7 @@ fn has_names_below(labels: &[String], datacenter: &str) -> bool {
     match rest {
         [] => true,
         [word] if word == "dc" => !has_datacenter,
-        [word] if matches!(word.as_str(), "service" | "connect" | "node" | "query" | "addr") => true,
+        [word] if is_keyword(word.as_bytes()) => true,
         // `_web._tcp.consul` exists, but has only SRV records.
         [names @ .., protocol] => {
             names.len() <= 1 && protocol.starts_with('_') && names.iter().all(|name| name.starts_with('_'))

@@ -7,6 +7,7 @@ use corediscover_catalog::state::NodeRow;
 
 use super::answer::{has_tag_below, nothing, of_instances, of_node};
 use super::policy::seconds;
+use super::question::is_keyword;
 use super::{Question, Target, View, is_healthy};
 
 /// The label in the position of the datacenter, in lower case, if the name means nothing in the local datacenter.
@@ -16,11 +17,6 @@ pub fn datacenter_in(question: &Question) -> Option<String> {
     }
     let labels: Vec<&[u8]> =
         question.name.labels().take(question.name.label_count() - question.zone.label_count()).collect();
-    let is_keyword = |label: &[u8]| {
-        ["service", "connect", "node", "query", "addr"]
-            .iter()
-            .any(|word| label.eq_ignore_ascii_case(word.as_bytes()))
-    };
     let label = match labels[..] {
         [.., name, word] if word.eq_ignore_ascii_case(b"dc") && !is_keyword(name) => name,
         _ => labels.last()?,

@@ -13,12 +13,15 @@ use corediscover_base::protocol;
 use corediscover_catalog::api::prepared_query;
 use corediscover_catalog::state::tables::prepared_queries::PreparedQueryCommand;
 use corediscover_catalog::state::{
-    Catalog, Check, Command, NodeRegistration, Registration, Service, Status, TableCommand, Weights,
+    Catalog, Check, Command, NodeRegistration, Registration, Service, ServiceAddress, Status, TableCommand,
+    Weights,
 };
 use proptest::prelude::*;
 
 use super::limit::bytes_max;
-use super::{Network, Policy, Question, Target, Transport, View, Zones, answer, fit};
+use super::{
+    Candidates, LargeService, Network, Policy, Question, Target, Transport, View, Zones, answer, fit,
+};
 
 /// The state of one scenario. Set-up lines change it; `dig` lines query it.
 struct World {
@@ -78,6 +81,9 @@ impl World {
                         "port" => service.port = value.parse().unwrap(),
                         "address" => service.address = value,
                         "tags" => service.tags = value.split(',').map(str::to_owned).collect(),
+                        _ if key.starts_with("network_") => {
+                            service.tagged_addresses.insert(key, ServiceAddress { address: value, port: 0 });
+                        }
                         "weights" => {
                             let (passing, warning) = value.split_once('/').unwrap();
                             service.weights = Weights {
@@ -255,6 +261,23 @@ fn scenarios() -> Vec<PathBuf> {
         std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths
+}
+
+#[test]
+fn large_service_is_sampled_only_within_the_requested_network() {
+    let mut world = World::new();
+    world.set_up("services web 130");
+    let name = "web.back.network.consul".parse().unwrap();
+    let question = Question::parse(&name, RecordType::A, &world.zones);
+    let mut candidates = Candidates::default();
+    for (address, rcode) in [("network_back=10.188.64.2", Rcode::NoError), ("", Rcode::NxDomain)] {
+        let index = world.catalog.service_index("web");
+        world.set_up(&format!("service web7 web web port=80 {address}"));
+        assert!(world.catalog.service_index("web") > index, "cached answers expire");
+        let view = world.view();
+        let found = LargeService::of(&view, &question).unwrap().answer(&mut candidates, 3);
+        assert_eq!((found.rcode, found.answers), (rcode, answer(&view, &question).answers));
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ use self::nearest::Nearest;
 use super::answer::{View, has_tag_below, is_healthy, nothing, of_instances};
 use super::prepared_query::ttl;
 use super::question::{Question, Target};
+use super::scope::Scope;
 
 /// A smaller service is searched again for each answer.
 const INSTANCES_MIN: usize = 128;
@@ -34,6 +35,7 @@ pub struct LargeService<'a> {
 struct Search {
     service: Key,
     tag: Option<String>,
+    scope: Scope,
     query: Option<ServiceQuery>,
     dead_nodes: BTreeSet<Key>,
 }
@@ -109,7 +111,8 @@ impl<'a> LargeService<'a> {
         let (catalog, search, ttl) = match &question.target {
             Target::Service { name, tag } => {
                 let search = search(view.catalog, name)?;
-                (view.catalog, Search { tag: tag.clone(), ..search }, view.policy.ttl_of_service(name))
+                let scope = Scope::new(question.container_network());
+                (view.catalog, Search { tag: tag.clone(), scope, ..search }, view.policy.ttl_of_service(name))
             }
             Target::Query(name) => {
                 let query = view.prepared_queries().resolve(name).ok()?;
@@ -188,8 +191,9 @@ impl<'a> LargeService<'a> {
 
     /// The rank of an instance, and a key that is equal for equal records. `None` if it is no candidate.
     fn place_of(&self, instance: Instance<'_>) -> Option<(Rank, String)> {
-        let Search { service, tag, query, dead_nodes } = &self.search;
-        let (node, address) = (&instance.node().node, instance.address());
+        let Search { service, tag, scope, query, dead_nodes } = &self.search;
+        let node = &instance.node().node;
+        let (address, port) = scope.endpoint(&instance)?;
         let is_wanted = || match query {
             Some(query) => query.wants(&instance) && !dead_nodes.contains(&key_of(node)),
             None => is_healthy(self.view, &instance),
@@ -200,9 +204,9 @@ impl<'a> LargeService<'a> {
         if let Some(tag) = tag.as_deref().filter(|tag| !instance.has_tag(tag)) {
             return has_tag_below(&instance, tag).then(|| (Rank::Below, address.to_owned()));
         }
-        Some(match (self.question.kind, ip_of(instance)) {
+        Some(match (self.question.kind, address.parse().ok()) {
             (_, None) if !super::is_host_address(address) => (Rank::OtherFamily, address.to_owned()),
-            (RecordType::SRV, _) => (Rank::Record, format!("{} {address} {node}", instance.service.port)),
+            (RecordType::SRV, _) => (Rank::Record, format!("{port} {address} {node}")),
             (_, None) => (Rank::HostName, address.to_owned()),
             (RecordType::A, Some(IpAddr::V6(_))) | (RecordType::AAAA, Some(IpAddr::V4(_))) => {
                 (Rank::OtherFamily, address.to_owned())
