@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corediscover_catalog::network::{DEVICE, JoinRequest, RequestedSettings, Settings, Topology};
 use corediscover_client::{Client, ClientError};
-use corediscover_host::hint::{advise, advise_if_none, split_answer};
+use corediscover_host::hint::{advise, fault};
 use tokio::sync::watch;
 
 use crate::docker::Docker;
@@ -116,11 +116,14 @@ fn request_failed(error: ClientError, action: &'static str) -> Problem {
         }
     };
     let error = match error {
-        ClientError::Status { body, .. } => {
-            let (message, hint) = split_answer(&body);
-            advise(anyhow::anyhow!("{message}"), hint.unwrap_or(advice))
+        // The cluster's refusals have the form "cause; fix".
+        ClientError::Status { code: 400 | 409, body } => {
+            let (cause, fix) = body
+                .split_once("; ")
+                .unwrap_or((&body, "correct the network's settings, and restart the unit"));
+            fault(cause, fix)
         }
-        error => advise_if_none(error.into(), advice),
+        error => advise(error.into(), advice),
     };
     problem::of_kind(ProblemKind::Cluster)(error.context(action))
 }

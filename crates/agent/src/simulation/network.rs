@@ -81,7 +81,9 @@ impl Applicant {
                 }
                 (Some(_), _) if held == found => {}
                 _ => {
-                    ledger.violations.push(format!("{incarnation} has lost slot {held:?}, and has {found:?}"))
+                    ledger
+                        .violations
+                        .push(format!("{incarnation} has lost slot {held:?}, and has {found:?}"));
                 }
             }
         }
