@@ -59,7 +59,7 @@ impl Chain {
     /// Whether iptables manages this chain through its nft backend. If so, the rules must be added with
     /// iptables, or they would not be saved with its other rules.
     fn is_of_iptables(&self) -> bool {
-        self.family == "ip" && self.table == "filter" && self.name == "INPUT"
+        self.family == "ip" && self.table == "filter" && matches!(self.name.as_str(), "INPUT" | "FORWARD")
     }
 
     /// Whether the chain sees packets of this IP version.
@@ -105,19 +105,30 @@ struct ListedChain {
     policy: Option<String>,
 }
 
+/// The chains of a hook that drop IPv4 packets by default.
+fn dropping_chains(listed: &str, hook: &str) -> serde_json::Result<impl Iterator<Item = Chain>> {
+    let chains =
+        serde_json::from_str::<ChainList>(listed)?.nftables.into_iter().filter_map(|entry| entry.chain);
+    let drops = chains.filter(move |chain| {
+        chain.hook.as_deref() == Some(hook)
+            && chain.policy.as_deref() == Some("drop")
+            && NFT_FAMILIES.contains(&chain.family.as_str())
+    });
+    Ok(drops
+        .map(|ListedChain { family, table, name, .. }| Chain { family, table, name })
+        .filter(Chain::is_plain))
+}
+
+/// The forward chains outside iptables that drop IPv4 packets by default, from the output of `nft -j list chains`.
+pub fn dropping_forward_chains(listed: &str) -> serde_json::Result<Vec<Chain>> {
+    Ok(dropping_chains(listed, "forward")?.filter(|chain| !chain.is_of_iptables()).collect())
+}
+
 impl Firewall {
     /// The firewall of a machine without ufw, from the output of `nft -j list chains`.
     pub fn of_chains(listed: &str) -> Self {
-        let Ok(listed) = serde_json::from_str::<ChainList>(listed) else { return Self::Iptables };
-        let chains = listed.nftables.into_iter().filter_map(|entry| entry.chain);
-        let drops = chains.filter(|chain| {
-            chain.hook.as_deref() == Some("input")
-                && chain.policy.as_deref() == Some("drop")
-                && NFT_FAMILIES.contains(&chain.family.as_str())
-        });
-        let named = drops.map(|ListedChain { family, table, name, .. }| Chain { family, table, name });
-        let (of_iptables, others): (Vec<Chain>, Vec<Chain>) =
-            named.filter(Chain::is_plain).partition(Chain::is_of_iptables);
+        let Ok(chains) = dropping_chains(listed, "input") else { return Self::Iptables };
+        let (of_iptables, others): (Vec<Chain>, Vec<Chain>) = chains.partition(Chain::is_of_iptables);
         if others.is_empty() {
             return Self::Iptables;
         }
