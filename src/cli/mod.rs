@@ -66,6 +66,7 @@ mod snapshot;
 mod source;
 mod spec_args;
 mod spec_key;
+mod spec_network;
 mod status;
 mod sysext;
 mod template;

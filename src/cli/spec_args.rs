@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use corediscover_base::address::AddressSource;
 use corediscover_base::names::Datacenter;
+use corediscover_catalog::network::PORT_DEFAULT;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::files::{self, MODE_PUBLIC};
 use corediscover_host::hint::{WithHint as _, advise, fault};
@@ -16,6 +17,7 @@ use corediscover_provision::model::endpoint::{Endpoint, MachineFile, TlsFiles};
 use corediscover_provision::model::etcd::{Etcd, Peer};
 use corediscover_provision::model::explain::explain;
 use corediscover_provision::model::format::{Format, OutputFile};
+use corediscover_provision::model::network::{INSECURE_WARNING, NetworkOptions};
 use corediscover_provision::model::render::RenderError;
 use corediscover_provision::model::spec::{DnsPort, Domain, NodeSource, Servers};
 use corediscover_provision::model::system::Systemd;
@@ -23,6 +25,7 @@ use corediscover_provision::model::wan::FIREWALL_HINT;
 use corediscover_provision::model::{Spec, SpecError, spec_file};
 
 use super::spec_key::KeySource;
+use super::spec_network::NetworkFlags;
 use super::wan_args::WanArgs;
 use super::{EXIT_SUCCESS, Output, Usage};
 
@@ -108,6 +111,8 @@ pub(super) struct SpecArgs {
     oldest_systemd: Option<Systemd>,
     #[command(flatten)]
     wan: WanArgs,
+    #[command(flatten)]
+    network: NetworkFlags,
     /// Read these settings from a file in the format of --print-spec; flags take precedence.
     #[arg(long, value_name = "FILE")]
     spec_file: Option<PathBuf>,
@@ -179,6 +184,7 @@ impl SpecArgs {
             }
             output.note(&format!("note: {FIREWALL_HINT}"));
         }
+        note_network(spec.network, spec.secure, output);
         let mut job = RenderJob { spec: Box::new(spec), explains };
         check(&job, &key_source)?;
         if job.spec.needs_key() {
@@ -220,6 +226,7 @@ impl SpecArgs {
             let error = fault(SpecError::KeyNotServed, "see `corediscover serve-provision --help`");
             return Err(error.context(Usage("these settings cannot be served")));
         }
+        note_network(draft.network, draft.secure == Some(true), output);
         Ok(Some((draft, explains)))
     }
 
@@ -259,6 +266,7 @@ impl SpecArgs {
             client: self.client,
             systemd: self.oldest_systemd,
             wan: self.wan.into(),
+            network: self.network.into(),
             ..more
         };
         Ok((flags, file))
@@ -291,6 +299,18 @@ impl RenderJob {
                  install. Use --etcd URL for another etcd, or --join ADDRESS,… to work without etcd",
             );
         }
+    }
+}
+
+/// Prints the firewall and security advice for the container network.
+fn note_network(network: NetworkOptions, is_secure: bool, output: &mut Output) {
+    if !network.is_enabled() {
+        return;
+    }
+    let port = network.shared.port.unwrap_or(PORT_DEFAULT);
+    output.note(&format!("note: for the container network, allow port {port}/udp between all machines"));
+    if !is_secure {
+        output.note(INSECURE_WARNING);
     }
 }
 

@@ -6,7 +6,7 @@ use corediscover_host::hint::fault;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::format::{Format, OutputFile};
 use corediscover_provision::model::units::{Manager, UnitFile, unit_files};
-use corediscover_provision::model::{proxy, reboot, scheduler, template, tokens};
+use corediscover_provision::model::{network, proxy, reboot, scheduler, template, tokens};
 
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_SUCCESS, Output, Usage};
@@ -25,8 +25,8 @@ pub(crate) struct Args {
     out: Option<PathBuf>,
     /// Write only this unit, for example `--only corediscover-registrator.service`; may be repeated [default:
     /// all units except corediscover-reboot.service (reboots after updates), corediscover-template.service
-    /// (renders templates), corediscover-tokens.service (part of --secure), corediscover-proxy.service and
-    /// corediscover-scheduler.service].
+    /// (renders templates), corediscover-tokens.service (part of --secure), corediscover-proxy.service,
+    /// corediscover-network.service and corediscover-scheduler.service].
     #[arg(long, value_name = "UNIT")]
     only: Vec<String>,
     #[command(flatten)]
@@ -47,6 +47,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             if !made.spec.scheduler {
                 files.push(scheduler::unit_file(&made.spec, manager)?);
+            }
+            if !made.spec.network.is_enabled() {
+                files.push(network::unit_file(&made.spec, manager)?);
             }
             if !made.spec.proxy {
                 files.push(proxy::unit_file(&made.spec, manager)?);

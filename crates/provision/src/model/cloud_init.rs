@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::binary::{Binary, link_line};
 use super::key_file::KeyFile;
+use super::network::KERNEL_HAS_WIREGUARD;
 use super::render::{RenderError, indented, render};
 use super::spec::Spec;
 use super::units::{INSTALL, Manager, RESOLVED, UnitFile, unit_files};
@@ -41,13 +42,15 @@ struct FileValues {
 #[derive(Serialize)]
 struct RequiredProgram {
     program: &'static str,
-    /// The program's name before systemd 239.
+    /// The program's name on older systems.
     old_name: Option<&'static str>,
     /// Debian packages that provide the program and its dependencies. They are installed only if the program
     /// is missing, because older systems ship it in a different package.
     packages: &'static str,
     /// A command to run before the installation.
     before: Option<&'static str>,
+    /// A shell condition under which the program is not needed.
+    unless: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -64,7 +67,8 @@ struct PackagesValues {
 
 /// Generates `corediscover-packages.service`.
 fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
-    let need = |program, packages| RequiredProgram { program, old_name: None, packages, before: None };
+    let need =
+        |program, packages| RequiredProgram { program, old_name: None, packages, before: None, unless: None };
     let mut needs = match spec.binary {
         Binary::Download { .. } | Binary::PerArchitecture(_) => {
             vec![need("dockerd", "docker.io ca-certificates"), need("curl", "curl ca-certificates")]
@@ -73,6 +77,14 @@ fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
     };
     if spec.proxy {
         needs.push(need("haproxy", "haproxy"));
+    }
+    if spec.network.is_enabled() {
+        let wireguard = RequiredProgram {
+            old_name: Some("wireguard"),
+            unless: Some(KERNEL_HAS_WIREGUARD),
+            ..need("wireguard-go", "wireguard-go")
+        };
+        needs.extend([need("ip", "iproute2"), need("iptables-restore", "iptables"), wireguard]);
     }
     // This comes last, because it replaces the resolver that the downloads need.
     needs.push(RequiredProgram {

@@ -77,7 +77,7 @@ mod tests {
     use crate::model::format::Format;
     use crate::model::system::Systemd;
     use crate::model::units::{Manager, packaged_unit_files, unit_files};
-    use crate::model::{reboot, template};
+    use crate::model::{reboot, spec_file, template};
 
     /// Directives available in every supported systemd version.
     const ALWAYS: &[&str] = &[
@@ -217,6 +217,7 @@ mod tests {
             Draft { binary: Some("image=a/b:1".parse().unwrap()), ..Draft::default() },
             Draft { proxy: Some(true), ..Draft::default() },
             Draft { secure: Some(true), ..Draft::default() },
+            spec_file::read("network: true\nnetwork_mtu: 1300").unwrap(),
         ]
     }
 
@@ -230,7 +231,10 @@ mod tests {
                 };
                 // The target unit of a system extension starts units with a newer directive.
                 let version = if format == Format::Sysext { 249 } else { version };
-                for draft in drafts() {
+                for mut draft in drafts() {
+                    if format == Format::Compose {
+                        draft.network.enabled = Some(false);
+                    }
                     let systemd = systemd.map(|number| number.parse().unwrap());
                     // Containers always take the binary from their image and do not include HAProxy.
                     let binary = draft.binary.clone().filter(|_| format != Format::Compose);

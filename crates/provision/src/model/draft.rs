@@ -9,6 +9,7 @@ use corediscover_catalog::schedule::signer::Signer;
 use super::binary::Binary;
 use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
 use super::format::Format;
+use super::network::NetworkOptions;
 use super::spec::{DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
 use super::system::{System, Systemd};
 use super::wan::Wan;
@@ -58,6 +59,8 @@ pub struct Draft {
     pub system: Option<System>,
     /// Federation with other datacenters.
     pub wan: Wan,
+    /// The container network.
+    pub network: NetworkOptions,
 }
 
 impl Draft {
@@ -96,6 +99,7 @@ impl Draft {
             systemd: self.systemd.or(below.systemd),
             system: self.system.or(below.system),
             wan: self.wan.over(below.wan),
+            network: self.network.over(below.network),
         }
     }
 
@@ -106,6 +110,7 @@ impl Draft {
     pub fn into_spec(self, format: Format) -> Result<Spec, SpecError> {
         let etcd = Etcd::new(self.etcd, self.discovery, self.join, self.etcd_files)?;
         self.wan.check()?;
+        self.network.check(format)?;
         let secure = self.secure.unwrap_or_default();
         let scheduler = self.scheduler.unwrap_or_default();
         if scheduler && format == Format::Compose {
@@ -170,6 +175,7 @@ impl Draft {
             systemd,
             system,
             wan: self.wan,
+            network: self.network,
         })
     }
 }

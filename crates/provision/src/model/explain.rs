@@ -4,6 +4,19 @@
 
 /// Pairs of a line prefix (without indentation and list dashes) and the comment that explains the line.
 const REASONS: &[(&str, &str)] = &[
+    // The network's unit. These entries come first, because the general ones below also match its lines.
+    (
+        "EnvironmentFile=-/etc/corediscover/network.env",
+        "optional settings for this machine, which override those of the unit",
+    ),
+    ("RuntimeDirectory=corediscover-network", "holds the lock and the report for `network status`"),
+    ("StateDirectory=corediscover-network", "holds the private key, and the peers for the next boot"),
+    ("ExecStartPre=+/bin/sh -c 'touch", "the + runs this command outside the sandbox"),
+    (
+        "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW",
+        "to configure devices, routes and iptables, and to read the agent's token",
+    ),
+    ("ReadWritePaths=/proc/sys/net", "for the settings of the bridges, and the lock of iptables"),
     // Units.
     (
         "Wants=network-online.target",
@@ -258,8 +271,9 @@ mod tests {
             }
             texts.extend(unit_files(&spec, Manager::Fleet).unwrap().into_iter().map(|file| file.text));
         }
-        let secure =
+        let mut secure =
             Spec { secure: true, scheduler: true, key: ClusterKey::new(&[7; 32]).ok(), ..Spec::default() };
+        secure.network.enabled = Some(true);
         for format in Format::ALL {
             texts.extend(format.files(&secure).unwrap().into_iter().map(|file| file.text));
         }

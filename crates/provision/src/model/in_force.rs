@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use corediscover_base::unit_file::command_words;
 
 use super::draft::Draft;
+use super::network::NETWORK;
 use super::proxy::PROXY;
 use super::reboot::REBOOT;
 use super::resolved::serves_containers;
@@ -27,7 +28,8 @@ pub const VARIABLE: &str = "COREDISCOVER_SETTINGS";
 /// Name of the drop-in that sets the variable for a unit.
 pub const DROP_IN: &str = "corediscover-settings.conf";
 /// The units that read the file.
-pub const READING_UNITS: &[&str] = &[AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, REBOOT, SCHEDULER];
+pub const READING_UNITS: &[&str] =
+    &[AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, REBOOT, SCHEDULER, NETWORK];
 
 // The units of release 0.2, for compatibility. The length is part of the type.
 #[doc(hidden)]
@@ -136,6 +138,12 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("proxy", draft.proxy.is_some()),
         ("scheduler", draft.scheduler.is_some()),
         ("signers", !draft.signers.is_empty()),
+        ("network", draft.network.enabled.is_some()),
+        ("network_range", draft.network.shared.range.is_some()),
+        ("network_block_prefix", draft.network.shared.block_prefix.is_some()),
+        ("network_max_machines", draft.network.shared.max_machines.is_some()),
+        ("network_port", draft.network.shared.port.is_some()),
+        ("network_mtu", draft.network.mtu.is_some()),
         ("binary", draft.binary.is_some()),
         ("datacenter", draft.datacenter.is_some()),
         ("advertise", draft.advertise.is_some()),

@@ -20,6 +20,7 @@ pub mod ignition;
 pub mod in_force;
 mod key_file;
 pub mod lint;
+pub mod network;
 pub mod proxy;
 pub mod reboot;
 pub mod render;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use tera::{Context, Tera};
 
 /// The templates, keyed by the name used to include them.
-const TEMPLATES: [(&str, &str); 20] = [
+const TEMPLATES: [(&str, &str); 21] = [
     ("agent", include_str!("../../../../templates/agent.service.tera")),
     ("registrator", include_str!("../../../../templates/registrator.service.tera")),
     ("resolved", include_str!("../../../../templates/resolved.service.tera")),
@@ -15,6 +15,7 @@ const TEMPLATES: [(&str, &str); 20] = [
     ("reboot", include_str!("../../../../templates/reboot.service.tera")),
     ("tokens", include_str!("../../../../templates/tokens.service.tera")),
     ("scheduler", include_str!("../../../../templates/scheduler.service.tera")),
+    ("network", include_str!("../../../../templates/network.service.tera")),
     ("packages", include_str!("../../../../templates/packages.service.tera")),
     ("install", include_str!("../../../../templates/install.service.tera")),
     ("etcd2-checks", include_str!("../../../../templates/etcd2-checks.conf.tera")),

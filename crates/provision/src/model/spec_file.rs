@@ -18,7 +18,7 @@ use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 /// Maximum size of a spec file in bytes. Valid files are far smaller.
 pub const SPEC_FILE_BYTES_MAX: usize = 64 << 10;
 /// All keys, in the order in which [`print()`] writes them.
-const NAMES: [&str; 26] = [
+const NAMES: [&str; 32] = [
     "servers",
     "etcd",
     "etcd_ca",
@@ -33,6 +33,12 @@ const NAMES: [&str; 26] = [
     "proxy",
     "scheduler",
     "signers",
+    "network",
+    "network_range",
+    "network_block_prefix",
+    "network_max_machines",
+    "network_port",
+    "network_mtu",
     "binary",
     "datacenter",
     "domain",
@@ -149,6 +155,12 @@ fn set(draft: &mut Draft, name: &str, value: &Node) -> Option<Result<(), SpecFil
         "proxy" => truth(value, &mut draft.proxy),
         "scheduler" => truth(value, &mut draft.scheduler),
         "signers" => many(value, &mut draft.signers),
+        "network" => truth(value, &mut draft.network.enabled),
+        "network_range" => one(value, &mut draft.network.shared.range),
+        "network_block_prefix" => one(value, &mut draft.network.shared.block_prefix),
+        "network_max_machines" => one(value, &mut draft.network.shared.max_machines),
+        "network_port" => one(value, &mut draft.network.shared.port),
+        "network_mtu" => one(value, &mut draft.network.mtu),
         "binary" => binary(value, &mut draft.binary),
         "datacenter" => one(value, &mut draft.datacenter),
         "domain" => one(value, &mut draft.domain),
@@ -266,6 +278,8 @@ struct Values {
     systemd: u32,
     /// The lines with the WAN settings.
     wan: String,
+    /// The lines with the container network's settings.
+    network: String,
 }
 
 /// Formats `spec` as a spec file, with a comment for each setting. `format` is the format that the spec was
@@ -312,6 +326,7 @@ pub fn print(spec: &Spec, format: Format) -> Result<String, RenderError> {
             says_systemd: spec.systemd != format.usual_systemd(spec.fleet),
             systemd: spec.systemd.number(),
             wan: spec.wan.text(),
+            network: spec.network.text(),
         },
     )
 }

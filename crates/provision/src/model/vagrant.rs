@@ -13,6 +13,7 @@ use super::binary::{Binary, link_line};
 use super::etcd::Etcd;
 use super::format::OutputFile;
 use super::key_file::KeyFile;
+use super::network::KERNEL_HAS_WIREGUARD;
 use super::render::{RenderError, render};
 use super::spec::{SERVERS_DEFAULT, Spec, SpecError};
 use super::units::{INSTALL, Manager, unit_files};
@@ -96,6 +97,8 @@ struct Values<'a> {
     link: Option<String>,
     /// Whether the machines need HAProxy.
     proxy: bool,
+    container_network: bool,
+    kernel_has_wireguard: &'static str,
     key: Option<KeyFile>,
     key_copy: &'static str,
     units: Vec<&'static str>,
@@ -165,6 +168,8 @@ pub fn vagrant_with(
             brought,
             link: link_line(spec.binary_path()),
             proxy: spec.proxy,
+            container_network: spec.network.is_enabled(),
+            kernel_has_wireguard: KERNEL_HAS_WIREGUARD,
             key: KeyFile::of(&spec),
             key_copy: KEY_COPY,
             units: units.iter().map(|unit| unit.name).filter(|name| *name != INSTALL).collect(),

@@ -10,7 +10,7 @@ use super::directives::Directives;
 use super::etcd::Url;
 use super::render::{RenderError, render};
 use super::spec::{DnsPort, NodeSource, Spec};
-use super::{proxy, reboot, resolved, scheduler, template, tokens};
+use super::{network, proxy, reboot, resolved, scheduler, template, tokens};
 
 /// The agent's unit.
 pub const AGENT: &str = "corediscover-agent.service";
@@ -40,6 +40,7 @@ pub const KNOWN: &[&str] = &[
     reboot::REBOOT,
     tokens::TOKENS,
     scheduler::SCHEDULER,
+    network::NETWORK,
 ];
 
 // The units of release 0.2, for compatibility. The length is part of the type.
@@ -236,6 +237,7 @@ pub fn packaged_unit_files() -> Result<Vec<UnitFile>, RenderError> {
     files.push(reboot::unit_file(&spec, Manager::Systemd)?);
     files.push(tokens::unit_file(&spec, Manager::Systemd)?);
     files.push(scheduler::unit_file(&spec, Manager::Systemd)?);
+    files.push(network::unit_file(&spec, Manager::Systemd)?);
     Ok(files)
 }
 
@@ -263,6 +265,9 @@ fn all_files(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<Vec<U
     files.push(UnitFile { name: RESOLVED, text: resolved::unit(spec, manager)? });
     if spec.proxy {
         files.push(proxy::unit_file(spec, manager)?);
+    }
+    if spec.network.is_enabled() {
+        files.push(network::unit_file(spec, manager)?);
     }
     if spec.scheduler {
         files.push(scheduler::unit_file(spec, manager)?);
