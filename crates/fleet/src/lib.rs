@@ -21,6 +21,7 @@ mod customisation;
 mod down;
 mod files;
 pub mod model;
+mod network;
 mod parallel;
 #[cfg(test)]
 mod probe_tests;

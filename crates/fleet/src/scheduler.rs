@@ -2,9 +2,7 @@
 
 use corediscover_catalog::schedule::{METADATA_FILE, SIGNERS_FILE};
 use corediscover_host::hint::fault;
-use corediscover_provision::model::Spec;
 use corediscover_provision::model::scheduler::{self, SCHEDULER};
-use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::units::Manager;
 
 use super::Machine;
@@ -38,14 +36,7 @@ impl Machine {
             self.target.metadata.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let is_changed =
             !metadata.is_empty() && self.put_file_if_other(METADATA_FILE, metadata.as_bytes(), MODE)?;
-        let spec = Spec {
-            fleet: false,
-            binary: format!("path={}", self.program()).parse()?,
-            systemd: Systemd::found(facts.systemd),
-            client: vec![self.agent_address().ip()],
-            ..Spec::default()
-        };
-        let units = [scheduler::unit_file(&spec, Manager::Systemd)?];
+        let units = [scheduler::unit_file(&self.client_spec(facts)?, Manager::Systemd)?];
         if self.survey.all_units().all(|unit| unit.name != SCHEDULER) {
             self.put_units(&units)?;
         }

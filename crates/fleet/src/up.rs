@@ -7,11 +7,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_provision::model::Spec;
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::network::NETWORK;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::reboot::REBOOT;
 use corediscover_provision::model::scheduler::SCHEDULER;
+use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::units::{AGENT, REGISTRATOR, UnitFile};
@@ -39,7 +42,7 @@ if [ -e "$2" ] || [ -L "$2" ] || ! [ -w "${2%/*}" ]; then exit 0; fi
 ln -s -- "$1" "$2""#;
 
 /// Our long-running units other than the agent's. The resolver's unit restarts with the agent's automatically.
-const OTHERS: [&str; 6] = [TOKENS, REGISTRATOR, PROXY, TEMPLATE, REBOOT, SCHEDULER];
+const OTHERS: [&str; 7] = [TOKENS, REGISTRATOR, PROXY, TEMPLATE, REBOOT, SCHEDULER, NETWORK];
 /// Restarts the agent $1 and, once it is ready, the other units that are running. It does not wait for those,
 /// because a template may block forever on a KV entry. Restarting a unit that is not installed would be an
 /// error. systemctl's `--value` is avoided because it only exists since systemd 230.
@@ -196,6 +199,17 @@ impl Machine {
             }
         }
         Ok(done)
+    }
+
+    /// The spec for an additional unit that uses this machine's agent.
+    pub(super) fn client_spec(&self, facts: &Facts) -> anyhow::Result<Spec> {
+        Ok(Spec {
+            fleet: false,
+            binary: format!("path={}", self.program()).parse()?,
+            systemd: Systemd::found(facts.systemd),
+            client: vec![self.agent_address().ip()],
+            ..Spec::default()
+        })
     }
 
     /// Writes missing and changed units; returns their number.

@@ -6,8 +6,10 @@ use corediscover_base::names::Datacenter;
 use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
 use corediscover_fleet::commands::up::{self, Options};
 use corediscover_fleet::model::formation::RequestedSettings;
+use corediscover_provision::model::network::NetworkOptions;
 use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
 
+use crate::cli::spec_network::NetworkFlags;
 use crate::cli::wan_args::WanArgs;
 use crate::cli::{Output, spec_key};
 
@@ -62,6 +64,12 @@ pub(super) struct Args {
     /// later get the scheduler without this flag.
     #[arg(long)]
     scheduler: bool,
+    #[command(flatten)]
+    network: NetworkFlags,
+    /// Remove the container network from these machines; refused while containers are attached to it. Without this
+    /// flag, members keep the network, and machines that are added get it.
+    #[arg(long, conflicts_with = "NetworkFlags")]
+    no_network: bool,
     /// How long to wait for the cluster to form.
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     wait: String,
@@ -76,6 +84,10 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
         domain: args.domain,
         dns_port: args.dns_port,
     };
+    let mut network = NetworkOptions::from(args.network);
+    if args.no_network {
+        network.enabled = Some(false);
+    }
     let options = Options {
         hosts: args.hosts,
         settings,
@@ -87,6 +99,7 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
         wan: args.wan.into(),
         secure: args.secure,
         scheduler: args.scheduler,
+        network,
         wait,
     };
     up::run(machines, options, output)

@@ -9,6 +9,7 @@ use corediscover_host::bounded;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_provision::model::network::NETWORK;
 use corediscover_provision::model::tokens::TOKENS;
 use corediscover_provision::model::wan;
 
@@ -36,6 +37,10 @@ impl Binary {
         let (reads_file, supports_keys) = (mentions(VARIABLE), mentions(KEY_SETTING));
         let (supports_secure, supports_wan) = (mentions(TOKENS), mentions(wan::VARIABLE));
         Self { content, named, reads_file, supports_keys, supports_secure, supports_wan }
+    }
+
+    pub(super) fn supports_network(&self) -> bool {
+        self.named.is_none() || self.content.windows(NETWORK.len()).any(|bytes| bytes == NETWORK.as_bytes())
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) fn until_formed(
                 journal.trim_end()
             ),
             "check firewalls: the machines must reach each other on ports 8300 (TCP) and 8301 (TCP and UDP). \
-             Then run the command again",
+             The container network also needs its UDP port, by default 8303. Then run the command again",
         );
         report_failure(&machine.target.name, &error, output);
     }

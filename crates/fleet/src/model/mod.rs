@@ -1,6 +1,7 @@
 //! The I/O-free logic of `fleet`: parses the state of machines, plans changes to them, places units by `[X-Fleet]`
 //! and formats tables. The rest of the crate executes its decisions.
 
+pub(crate) mod container_network;
 pub mod coverage;
 pub mod departure;
 pub mod examination;

@@ -4,6 +4,7 @@ use corediscover_base::shell::quote;
 use corediscover_doctor::model::command_line::{Command, commands, variable};
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{InForce, VARIABLE};
+use corediscover_provision::model::network::NETWORK;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::reboot::REBOOT;
 use corediscover_provision::model::scheduler::SCHEDULER;
@@ -20,7 +21,7 @@ pub const SCRIPT: &str = probe::script! {
     text("settings", "cat /etc/corediscover/corediscover.yaml 2>/dev/null"),
     text("systemd", "systemctl --version 2>/dev/null"),
     text("running", "
-        for unit in registrator resolved proxy template reboot scheduler; do
+        for unit in registrator resolved proxy template reboot scheduler network; do
           unit=corediscover-$unit.service
           case $(systemctl show --property=ActiveState -- $unit) in
             *ActiveState=active* | *ActiveState=activating* | *ActiveState=failed*) echo $unit ;;
@@ -29,7 +30,7 @@ pub const SCRIPT: &str = probe::script! {
 };
 
 /// Units that are only API clients of the agent.
-const API_CLIENTS: [&str; 4] = [PROXY, TEMPLATE, REBOOT, SCHEDULER];
+const API_CLIENTS: [&str; 5] = [PROXY, TEMPLATE, REBOOT, SCHEDULER, NETWORK];
 
 /// Flags that show that an agent has its own configuration files.
 const OWN_FILES: [&str; 3] = ["config-dir", "config-file", "hcl"];

@@ -39,7 +39,7 @@ pub const SCRIPT: &str = probe::script! {
         }"#),
     // corediscover's own units.
     shell(r#"
-        for unit in packages install agent registrator containers resolved proxy template reboot tokens scheduler; do
+        for unit in packages install agent registrator containers resolved proxy template reboot tokens scheduler network; do
           unit=corediscover-$unit.service
           [ -e "/var/lib/corediscover-fleet/units/$unit" ] && continue
           for prefix in /etc /run /usr/lib /lib; do

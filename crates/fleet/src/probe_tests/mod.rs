@@ -6,7 +6,7 @@ use std::process::Command;
 use corediscover_provision::model::template::TEMPLATE;
 use corediscover_provision::model::units::AGENT;
 
-use crate::model::{formation, securing, settings, survey};
+use crate::model::{container_network, formation, securing, settings, survey};
 
 const TOKEN: &str = "the-operators-token";
 
@@ -41,6 +41,19 @@ fn run(script: &str, change: &str) -> Vec<u8> {
 /// Like [`run`], with text from login scripts around the output.
 fn run_with_noise(script: &str, change: &str) -> String {
     format!("Welcome{}Bye\n", String::from_utf8(run(script, change)).unwrap())
+}
+
+#[test]
+fn the_network_probe_reads_the_unit_and_finds_podman() {
+    let change = r"put $units/corediscover-network.service 'Environment=COREDISCOVER_NETWORK_MTU=1300\n'
+        ln -s ../corediscover-network.service $units/multi-user.target.wants/
+        fake bin/modprobe </dev/null
+        echo 'echo 10.0.0.0/8 dev eth0' | fake bin/ip";
+    let facts =
+        container_network::NetworkFacts::read("a", &run_with_noise(container_network::SCRIPT, change));
+    assert_eq!((facts.is_installed, facts.is_enabled, facts.options.mtu), (true, true, Some(1300)));
+    assert_eq!(facts.routes, ["10.0.0.0/8 dev eth0"]);
+    assert!(facts.missing[0].contains("Podman"), "{facts:?}");
 }
 
 #[test]

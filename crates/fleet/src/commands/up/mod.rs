@@ -2,6 +2,7 @@
 //! user-data is needed.
 
 mod federation;
+mod network;
 mod protection;
 mod refusal;
 mod units;
@@ -19,10 +20,12 @@ use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
 use corediscover_host::program::own_path;
 use corediscover_provision::model::in_force::FILE;
+use corediscover_provision::model::network::NetworkOptions;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::wan::Wan;
 
 use self::federation::Federation;
+use self::network::NetworkRollout;
 use self::protection::{Protection, cluster_key, with_given_key};
 use self::refusal::{copy_next_key, refused, upgrade_first};
 use self::units::{inherit, units};
@@ -54,6 +57,8 @@ pub struct Options {
     pub wan: Wan,
     pub secure: bool,
     pub scheduler: bool,
+    /// `--no-network` sets `enabled` to false.
+    pub network: NetworkOptions,
     pub wait: Duration,
 }
 
@@ -109,21 +114,15 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     let command = machines.command_for(&options.hosts, &["secure"]);
     let protection = Protection::choose(&plan, &facts, options.secure, key, command)?;
     protection.check(receivers().all(supports_secure), options.no_encrypt)?;
-    let units = facts
-        .iter()
-        .enumerate()
-        .map(|(number, facts)| {
-            units(
-                &plan,
-                number,
-                facts,
-                reads_file(number),
-                (wants_proxy(number), &inherited.client, &protection),
-                output,
-            )
-        })
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    let may_change_later = has_scheduler || federation.restarts_agents();
+    let upload = |number: usize| uploads[number].filter(|_| !keeps[number]);
+    let network = NetworkRollout::prepare(&mut fleet, options.network, &plan, upload, output)?;
+    let units_for = |(number, facts): (usize, &Facts)| {
+        let features = (wants_proxy(number), &inherited.client[..], &protection);
+        units(&plan, number, facts, reads_file(number), features, output)
+    };
+    let units = facts.iter().enumerate().map(units_for).collect::<anyhow::Result<Vec<_>>>()?;
+    let may_change_later =
+        has_scheduler || federation.restarts_agents() || all.iter().any(|at| network.changes(*at));
     let done = fleet.on(
         &all,
         |number, machine| {
@@ -148,8 +147,10 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     if protection.mode != SecurityMode::Off {
         until_units_have_tokens(&mut fleet, wait, output);
     }
+    // The network comes first, because the scheduler's units may use it.
+    network.apply(&mut fleet, &facts, protection.mode == SecurityMode::On, wait, output);
     if let Some(signers) = signers {
-        setup::start(&mut fleet, &facts, &signers, &unchanged(&done, &federation), wait, output)?;
+        setup::start(&mut fleet, &facts, &signers, &unchanged(&done, &federation, &network), wait, output)?;
     }
     print_members(&fleet, &machines.command_for(&options.hosts, &["status"]), output)?;
     federation.report(&fleet, output);
@@ -160,11 +161,15 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     Ok(fleet.code())
 }
 
-/// The machines on which neither the installation nor the federation has changed anything.
-fn unchanged(done: &[(usize, InstallReport)], federation: &Federation) -> Vec<usize> {
+/// The machines on which the installation, the federation and the container network have changed nothing.
+fn unchanged(
+    done: &[(usize, InstallReport)],
+    federation: &Federation,
+    network: &NetworkRollout,
+) -> Vec<usize> {
     let same =
         done.iter().filter(|(_, report)| summary(report) == UNCHANGED && !federation.restarts_agents());
-    same.map(|(number, _)| *number).collect()
+    same.map(|(number, _)| *number).filter(|number| !network.changes(*number)).collect()
 }
 
 fn unsupported_settings_file(name: &str) -> anyhow::Error {

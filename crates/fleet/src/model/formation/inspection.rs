@@ -67,7 +67,7 @@ pub const SCRIPT: &str = probe::script! {
         [ "${pid:-0}" -gt 0 ] && ! [ "/proc/$pid/exe" -ef /opt/bin/corediscover ]"#),
     // The other units may run a binary from another package, which we must not replace.
     text("stale-units", r#"
-        for unit in registrator proxy template reboot tokens scheduler; do
+        for unit in registrator proxy template reboot tokens scheduler network; do
           pid=$(systemctl show --property=MainPID "corediscover-$unit.service" | cut -d= -f2)
           case $(readlink "/proc/${pid:-0}/exe") in */opt/bin/corediscover' (deleted)') echo $unit ;; esac
         done"#),

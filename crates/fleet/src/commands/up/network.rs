@@ -1,0 +1,174 @@
+//! The container network's part of `fleet up`: checks the machines, applies the plan, and waits for the tunnels.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_network::model::status::{Problem, Status};
+use corediscover_provision::model::network::{INSECURE_WARNING, NetworkOptions};
+
+use crate::Machine;
+use crate::commands::binaries::Binary;
+use crate::commands::connected::Fleet;
+use crate::commands::formed::retry_until;
+use crate::model::container_network::{self, NetworkFacts, NetworkPlan, Step};
+use crate::model::formation::{Facts, Plan};
+
+/// WireGuard repeats a handshake that got no response every five seconds.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The planned changes to the container network. The default changes nothing.
+#[derive(Default)]
+pub(super) struct NetworkRollout {
+    plan: NetworkPlan,
+    machines: Vec<NetworkFacts>,
+}
+
+impl NetworkRollout {
+    /// Plans the changes and checks that they are possible, without changing any machine. `upload` returns the binary
+    /// that a machine will receive.
+    pub(super) fn prepare<'a>(
+        fleet: &mut Fleet,
+        flags: NetworkOptions,
+        cluster: &Plan,
+        upload: impl Fn(usize) -> Option<&'a Binary>,
+        output: &mut dyn Console,
+    ) -> anyhow::Result<Self> {
+        if flags == NetworkOptions::default() && !fleet.machines.iter().any(Machine::has_network_unit) {
+            return Ok(Self::default());
+        }
+        let all: Vec<usize> = (0..fleet.machines.len()).collect();
+        let read = fleet.on(&all, |_, machine| machine.network_facts(), |_| None, output);
+        ensure!(
+            read.len() == all.len(),
+            "nothing was changed: some machines could not be checked for the container network"
+        );
+        let complete = |(number, facts): (usize, NetworkFacts)| NetworkFacts {
+            is_new: cluster.parts[number].becomes.is_some(),
+            is_supported: upload(number).map_or(facts.is_supported, Binary::supports_network),
+            ..facts
+        };
+        let machines: Vec<NetworkFacts> = read.into_iter().map(complete).collect();
+        let running = machines.iter().find_map(|machine| machine.joined).or_else(|| {
+            let member = machines.iter().position(|machine| !machine.is_new)?;
+            fleet.machines[member].cluster_network()
+        });
+        let plan = container_network::plan(flags, running, &machines).map_err(|refusal| {
+            fault(format!("nothing was changed: {refusal}"), "fix this, then run the command again")
+        })?;
+        let rollout = Self { plan, machines };
+        let leaving = rollout.select(fleet, |step| step == Step::Remove);
+        let check = |_, machine: &Machine| machine.agent_output(&["network", "leave", "--dry-run"], &[]);
+        if fleet.on(&leaving, check, |_| None, output).len() < leaving.len() {
+            return Err(fault(
+                format!(
+                    "nothing was changed: {} cannot leave the container network",
+                    fleet.failed.join(", ")
+                ),
+                "remove or disconnect the containers that use the network, then run the command again",
+            ));
+        }
+        Ok(rollout)
+    }
+
+    /// Whether the machine joins or leaves the network, or gets other settings.
+    pub(super) fn changes(&self, number: usize) -> bool {
+        match self.plan.steps.get(number) {
+            Some(Step::Install(new)) => {
+                let NetworkFacts { is_enabled, options: old, .. } = &self.machines[number];
+                !is_enabled || (old.shared, old.mtu) != (new.shared, new.mtu)
+            }
+            Some(Step::Remove) => true,
+            Some(Step::Skip | Step::Keep) | None => false,
+        }
+    }
+
+    /// Applies the plan to a cluster that has formed. A machine whose network does not work is marked as failed.
+    pub(super) fn apply(
+        &self,
+        fleet: &mut Fleet,
+        facts: &[Facts],
+        is_secure: bool,
+        wait: Duration,
+        output: &mut dyn Console,
+    ) {
+        let change = |number: usize, machine: &Machine| match self.plan.steps[number] {
+            Step::Install(options) => {
+                let is_changed = machine.install_network(options, &facts[number])? || self.changes(number);
+                Ok(is_changed.then_some("set up the container network"))
+            }
+            Step::Remove => machine.remove_network().map(|()| Some("removed the container network")),
+            Step::Keep => machine.start_network("start").map(|()| None),
+            Step::Skip => Ok(None),
+        };
+        fleet.on(&self.select(fleet, |_| true), change, |line| line.map(str::to_owned), output);
+
+        let is_peer = |step| matches!(step, Step::Keep | Step::Install(_));
+        let started = self.select(fleet, is_peer);
+        if started.is_empty() {
+            return;
+        }
+        fleet.on(&started, |_, machine| check_problems(&machine.network_status(wait)?), Clone::clone, output);
+
+        // Only the listed machines are known to be up, so other peers need no handshake.
+        let ready = self.select(fleet, is_peer);
+        let end = Instant::now() + HANDSHAKE_TIMEOUT;
+        let connect = |number: usize, machine: &Machine| {
+            let others = || ready.iter().filter(|other| **other != number).map(|other| &facts[*other]);
+            retry_until(end, || self.check_handshakes(&machine.network_status(Duration::ZERO)?, others()))
+        };
+        fleet.on(&ready, connect, |()| None, output);
+
+        for number in self.select(fleet, |step| step == Step::Skip) {
+            output
+                .note(&format!("{}: is not in the container network; --network adds it", facts[number].name));
+        }
+        if !is_secure {
+            output.note(INSECURE_WARNING);
+        }
+    }
+
+    /// The machines that have not failed and whose step is `wanted`.
+    fn select(&self, fleet: &Fleet, wanted: impl Fn(Step) -> bool) -> Vec<usize> {
+        let is_selected = |number: &usize| {
+            wanted(self.plan.steps[*number]) && !fleet.failed.contains(&self.machines[*number].name)
+        };
+        (0..self.machines.len()).filter(is_selected).collect()
+    }
+
+    fn check_handshakes<'a>(
+        &self,
+        status: &Status,
+        others: impl Iterator<Item = &'a Facts>,
+    ) -> anyhow::Result<()> {
+        let is_connected = |other: &Facts| {
+            status.peers.iter().any(|peer| peer.node == other.hostname && peer.is_connected())
+        };
+        let silent: Vec<&str> =
+            others.filter(|other| !is_connected(other)).map(|other| other.name.as_str()).collect();
+        if silent.is_empty() {
+            return Ok(());
+        }
+        let port = status.settings.unwrap_or(self.plan.settings).port;
+        Err(fault(
+            format!("the container network has no WireGuard handshake with {}", silent.join(", ")),
+            format!(
+                "allow port {port}/udp between all machines in your firewalls; the network then connects by itself"
+            ),
+        ))
+    }
+}
+
+/// Fails if the network does not work on the machine, and otherwise returns its warnings.
+fn check_problems(status: &Status) -> anyhow::Result<Option<String>> {
+    let describe = |problem: &Problem| format!("{}; to fix this: {}", problem.message, problem.fix);
+    let lines = status.problems.iter().map(describe).collect::<Vec<_>>().join("\n");
+    if status.problems.iter().all(|problem| problem.kind.is_warning()) {
+        return Ok((!lines.is_empty()).then(|| format!("warning: {lines}")));
+    }
+    Err(fault(
+        format!("the container network does not work:\n{lines}"),
+        "fix these problems and run the command again, or turn the network off with --no-network",
+    ))
+}
