@@ -7,15 +7,18 @@ use corediscover_base::key_ring::PlainText;
 use corediscover_provision::model::units::AGENT;
 
 use crate::collect::Observations;
+use crate::collect::network::{Inspection, Network};
 use crate::gaps::{is_root, unreadable};
 use crate::installation::Installation;
 use crate::model::coverage::{Inputs, Reason};
 use crate::model::diagnosis::Diagnosis;
 use crate::model::docker::Engine;
 use crate::model::exposure::OpenPort;
+use crate::model::gossip_port::LocalMachine;
+use crate::model::network::firewall::TunnelPort;
 use crate::model::{
     Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, exposure, files,
-    identity, keys, open_docker, ports, resolver, scheduler, security, tokens, units,
+    identity, keys, network, open_docker, ports, resolver, scheduler, security, tokens, units,
 };
 
 /// The name of the check that all settings could be read.
@@ -92,8 +95,45 @@ pub(crate) fn run(settings: &Installation, facts: &Observations) -> Diagnosis {
     if let Some(report) = &facts.federation {
         all.run(datacenters::NAME, |_| Some(datacenters::judge(report)));
     }
+    run_network_checks(facts, &mut all);
     run_security_checks(settings, facts, &mut all);
     all
+}
+
+fn run_network_checks(facts: &Observations, all: &mut Diagnosis) {
+    match &facts.network {
+        Network::Unused => {}
+        Network::NotJoined => all.run(network::NAME, |_| Some(network::not_joined())),
+        Network::Unreadable(gap) => all.run(network::NAME, |inputs| {
+            inputs.lack(gap.clone());
+            None
+        }),
+        Network::Inspected(found) => {
+            all.run(network::NAME, |_| Some(network::judge(&found.status)));
+            all.run(network::peers::NAME, |inputs| check_peers(facts, found, inputs));
+            all.run(network::firewall::NAME, |inputs| {
+                let firewalld = inputs.get(&found.firewalld).and_then(Option::as_ref);
+                let chains = inputs.get(&found.forward_chains).map(Vec::as_slice);
+                Some(network::firewall::judge(firewalld, chains.unwrap_or_default()))
+            });
+        }
+    }
+}
+
+fn check_peers(facts: &Observations, found: &Inspection, inputs: &mut Inputs) -> Option<Check> {
+    inputs.otherwise(Reason::Timeout);
+    let peers = &found.status.peers;
+    let (members, outcomes) = (inputs.get(&found.members).map(Vec::as_slice), inputs.get(&found.outcomes));
+    let firewall = facts.firewall.clone();
+    let machine = if let Some(agent) = members.and(inputs.get(&facts.agent)) {
+        agent.here(firewall)
+    } else {
+        let others = peers.iter().map(|peer| peer.endpoint.ip().to_string()).collect();
+        LocalMachine { firewall, others, ..LocalMachine::default() }
+    };
+    let has_firewalld = inputs.get(&found.firewalld).is_some_and(Option::is_some);
+    let port = TunnelPort { number: found.status.settings?.port, machine, has_firewalld };
+    Some(network::peers::judge(&network::peers::Facts { peers, members, outcomes, port }))
 }
 
 fn run_security_checks(settings: &Installation, facts: &Observations, all: &mut Diagnosis) {
@@ -143,6 +183,7 @@ fn run_security_checks(settings: &Installation, facts: &Observations, all: &mut 
         open.extend(others);
         Some(Check::of(exposure::NAME, Vec::new()))
     });
+    open.extend(facts.network.status().and_then(network::open_port));
     all.open = open;
 }
 
@@ -177,6 +218,7 @@ fn check_cluster(
 ) -> Option<Check> {
     let agent = inputs.get(&facts.agent);
     agent.iter().flat_map(|agent| &agent.gaps).for_each(|gap| inputs.lack(gap.clone()));
+    let here = agent.map(|agent| agent.here(facts.firewall.clone())).unwrap_or_default();
     let mut check = cluster::judge(&cluster::Facts {
         agent: settings.http.to_string(),
         told: match agent {
@@ -185,8 +227,11 @@ fn check_cluster(
         },
         should_answer: should_respond,
         place: settings.place(),
-        here: agent.map(|agent| agent.here(facts.firewall.clone())).unwrap_or_default(),
+        here: here.clone(),
     });
+    if let Some(network) = facts.network.status().and_then(|status| status.settings) {
+        check.findings.iter_mut().for_each(|finding| here.add_tunnel_port(finding, network.port));
+    }
     check
         .findings
         .extend(agent.and_then(|agent| agent.no_replacement.as_deref()).map(cluster::no_replacement));

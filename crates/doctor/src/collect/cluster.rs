@@ -21,6 +21,7 @@ use crate::model::cluster::{AgentUnavailable, AgentView, Disagreement};
 use crate::model::cluster_key::Gossip;
 use crate::model::coverage::{Gap, Reason};
 use crate::model::gossip_port::{self, LocalMachine};
+use crate::model::network::peers::LiveMember;
 use crate::model::{identity, security};
 use crate::status;
 
@@ -75,6 +76,19 @@ impl Agent {
             return Err(Reason::Token.gap("ACLs hide some members"));
         }
         Ok(self.members.clone())
+    }
+
+    /// Returns the live members with their incarnations, unless the agent's list is incomplete.
+    pub(super) fn live_members(&self) -> Result<Vec<LiveMember>, Gap> {
+        self.all_members()?;
+        if self.view.is_alone() {
+            return Err(Reason::NoLeader.gap("this agent has reached no other member"));
+        }
+        let live = self.alive.iter().filter_map(|member| {
+            let incarnation = member.tags.get(TAG_NODE_ID)?;
+            Some(LiveMember { name: member.name.clone(), incarnation: incarnation.clone() })
+        });
+        Ok(live.collect())
     }
 
     /// Returns the facts needed to suggest firewall rules for this machine.

@@ -4,6 +4,7 @@ mod cluster;
 pub(crate) mod environment;
 mod machine;
 mod names;
+pub(crate) mod network;
 mod proxy;
 mod store;
 mod token_files;
@@ -21,6 +22,7 @@ use corediscover_resolver::model::firewall::Firewall;
 
 use self::cluster::Agent;
 use self::machine::Disk;
+use self::network::Network;
 use self::store::Store;
 use crate::access::AgentAccess;
 use crate::gaps::{gap, is_root};
@@ -66,6 +68,7 @@ pub(crate) struct Observations {
     pub(crate) volumes: Fact<Vec<Finding>>,
     /// `None` if the cluster is not federated, or `agent` has a gap for that.
     pub(crate) federation: Option<corediscover_catalog::federation::Report>,
+    pub(crate) network: Network,
 }
 
 impl Observations {
@@ -84,7 +87,18 @@ impl Observations {
         let agent_error = agent.as_ref().err().map(cluster::unavailable);
         let agent = agent.map_err(|gap| gap.reason.gap(cluster::unavailable(&gap).in_short()));
         let known = || agent.as_ref().map_err(Gap::clone);
-        let (open_docker, inside, synchronised, library, unit_error, firewall, files, certificates, tokens) = tokio::join!(
+        let (
+            open_docker,
+            inside,
+            synchronised,
+            library,
+            unit_error,
+            firewall,
+            files,
+            certificates,
+            tokens,
+            network,
+        ) = tokio::join!(
             machine::open_docker(&listeners),
             names::inside(settings, &docker, &resolver),
             machine::is_synchronised(),
@@ -94,6 +108,7 @@ impl Observations {
             machine::files(settings),
             read_certificates(settings, agent.as_ref().ok()),
             tokens::examine(settings, access, known(), units.as_ref().ok()),
+            Box::pin(network::examine(settings, access, known())),
         );
         let scheduler = agent.as_ref().ok().and_then(|agent| agent.scheduler.clone());
         let volumes = volumes::examine(settings, access, scheduler.as_ref()).await;
@@ -133,6 +148,7 @@ impl Observations {
             files: files.into(),
             needs_port_53,
             firewall,
+            network,
         }
     }
 

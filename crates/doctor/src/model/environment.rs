@@ -54,6 +54,9 @@ pub struct Environment {
 impl Environment {
     /// Rewrites a command line and its comment.
     pub(super) fn fix(&self, line: &str) -> String {
+        if line.starts_with("# ") {
+            return line.to_owned();
+        }
         let (command, comment) = split_comment(line);
         // Under sudo, the command would not find the operator's SSH keys.
         if comment == Some("on your workstation") {

@@ -134,7 +134,7 @@ pub fn of_others(listeners: &[Listener], known: &[OpenPort]) -> Vec<OpenPort> {
     ports.into_values().filter(|port| known.iter().all(|own| own.address != port.address)).collect()
 }
 
-fn audience(socket: SocketAddr) -> &'static str {
+pub(super) fn audience(socket: SocketAddr) -> &'static str {
     if socket.ip().is_loopback() {
         "local users and containers on the host's network"
     } else if socket.ip().is_unspecified() {

@@ -1,11 +1,11 @@
-//! Suggests firewall rules that unblock a machine's gossip traffic.
+//! Suggests firewall rules that unblock a machine's gossip traffic and the container network's tunnels.
 
 use std::net::IpAddr;
 
 use corediscover_catalog::sync::Blocked;
 use corediscover_resolver::model::firewall::Firewall;
 
-use super::Finding;
+use super::{Finding, split_comment};
 
 /// A machine that reports that a firewall blocks its gossip traffic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,52 +59,84 @@ pub(super) fn unreachable(symptom: String, server: &str, here: &LocalMachine) ->
     Finding::error(symptom, cause, fix)
 }
 
+/// A port to open. UDP is always needed.
+#[derive(Clone, Copy)]
+struct Port {
+    number: u16,
+    needs_tcp: bool,
+}
+
 impl LocalMachine {
-    /// Returns a command that allows the blocked traffic, but only to and from the cluster's other machines.
+    /// Extends a fix that opens the gossip port, because the same firewall probably blocks the tunnels too.
+    pub(crate) fn add_tunnel_port(&self, finding: &mut Finding, port: u16) {
+        let (command, _) = split_comment(&finding.fix);
+        let mut directions = [Blocked::Incoming, Blocked::Outgoing, Blocked::Both].into_iter();
+        if let Some(blocked) =
+            directions.find(|blocked| !command.is_empty() && command == self.allow(*blocked))
+        {
+            finding.fix.insert_str(command.len(), &format!(" && {}", self.allow_udp(blocked, port)));
+            finding.cause = format!("{}. The container network also needs UDP port {port}", finding.cause);
+        }
+    }
+
+    pub(super) fn allow_udp(&self, blocked: Blocked, number: u16) -> String {
+        self.allow_port(blocked, Port { number, needs_tcp: false })
+    }
+
     fn allow(&self, blocked: Blocked) -> String {
+        self.allow_port(blocked, Port { number: self.port, needs_tcp: true })
+    }
+
+    /// Returns a command that allows the blocked traffic, but only to and from the cluster's other machines.
+    fn allow_port(&self, blocked: Blocked, port: Port) -> String {
         let mut rules = Vec::new();
         for other in &self.others {
             if blocked.incoming() {
-                rules.extend(self.rules(other, true));
+                rules.extend(self.rules(other, true, port));
             }
             if blocked.outgoing() {
-                rules.extend(self.rules(other, false));
+                rules.extend(self.rules(other, false, port));
             }
         }
         rules.join(" && ")
     }
 
-    fn rules(&self, other: &str, incoming: bool) -> Vec<String> {
-        let port = self.port;
+    fn rules(&self, other: &str, incoming: bool, port: Port) -> Vec<String> {
+        let number = port.number;
+        let (ufw_protocol, nft_protocol) =
+            if port.needs_tcp { ("", "meta l4proto { tcp, udp } th") } else { (" proto udp", "udp") };
         let is_v6 = other.contains(':');
         match &self.firewall {
-            Firewall::Ufw if incoming => vec![format!("ufw prepend allow from {other} to any port {port}")],
-            Firewall::Ufw => vec![format!("ufw prepend allow out to {other} port {port}")],
+            Firewall::Ufw if incoming => {
+                vec![format!("ufw prepend allow from {other} to any port {number}{ufw_protocol}")]
+            }
+            Firewall::Ufw => vec![format!("ufw prepend allow out to {other} port {number}{ufw_protocol}")],
             Firewall::Nft { chains, iptables } if incoming => {
                 let family = if is_v6 { "ip6" } else { "ip" };
                 let rule = |place: String| {
                     format!(
-                        "nft 'insert rule {place} {family} saddr {other} meta l4proto {{ tcp, udp }} th dport {port} accept'"
+                        "nft 'insert rule {place} {family} saddr {other} {nft_protocol} dport {number} accept'"
                     )
                 };
                 // A table of the other address family never sees these packets and would reject the rule.
                 let chains = chains.iter().filter(|chain| chain.sees(is_v6));
                 let mut rules: Vec<String> = chains.map(|chain| rule(chain.to_string())).collect();
                 if *iptables || rules.is_empty() {
-                    rules.extend(self.iptables(other, incoming));
+                    rules.extend(Self::iptables(other, incoming, port));
                 }
                 rules
             }
-            Firewall::Nft { .. } | Firewall::Iptables => self.iptables(other, incoming).into(),
+            Firewall::Nft { .. } | Firewall::Iptables => Self::iptables(other, incoming, port),
         }
     }
 
-    fn iptables(&self, other: &str, incoming: bool) -> [String; 2] {
+    fn iptables(other: &str, incoming: bool, port: Port) -> Vec<String> {
         let program = if other.contains(':') { "ip6tables" } else { "iptables" };
         let (chain, end) = if incoming { ("INPUT", "-s") } else { ("OUTPUT", "-d") };
-        ["udp", "tcp"].map(|protocol| {
-            format!("{program} -I {chain} {end} {other} -p {protocol} --dport {} -j ACCEPT", self.port)
-        })
+        let rule = |protocol| {
+            format!("{program} -I {chain} {end} {other} -p {protocol} --dport {} -j ACCEPT", port.number)
+        };
+        std::iter::once("udp").chain(port.needs_tcp.then_some("tcp")).map(rule).collect()
     }
 }
 
@@ -138,6 +170,19 @@ mod tests {
     fn fix(blocked: Blocked, here: &LocalMachine) -> String {
         let found = CutOff { node: "m1".to_owned(), blocked, text: "m1 is cut off".to_owned() };
         finding(&found, here, "/opt/bin/corediscover").fix
+    }
+
+    #[test]
+    fn adds_the_tunnel_port_only_to_firewall_rules() {
+        let here = here(Firewall::Ufw, &["10.0.0.2"]);
+        let mut found = super::unreachable(String::new(), "m2", &here);
+        here.add_tunnel_port(&mut found, 8303);
+        assert!(
+            found.fix.contains("port 8301 && ufw prepend allow out to 10.0.0.2 port 8303 proto udp # if")
+        );
+        found.fix = "reboot".to_owned();
+        here.add_tunnel_port(&mut found, 8303);
+        assert_eq!(found.fix, "reboot");
     }
 
     #[test]

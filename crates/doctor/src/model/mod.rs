@@ -23,6 +23,7 @@ pub mod gossip_port;
 pub mod identity;
 pub mod keys;
 pub mod missing_units;
+pub mod network;
 pub mod open_docker;
 pub mod other_cluster;
 pub mod ports;
