@@ -9,11 +9,13 @@
 //! | `installation` | Finds the installed units and directories. |
 //! | `checks` | Checks that the cluster can spare this machine and its data. |
 //! | [`leave`] | Makes the agent leave its cluster. |
+//! | `network` | Takes the machine out of the container network. |
 //! | `removal` | Deletes the units, the settings, the data and the binary. |
 
 mod checks;
 mod installation;
 pub mod leave;
+mod network;
 mod options;
 mod removal;
 mod steps;

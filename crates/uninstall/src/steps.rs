@@ -20,6 +20,7 @@ use corediscover_scheduler::unmanaged;
 use crate::checks::{Leaving, check_data, prepare};
 use crate::installation::{CONFIGURATION, FLEET_DATA, data_dir, installed_units, node_name, systemctl};
 use crate::leave;
+use crate::network::ReleasedNetwork;
 use crate::options::UninstallOptions;
 use crate::removal::{remove, remove_binary, remove_data, remove_units};
 
@@ -48,6 +49,7 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
     if Path::new(STATE_DIRECTORY).exists() {
         leave_scheduler(leaving.as_ref().map(|leaving| &leaving.client), &units, console)?;
     }
+    let network = ReleasedNetwork::release(leaving.as_ref().map(|leaving| &leaving.client), &units, console)?;
     let (mut purge, has_stopped) = (options.purge, leaving.is_none());
     if let Some(Leaving { client, is_only }) = leaving {
         // Stop the registrator first, or it would register the containers again.
@@ -59,6 +61,9 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
             Err(error) if options.force => console.note(&causes(&error)),
             Err(error) => {
                 console.note("the DNS settings were removed, and the registrator and the scheduler were stopped; a reboot restores them");
+                if network.is_some() {
+                    ReleasedNetwork::rejoin(console);
+                }
                 return Err(error);
             }
         }
@@ -69,6 +74,9 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
                  status` on another member shows a new leader",
             );
         }
+    }
+    if let Some(network) = network {
+        network.remove(options.force, console)?;
     }
     // These files are kept until the machine has left, so that pinned units can return after a refusal.
     if Path::new(STATE_DIRECTORY).exists() {
