@@ -19,6 +19,7 @@ use crate::kernel::{self, wireguard};
 use crate::machine::{Machine, Report, State, require_root};
 use crate::model::docker::{name_is_taken, still_in_use};
 use crate::model::plan::{Key, Plan};
+use crate::model::routing::Link;
 use crate::model::status::{Problem, ProblemKind};
 use crate::problem;
 
@@ -109,9 +110,12 @@ async fn configure_kernel(plan: &Plan, private_key: Key, mtu: Option<u32>) -> Re
     let rules = kernel::change_rules(|rules| rules.changes(plan)).await;
     let links = async {
         let routing = kernel::routing().await?;
+        // No tunnel is opened without the isolation, but an open one still follows the plan.
+        anyhow::ensure!(
+            rules.is_ok() || routing.link(DEVICE).is_some_and(Link::is_up),
+            "the firewall rules are missing"
+        );
         if routing.link(DEVICE).is_none() {
-            // No tunnel is opened without the isolation, but an existing one still follows the plan.
-            anyhow::ensure!(rules.is_ok(), "the firewall rules are missing");
             wireguard::create(plan.settings.port).await?;
         }
         if let Some(update) = wireguard::Device::read().await?.update_for(plan, private_key) {

@@ -134,6 +134,17 @@ async fn inspect_links(plan: &Plan, private_key: Key, status: &mut Status) -> an
     if device.update_for(plan, private_key).is_some() {
         return Err(needs_repair(format!("the configuration of {DEVICE} is outdated")));
     }
+    if let Some(peer) = plan.peers.first()
+        && routing.overlap(plan.settings.range).is_none()
+        && let Some(other) = kernel::device_towards(peer.address).await?.filter(|device| device != DEVICE)
+    {
+        return Err(fault(
+            format!(
+                "a routing rule sends the containers' traffic to {other} instead of {DEVICE}, so it is dropped"
+            ),
+            format!("run `ip rule add to {} lookup main priority 100`", plan.settings.range),
+        ));
+    }
     Ok(())
 }
 

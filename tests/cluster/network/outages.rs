@@ -2,7 +2,7 @@
 
 use super::status::{topology, until_connected, until_problem};
 use super::workload::Workload;
-use super::{UNIT, in_parallel};
+use super::{DEFAULT, UNIT, in_parallel};
 use crate::host::Host;
 use crate::machines::Machine;
 
@@ -37,6 +37,31 @@ pub(super) fn restores_flushed_rules(workload: &Workload<'_>, machine: &Machine)
     machine.shell(FLUSH_RULES);
     machine.shell_until(LIST_RULES, &|rules| rules == before);
     workload.check();
+}
+
+/// A VPN client's routing rule must not make the first machine send the containers' traffic unencrypted.
+pub(super) fn drops_traffic_that_would_bypass_the_tunnel(workload: &Workload<'_>) {
+    let [one, two, _] = workload.hosts;
+    let (target, counter) = (workload.web.address(DEFAULT), "POSTROUTING -d 10.188.0.0/14 -o eth0");
+    one.shell(&format!(
+        "iptables -w -t mangle -A {counter} && ip route add default via {} table 52 && ip rule add to 10.188.0.0/14 lookup 52",
+        two.address()
+    ));
+    until_problem(one, "device", "routing rule");
+    workload.client.shell(&format!("! timeout 1 wget -qO- http://{target}/secret"));
+    one.shell(&format!("! curl -sm 1 http://{target}/secret"));
+    let counters = one.shell("iptables-save -c -t mangle && ip rule delete lookup 52");
+    assert!(counters.contains(&format!("[0:0] -A {counter}")), "{counters}");
+    workload.check_connectivity();
+}
+
+/// Existing containers keep their larger MTU, and must learn the new one from ICMP messages.
+pub(super) fn follows_a_lower_mtu(workload: &Workload<'_>) {
+    in_parallel(&workload.hosts, |host| {
+        host.shell("ip link set eth0 mtu 1400");
+        host.shell_until("cat /sys/class/net/wg-corediscover/mtu", &|mtu| mtu == "1320");
+    });
+    workload.check_large_transfer();
 }
 
 /// Traffic needs neither the agents nor the network's units, and `rebooted` comes up from its local state.

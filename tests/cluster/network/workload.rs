@@ -120,7 +120,7 @@ impl<'a> Workload<'a> {
         assert!(!packets.contains(MARKER), "the response was not encrypted: {packets}");
     }
 
-    fn check_large_transfer(&self) {
+    pub(super) fn check_large_transfer(&self) {
         let (seconds, address) = (TIMEOUT.as_secs(), self.web.address(DEFAULT));
         let fetch = format!("timeout {seconds} wget -qO- http://{address}/large | sha256sum");
         assert_eq!(self.client.shell(&fetch), self.large_checksum);

@@ -54,7 +54,7 @@ pub enum NetworkError {
     )]
     OtherSettings { requested: Settings, cluster: Settings },
     #[error(
-        "the machine {holder} has the same WireGuard key. If this disk is a copy, stop corediscover-network.service, \
+        "the machine {holder} has the same WireGuard key; if this disk is a copy, stop corediscover-network.service, \
          run `corediscover network leave --local`, and start the service again. If {holder} is gone, run \
          `corediscover force-leave {holder}`"
     )]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// WireGuard's usual port, 51820, is left to the operator's own VPN.
 pub const PORT_DEFAULT: u16 = 8303;
-/// Each network costs every machine a bridge, three routes and three firewall rules.
+/// Each network costs every machine a bridge, three routes and four firewall rules.
 pub(super) const NETWORKS_MAX: u32 = 256;
 /// The ranges of RFC 1918, RFC 6598 and RFC 2544. Any other range would hide a part of the Internet.
 const PRIVATE_RANGES: [Ipv4Net; 5] = [

@@ -1,7 +1,7 @@
 //! `/v1/network`: the peers and named networks of the container network.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use corediscover_agent_core::acl::Caller;
 use corediscover_agent_core::handle::{ReadMode, Topic};
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::network::{
-    ContainerNetwork, DEFAULT_NETWORK, Join, JoinRequest, NetworkCommand, check_name, check_public_key,
+    ContainerNetwork, DEFAULT_NETWORK, Join, JoinRequest, NetworkCommand, Settings, check_name,
+    check_public_key,
 };
 use corediscover_catalog::state::{Catalog, Command, Reply, Service, TableCommand, TableName};
 use corediscover_gossip::{MemberStatus, TAG_NODE_ID};
@@ -40,14 +41,29 @@ pub(crate) async fn join(api: &Api, request: &Request) -> Result<ApiResponse, Ht
     let body: JoinRequest = serde_json::from_slice(&request.body)
         .map_err(|error| HttpError::Invalid(format!("Request decode failed: {error}")))?;
     check_public_key(&body.public_key).and_then(|()| body.settings.check()).map_err(HttpError::Invalid)?;
+    let catalog = current(api).await?;
+    if catalog.table::<ContainerNetwork>().peers().all(|peer| peer.incarnation != identity.node_id) {
+        require_no_member_inside(api, &body.settings)?;
+    }
     let command = NetworkCommand::Join(Box::new(Join {
         incarnation: identity.node_id.clone(),
         node: identity.node_name.clone(),
         endpoint: SocketAddr::new(identity.advertise, body.settings.port),
         request: body,
     }));
-    let catalog = current(api).await?;
     change(api, &catalog, command).await
+}
+
+/// A machine that reaches a member through its default route sees no overlap, but the network would cut that member off.
+fn require_no_member_inside(api: &Api, Settings { range, .. }: &Settings) -> Result<(), HttpError> {
+    let members = api.agent.members.members();
+    let is_inside = |address| matches!(address, IpAddr::V4(address) if range.contains(&address));
+    if members.iter().any(|member| member.status != MemberStatus::Left && is_inside(member.address)) {
+        return Err(HttpError::Conflict(format!(
+            "the range {range} contains the address of a member of the cluster; choose another range with --network-range"
+        )));
+    }
+    Ok(())
 }
 
 pub(crate) async fn leave(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {

@@ -4,6 +4,7 @@ mod programs;
 pub(crate) mod wireguard;
 
 use std::io::Write as _;
+use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
 use corediscover_host::bounded;
@@ -12,7 +13,7 @@ pub(crate) use self::programs::DOCKERD;
 use self::programs::{IP, IPTABLES_RESTORE, IPTABLES_SAVE};
 use crate::model::firewall::Rules;
 use crate::model::plan::Plan;
-use crate::model::routing::Routing;
+use crate::model::routing::{Route, Routing};
 
 pub(crate) async fn routing() -> anyhow::Result<Routing> {
     let links = IP.run(&["-json", "address", "show"], "").await?;
@@ -21,6 +22,14 @@ pub(crate) async fn routing() -> anyhow::Result<Routing> {
         links: serde_json::from_str(&links).context("cannot parse the output of `ip -json address`")?,
         routes: serde_json::from_str(&routes).context("cannot parse the output of `ip -json route`")?,
     })
+}
+
+/// The device through which the kernel sends packets to an address, after all routing rules.
+pub(crate) async fn device_towards(address: Ipv4Addr) -> anyhow::Result<Option<String>> {
+    let output = IP.run(&["-json", "route", "get", &address.to_string()], "").await?;
+    let routes: Vec<Route> =
+        serde_json::from_str(&output).context("cannot parse the output of `ip -json route get`")?;
+    Ok(routes.into_iter().find_map(|route| route.dev))
 }
 
 /// Runs commands of `ip`. A failure does not keep the later commands from running, since they may serve other networks.

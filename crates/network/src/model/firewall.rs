@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use anyhow::bail;
 use corediscover_catalog::network::DEVICE;
 
-use super::plan::{Network, Plan};
+use super::plan::{BRIDGE_PREFIX, Network, Plan};
 
 /// Docker evaluates this chain before its own rules, and keeps it when it restarts.
 const DOCKER_USER: &str = "DOCKER-USER";
@@ -21,7 +21,7 @@ struct Chain {
     rules: fn(&Plan) -> Vec<String>,
 }
 
-const CHAINS: [Chain; 4] = [
+const CHAINS: [Chain; 5] = [
     // Nothing jumps to DOCKER-USER before Docker has started, after a flush, or if Docker uses nftables.
     Chain {
         table: "filter",
@@ -30,6 +30,7 @@ const CHAINS: [Chain; 4] = [
         rules: forward,
     },
     Chain { table: "filter", name: "COREDISCOVER-INPUT", parents: &["INPUT"], rules: input },
+    Chain { table: "filter", name: "COREDISCOVER-OUTPUT", parents: &["OUTPUT"], rules: output },
     Chain { table: "nat", name: "COREDISCOVER-POSTROUTING", parents: &["POSTROUTING"], rules: postrouting },
     Chain { table: "raw", name: "COREDISCOVER-PREROUTING", parents: &["PREROUTING"], rules: prerouting },
 ];
@@ -51,9 +52,11 @@ fn forward(plan: &Plan) -> Vec<String> {
     rules.extend([
         format!("-i {DEVICE} -j DROP"),
         format!("-o {DEVICE} -j DROP"),
-        format!("-s {range} -i br-+ {published} -j ACCEPT"),
-        format!("-d {range} -o br-+ {published} -j ACCEPT"),
-        format!("-d {range} -o br-+ -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP"),
+        // Policy routing, as VPN clients use it, can send the range past our routes and thus past WireGuard.
+        format!("-d {range} ! -o {BRIDGE_PREFIX}+ -j DROP"),
+        format!("-o docker0 {published} -j ACCEPT"),
+        format!("-o br-+ {published} -j ACCEPT"),
+        format!("-d {range} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP"),
     ]);
     rules
 }
@@ -67,25 +70,39 @@ fn input(_: &Plan) -> Vec<String> {
     ]
 }
 
+/// The machine's own connections to containers must not bypass WireGuard either.
+fn output(plan: &Plan) -> Vec<String> {
+    let range = plan.settings.range;
+    vec![
+        format!("-o {DEVICE} -j RETURN"),
+        "-o lo -j RETURN".to_owned(),
+        format!("-d {range} ! -o {BRIDGE_PREFIX}+ -j DROP"),
+    ]
+}
+
 fn postrouting(plan: &Plan) -> Vec<String> {
     let range = plan.settings.range;
     vec![
         format!("-o {DEVICE} -j ACCEPT"),
-        format!("-s {range} ! -d {range} -j MASQUERADE"),
+        format!("-s {range} ! -d {range} ! -o {BRIDGE_PREFIX}+ -j MASQUERADE"),
         // The responses from a published port must pass this machine, which reverses the translation.
         format!("-s {range} -m conntrack --ctstate DNAT -j MASQUERADE"),
     ]
 }
 
+/// Drops forged source addresses. Such packets could otherwise pass as part of a connection between two containers.
 fn prerouting(plan: &Plan) -> Vec<String> {
     let range = plan.settings.range;
-    vec![
+    let mut rules = vec![
+        format!("! -s {range} -j RETURN"),
         // Docker 28 appends a rule for each container, which drops packets that do not come from the container's bridge.
         format!("-d {range} -i {DEVICE} -j ACCEPT"),
-        format!("-s {range} -i lo -j RETURN"),
-        // Other hosts could otherwise send unencrypted packets that pass as part of a connection between containers.
-        format!("-s {range} ! -i br-+ -j DROP"),
-    ]
+    ];
+    rules.extend(
+        plan.networks.iter().map(|Network { block, bridge, .. }| format!("-s {block} -i {bridge} -j RETURN")),
+    );
+    rules.push("! -i lo -j DROP".to_owned());
+    rules
 }
 
 /// The output of `iptables-save`: the rules of each table and chain.

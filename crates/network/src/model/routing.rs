@@ -31,9 +31,15 @@ pub(crate) struct Link {
 #[derive(Debug, Deserialize)]
 struct Address {
     local: Option<IpAddr>,
+    #[serde(default)]
+    prefixlen: u8,
 }
 
 impl Link {
+    pub(crate) fn is_up(&self) -> bool {
+        self.has_flag("UP")
+    }
+
     fn has_flag(&self, flag: &str) -> bool {
         self.flags.iter().any(|found| found == flag)
     }
@@ -47,7 +53,7 @@ impl Link {
 #[serde(default)]
 pub(crate) struct Route {
     dst: String,
-    dev: Option<String>,
+    pub dev: Option<String>,
     prefsrc: Option<Ipv4Addr>,
     protocol: String,
     /// `None` for the main table.
@@ -73,7 +79,7 @@ fn device_route(destination: Ipv4Net, device: &str, source: Ipv4Addr) -> String 
     format!("{destination} dev {device} src {source} proto {PROTOCOL}")
 }
 
-/// Without this route, packets for an unknown network would leave unencrypted through the default route.
+/// Makes connections to an unknown network fail at once, and keeps Docker from choosing the range for other networks.
 fn fallback_route(range: Ipv4Net) -> String {
     format!("unreachable {range} metric {FALLBACK_METRIC} proto {PROTOCOL}")
 }
@@ -129,6 +135,24 @@ impl Routing {
         wanted.retain(|route| !obsolete.remove(route));
         commands.extend(obsolete.iter().map(|route| format!("route delete {route}")));
         commands.extend(wanted.iter().map(|route| format!("route add {route}")));
+        commands.extend(self.reassigned_addresses(plan));
+        commands
+    }
+
+    /// An obsolete bridge stays until its containers are removed, but its address may now belong to a peer.
+    fn reassigned_addresses(&self, plan: &Plan) -> Vec<String> {
+        let mut commands = Vec::new();
+        for link in
+            self.links.iter().filter(|link| is_own_bridge(&link.ifname) && !plan.has_bridge(&link.ifname))
+        {
+            for Address { local, prefixlen } in &link.addr_info {
+                if let Some(IpAddr::V4(address)) = local
+                    && plan.networks.iter().any(|network| network.subnet.contains(address))
+                {
+                    commands.push(format!("address delete {address}/{prefixlen} dev {}", link.ifname));
+                }
+            }
+        }
         commands
     }
 
@@ -150,7 +174,7 @@ impl Routing {
     }
 
     fn bring_up(&self, name: &str) -> Option<String> {
-        self.link(name).is_none_or(|link| !link.has_flag("UP")).then(|| format!("link set {name} up"))
+        self.link(name).is_none_or(|link| !link.is_up()).then(|| format!("link set {name} up"))
     }
 
     /// The commands that remove all our routes and links.

@@ -108,6 +108,14 @@ fn removal_spares_foreign_links_with_similar_names() {
 }
 
 #[test]
+fn obsolete_bridge_gives_up_an_address_that_a_peer_now_has() {
+    let links =
+        json!([{"ifname": "br-core00abcdef", "addr_info": [{"local": "10.188.0.129", "prefixlen": 19}]}]);
+    let commands = routing(links, json!([])).changes(&plan(&["corediscover"]), None);
+    assert_eq!(commands.last().unwrap(), "address delete 10.188.0.129/19 dev br-core00abcdef");
+}
+
+#[test]
 fn any_missing_rule_is_noticed() {
     let plan = plan(&["corediscover", "shop"]);
     let saved = saved_rules(&plan);
