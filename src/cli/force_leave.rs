@@ -1,10 +1,14 @@
 //! `corediscover force-leave`: marks a failed member as having left.
 
 use corediscover_base::url::escape;
-use corediscover_client::Reply;
+use corediscover_client::{Client, ClientError, Member, Reply};
+use corediscover_network::cluster;
 
 use super::connection::{ConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on, usage_of};
+
+/// The `Status` of a live member in the API.
+const ALIVE: u8 = 1;
 
 /// Arguments of `force-leave`.
 #[derive(clap::Args)]
@@ -34,5 +38,18 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         args.prune.then_some(("prune", "")).into_iter().chain(args.wan.then_some(("wan", "1"))).collect();
     let response = block_on(async { Ok(client.put(&path, &query, "").await.and_then(Reply::accepted)) })?;
     explain(response, "Error force leaving")?;
+    // The command has succeeded, even if the token may not read the topology or the agent is too old to have one.
+    if block_on(async { Ok(is_live_peer(&client, node).await.unwrap_or(false)) })? {
+        output.note(&format!(
+            "note: the live member {node} stays in the container network. If that machine is down, repeat the command \
+             once `corediscover members` lists it as failed"
+        ));
+    }
     Ok(EXIT_SUCCESS)
+}
+
+async fn is_live_peer(client: &Client, node: &str) -> Result<bool, ClientError> {
+    let members: Vec<Member> = client.get_json("/v1/agent/members", &[]).await?;
+    Ok(members.iter().any(|member| member.name == node && member.status == ALIVE)
+        && cluster::topology(client, &[("stale", "")]).await?.peers.iter().any(|peer| peer.node == node))
 }

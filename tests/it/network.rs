@@ -85,7 +85,9 @@ fn operator_manages_peers_and_networks_and_only_force_leave_releases_a_stopped_m
         joined.peers.iter().map(|peer| (peer.node.as_str(), peer.endpoint, peer.slot)).collect();
     assert_eq!(peers, [("m0", server.socket(8303), 0), ("m1", client.socket(8303), 1)]);
 
-    run(server, "force-leave m0", 0);
+    let (code, _, note) =
+        server.types(&format!("CONSUL_HTTP_TOKEN={MANAGEMENT} corediscover force-leave m0"));
+    assert!(code == 0 && note.contains("m0 stays in the container network"), "{note}");
     client.stop();
     eventually(TIMEOUT, "the client leaves the catalog", || {
         (manage(server, "GET", "/v1/catalog/node/m1", &Value::Null).trim() == "null").then_some(())

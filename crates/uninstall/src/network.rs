@@ -14,6 +14,16 @@ use corediscover_provision::model::network::NETWORK;
 
 use crate::installation::{node_name, systemctl};
 
+/// Fails if Docker does not respond, because the removal of its networks would then fail after the agent has left.
+pub(crate) fn check_removable() -> anyhow::Result<()> {
+    let machine = Machine::default();
+    if machine.has_network() {
+        block_on(corediscover_network::attached_containers(&machine))
+            .context("cannot remove the container network")?;
+    }
+    Ok(())
+}
+
 /// A machine whose peer was released, but which still has its devices, routes and rules.
 pub(crate) struct ReleasedNetwork {
     machine: Machine,

@@ -20,7 +20,7 @@ use corediscover_scheduler::unmanaged;
 use crate::checks::{Leaving, check_data, prepare};
 use crate::installation::{CONFIGURATION, FLEET_DATA, data_dir, installed_units, node_name, systemctl};
 use crate::leave;
-use crate::network::ReleasedNetwork;
+use crate::network::{self, ReleasedNetwork};
 use crate::options::UninstallOptions;
 use crate::removal::{remove, remove_binary, remove_data, remove_units};
 
@@ -33,6 +33,7 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
     let leaving = prepare(options, console)?;
     if !options.force {
         check_data(leaving.as_ref(), options.explain).context("nothing was uninstalled")?;
+        network::check_removable().context("nothing was uninstalled")?;
     }
     let (changes, is_given) = withdraw()
         .context("nothing was uninstalled: cannot undo the DNS settings that containers may rely on")?;
@@ -49,13 +50,13 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
     if Path::new(STATE_DIRECTORY).exists() {
         leave_scheduler(leaving.as_ref().map(|leaving| &leaving.client), &units, console)?;
     }
+    // Stop the registrator before the agent leaves, or it would register the containers again.
+    if leaving.is_some() && units.contains(&REGISTRATOR) {
+        systemctl(&["stop", REGISTRATOR])?;
+    }
     let network = ReleasedNetwork::release(leaving.as_ref().map(|leaving| &leaving.client), &units, console)?;
     let (mut purge, has_stopped) = (options.purge, leaving.is_none());
     if let Some(Leaving { client, is_only }) = leaving {
-        // Stop the registrator first, or it would register the containers again.
-        if units.contains(&REGISTRATOR) {
-            systemctl(&["stop", REGISTRATOR])?;
-        }
         match leave::request(&client, options.force, options.explain, console) {
             Ok(()) => console.data("left the cluster\n")?,
             Err(error) if options.force => console.note(&causes(&error)),

@@ -192,6 +192,8 @@ impl DockerEngine {
         let address = owner.addresses.get("bridge").or_else(|| owner.addresses.values().next());
         facts.network = match owner.network {
             mode @ (NetworkMode::None | NetworkMode::Host) => mode,
+            // The owner has stopped. Without an address, this container would be registered at the machine's.
+            NetworkMode::Named(_) if address.is_none() && !self.is_podman => NetworkMode::None,
             _ => NetworkMode::Container(address.cloned()),
         };
         Ok(Inspected { facts, role: Role::Standalone, pod_labels })

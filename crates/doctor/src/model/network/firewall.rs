@@ -50,12 +50,15 @@ pub fn judge(firewalld: Option<&Firewalld>, chains: &[ForwardChain]) -> Check {
         Finding::error(
             format!("firewalld does not forward traffic from {DEVICE} to containers"),
             "the device's zone rejects forwarded packets, even if iptables accepts them",
-            format!(
-                "firewall-cmd --permanent --zone=trusted --change-interface={DEVICE} && firewall-cmd --reload"
-            ),
+            firewall_cmd(&format!("--zone=trusted --change-interface={DEVICE}")),
         )
     });
     Check::of(NAME, rejected.into_iter().chain(chains.iter().filter_map(judge_chain)).collect())
+}
+
+/// Changes the running and the permanent configuration. A reload would discard other rules that are not permanent.
+fn firewall_cmd(options: &str) -> String {
+    format!("firewall-cmd {options} && firewall-cmd --permanent {options}")
 }
 
 fn judge_chain(ForwardChain { chain, rules }: &ForwardChain) -> Option<Finding> {
@@ -129,7 +132,7 @@ impl TunnelPort {
                 self.number
             )
         });
-        format!("firewall-cmd --permanent {} && firewall-cmd --reload", rules.collect::<Vec<_>>().join(" "))
+        firewall_cmd(&rules.collect::<Vec<_>>().join(" "))
     }
 
     /// Advice on saving the rules, unless the firewall saves them itself.
