@@ -8,7 +8,7 @@ use corediscover_base::architecture::Architecture;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::tasks::Tasks;
 use corediscover_provision::model::etcd::Url;
-use corediscover_provision::{Programs, Settings};
+use corediscover_provision::{Programs, Site};
 
 use super::spec_args::SpecArgs;
 use super::{EXIT_SUCCESS, Output, Usage, block_on, logging, signals};
@@ -41,14 +41,14 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     };
     let mut paths = args.program.into_iter();
     let program = paths.next().map_or_else(own_binary, Ok)?;
-    let programs = open(program.clone(), paths)
+    let programs = open(program, paths)
         .hint("choose the files to serve with --program, at most one for each architecture")?;
     let url = args.url.map(|url| url.as_str().trim_end_matches('/').to_owned());
     logging::start("info")?;
-    let settings = Settings { listen: args.listen, url: url.clone(), program, draft, explained };
+    let site = Site { url: url.clone(), draft, explained };
     block_on(async {
         let stop_request = signals::stop_request(signals::ignore_hangup)?;
-        let bound = corediscover_provision::bind_with(settings, programs).await?;
+        let bound = corediscover_provision::bind_full(args.listen, site, programs).await?;
         let address = bound.address()?;
         output.data(&format!("{}/\n", url.unwrap_or_else(|| format!("http://{address}"))))?;
         let tasks = Tasks::default();

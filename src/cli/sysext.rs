@@ -44,7 +44,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         args.spec.request_checked(Format::Sysext, Draft::default(), output, |job, key_source| {
             let published = args.out.as_deref().and_then(|tree| key_source.within(tree));
             match published {
-                Some(path) if job.spec.needs_key() => Err(fault(
+                Some(path) if job.spec.base.needs_key() => Err(fault(
                     format!(
                         "the cluster key {} would become part of the image, which every user can read",
                         path.display()

@@ -10,6 +10,7 @@ pub mod fleet;
 pub mod host;
 pub mod migrate;
 pub mod model;
+mod provision_functions;
 pub mod provision_server;
 pub mod proxy;
 pub mod registrator;

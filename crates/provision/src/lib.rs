@@ -1,8 +1,8 @@
 //! Generates, validates and serves user-data and systemd units.
 //!
-//! [`model`] is pure. It generates user-data and units from a validated [`model::Spec`], with one file for each
+//! [`model`] is pure. It generates user-data and units from a validated [`model::full::FullSpec`], with one file for each
 //! format. Its `lint/` has one file for each language. To add a format, add a file to `model/` and describe the
-//! format's capabilities in `model/format.rs`.
+//! format's capabilities in `model/format.rs`. New settings belong in `model/full.rs`.
 //!
 //! The rest of the crate serves the binary and user-data to booting machines over plain HTTP.
 //! Machines verify the binary against the digest in their user-data, but the user-data itself is not
@@ -34,10 +34,11 @@ pub use self::program::{Program, Snapshot};
 pub use self::programs::Programs;
 #[cfg(any(test, feature = "testing"))]
 pub use self::response::fuzz_range;
-pub use self::server::{Bound, bind, bind_with, run};
+pub use self::server::{Bound, bind, bind_full, bind_with, run};
 use crate::model::binary::{Binary, Download};
 use crate::model::draft::Draft;
 use crate::model::etcd::Url;
+use crate::model::full::FullDraft;
 use crate::model::served::{BINARY_PATH, Document, documents, index_with};
 
 /// Settings of the server.
@@ -56,13 +57,21 @@ pub struct Settings {
     pub explained: bool,
 }
 
+/// The content that the server offers. The fields have the same meaning as in [`Settings`].
+#[derive(Debug, Clone)]
+pub struct Site {
+    pub url: Option<String>,
+    pub draft: FullDraft,
+    pub explained: bool,
+}
+
 /// The generated documents and the index page for the current binaries.
 pub(crate) struct Pages {
     pub(crate) documents: Vec<Document>,
     pub(crate) index: String,
 }
 
-impl Settings {
+impl Site {
     /// Generates the pages for machines that reach this server at `base`.
     ///
     /// # Errors
@@ -89,7 +98,7 @@ impl Settings {
             Binary::PerArchitecture(downloads)
         };
         let documents = documents(&self.draft, &binary, self.explained)?;
-        let index = index_with(base, &documents, &digest, &digests, self.draft.node.unwrap_or_default());
+        let index = index_with(base, &documents, &digest, &digests, self.draft.base.node.unwrap_or_default());
         Ok(Pages { documents, index })
     }
 

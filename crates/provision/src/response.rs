@@ -12,7 +12,7 @@ use hyper::header::{
 };
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::{Program, Programs, Settings, Snapshot};
+use super::{Program, Programs, Site, Snapshot};
 use crate::model::served::{BINARY_PATH, DIGEST_SUFFIX, missing_binary};
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -41,14 +41,14 @@ impl Content {
 
 /// Handles a request that arrived on the local address `local`.
 pub(super) fn respond<B>(
-    settings: &Settings,
+    site: &Site,
     programs: &Programs,
     local: SocketAddr,
     request: &Request<B>,
 ) -> Response<Full<Bytes>> {
     let is_head = request.method() == Method::HEAD;
     let response = if is_head || request.method() == Method::GET {
-        match find(settings, programs, local, request.uri().path()) {
+        match find(site, programs, local, request.uri().path()) {
             Ok(Ok(content)) => send(content, request.headers()),
             Ok(Err(reason)) => plain(StatusCode::NOT_FOUND, format!("{reason}\n")),
             Err(error) => {
@@ -71,7 +71,7 @@ pub(super) fn respond<B>(
 /// Finds the content for `path`. The inner error is permanent: the content cannot exist with these settings.
 /// The outer error is temporary, and clients retry it.
 fn find(
-    settings: &Settings,
+    site: &Site,
     programs: &Programs,
     local: SocketAddr,
     path: &str,
@@ -93,7 +93,7 @@ fn find(
         let name = BINARY_PATH.trim_start_matches('/');
         return Ok(Ok(Content::text(format!("{}  {name}\n", now.digest), TEXT)));
     }
-    let pages = settings.pages(&settings.base(local), programs)?;
+    let pages = site.pages(&site.base(local), programs)?;
     if path == "/" {
         return Ok(Ok(Content::text(pages.index, TEXT)));
     }
@@ -246,7 +246,7 @@ mod tests {
     use hyper::header::RETRY_AFTER;
     use hyper::{Request, StatusCode};
 
-    use super::{Programs, Range, Settings, range, respond};
+    use super::{Programs, Range, Site, range, respond};
     use crate::model::draft::Draft;
 
     #[tokio::test]
@@ -258,15 +258,14 @@ mod tests {
         let peers = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap());
         let draft = Draft { join: peers.to_vec(), fleet: Some(true), ..Draft::default() };
         let program = Programs::open(file.path().to_owned()).unwrap();
-        let settings =
-            Settings { listen, url: None, program: file.path().to_owned(), draft, explained: false };
+        let site = Site { url: None, draft: draft.into(), explained: false };
         for (path, status, part) in [
             ("/cloud-config", StatusCode::NOT_FOUND, "cannot be written in this format: fleet needs etcd"),
             ("/no/such", StatusCode::NOT_FOUND, "no such path"),
             ("/ignition", StatusCode::OK, "ignition"),
         ] {
             let request = Request::get(path).body(()).unwrap();
-            let response = respond(&settings, &program, listen, &request);
+            let response = respond(&site, &program, listen, &request);
             assert_eq!(response.status(), status, "{path}");
             assert!(response.headers().get(RETRY_AFTER).is_none(), "{path}");
             let text = response.into_body().collect().await.unwrap().to_bytes();
@@ -274,7 +273,7 @@ mod tests {
         }
         // The binary is being replaced and will exist again soon.
         drop(file);
-        let response = respond(&settings, &program, listen, &Request::get("/ignition").body(()).unwrap());
+        let response = respond(&site, &program, listen, &Request::get("/ignition").body(()).unwrap());
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert!(response.headers().get(RETRY_AFTER).is_some());
     }

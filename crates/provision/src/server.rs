@@ -16,7 +16,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::response::respond;
-use super::{Programs, Settings};
+use super::{Programs, Settings, Site};
+use crate::model::format::Format;
 use crate::model::served::missing_binary;
 
 /// Maximum number of open connections. Further connections wait in the kernel's accept queue.
@@ -40,7 +41,7 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 /// A server that has bound its address but is not yet serving requests.
 pub struct Bound {
     listener: TcpListener,
-    settings: Arc<Settings>,
+    site: Arc<Site>,
     programs: Arc<Programs>,
 }
 
@@ -69,7 +70,18 @@ pub async fn bind(settings: Settings) -> anyhow::Result<Bound> {
 /// # Errors
 /// Same as [`bind`].
 pub async fn bind_with(settings: Settings, programs: Programs) -> anyhow::Result<Bound> {
-    let pages = settings.pages(&settings.base(settings.listen), &programs)?;
+    let Settings { listen, url, draft, explained, .. } = settings;
+    bind_full(listen, Site { url, draft: draft.into(), explained }, programs).await
+}
+
+/// Like [`bind_with`], with all settings of a cluster.
+///
+/// # Errors
+/// Same as [`bind`].
+pub async fn bind_full(listen: SocketAddr, site: Site, programs: Programs) -> anyhow::Result<Bound> {
+    // All served formats consist of units, so one check covers them.
+    site.draft.network.check(Format::Units).hint("see `corediscover serve-provision --help`")?;
+    let pages = site.pages(&site.base(listen), &programs)?;
     if let Some(error) = pages.documents.first().and_then(|document| document.text.as_ref().err())
         && pages.documents.iter().all(|document| document.text.is_err())
     {
@@ -80,15 +92,15 @@ pub async fn bind_with(settings: Settings, programs: Programs) -> anyhow::Result
             tracing::warn!("{} is not available: {error}", document.path);
         }
     }
-    let listener = TcpListener::bind(settings.listen)
+    let listener = TcpListener::bind(listen)
         .await
-        .with_context(|| format!("cannot listen on {}", settings.listen))
+        .with_context(|| format!("cannot listen on {listen}"))
         .hint("choose another address or port with --listen; `ss -lntp` shows which program uses this one")?;
     // If the settings name their own source, the user-data does not refer to the served binaries.
-    if settings.draft.binary.is_none() {
+    if site.draft.base.binary.is_none() {
         log_architectures(&programs);
     }
-    Ok(Bound { listener, settings: Arc::new(settings), programs: Arc::new(programs) })
+    Ok(Bound { listener, site: Arc::new(site), programs: Arc::new(programs) })
 }
 
 fn log_architectures(programs: &Programs) {
@@ -109,7 +121,7 @@ fn log_architectures(programs: &Programs) {
 /// # Errors
 /// Never fails: errors only affect their connection.
 pub async fn run(bound: Bound, stop: CancellationToken) -> anyhow::Result<()> {
-    let Bound { listener, settings, programs } = bound;
+    let Bound { listener, site, programs } = bound;
     let mut connections = JoinSet::new();
     loop {
         let full = connections.len() >= CONNECTIONS_MAX;
@@ -118,7 +130,7 @@ pub async fn run(bound: Bound, stop: CancellationToken) -> anyhow::Result<()> {
             Some(ended) = connections.join_next() => report(ended),
             accepted = listener.accept(), if !full => match accepted {
                 Ok((stream, peer)) => {
-                    connections.spawn(serve(settings.clone(), programs.clone(), stream, peer, stop.clone()));
+                    connections.spawn(serve(site.clone(), programs.clone(), stream, peer, stop.clone()));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
@@ -149,7 +161,7 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
 }
 
 async fn serve(
-    settings: Arc<Settings>,
+    site: Arc<Site>,
     programs: Arc<Programs>,
     stream: TcpStream,
     peer: SocketAddr,
@@ -164,10 +176,10 @@ async fn serve(
         }
     };
     let service = service_fn(move |request| {
-        let (settings, programs) = (settings.clone(), programs.clone());
+        let (site, programs) = (site.clone(), programs.clone());
         async move {
             let look = runtime::spawn_blocking(move || {
-                let response = respond(&settings, &programs, local, &request);
+                let response = respond(&site, &programs, local, &request);
                 tracing::info!(
                     %peer,
                     method = %request.method(),
@@ -216,7 +228,7 @@ mod tests {
     use tokio::time::Instant;
     use tokio_util::sync::CancellationToken;
 
-    use super::{CONNECTION_DEADLINE, Programs, Settings, serve};
+    use super::{CONNECTION_DEADLINE, Programs, Site, serve};
     use crate::model::draft::Draft;
 
     /// Larger than the socket buffers, so that the server has to wait for the client to read.
@@ -229,18 +241,12 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listen = listener.local_addr().unwrap();
         let program = Arc::new(Programs::open(file.path().to_owned()).unwrap());
-        let settings = Settings {
-            listen,
-            url: None,
-            program: file.path().to_owned(),
-            draft: Draft::default(),
-            explained: false,
-        };
+        let site = Site { url: None, draft: Draft::default().into(), explained: false };
         let mut client = TcpStream::connect(listen).await.unwrap();
         let (stream, peer) = listener.accept().await.unwrap();
         client.write_all(b"GET /corediscover HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
         let began = Instant::now();
-        let place = serve(Arc::new(settings), program, stream, peer, CancellationToken::new());
+        let place = serve(Arc::new(site), program, stream, peer, CancellationToken::new());
         let mut first = [0; 1024];
         // The paused clock of this test advances when all tasks wait.
         let (read, ()) = tokio::join!(client.read_exact(&mut first), place);

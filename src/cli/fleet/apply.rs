@@ -7,7 +7,6 @@ use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
 use corediscover_host::console::Usage;
 use corediscover_host::hint::fault;
 use corediscover_provision::model::draft::Draft;
-use corediscover_provision::model::in_force::only_at_setup;
 use corediscover_provision::model::spec_file;
 
 use crate::cli::Output;
@@ -51,7 +50,7 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
                 fault(format!("--set {text}: {reason}"), "see `corediscover fleet apply --help`")
             })
             .map_err(|error| error.context(Usage("invalid value of --set")))?;
-        if let Some(name) = only_at_setup(&one).first() {
+        if let Some(name) = one.only_at_setup().first() {
             let advice = match *name {
                 "servers" => "run `corediscover operator servers set N` on one of the machines instead",
                 "secure" => "run `corediscover fleet secure` instead, with --undo to turn secure mode off",
@@ -64,18 +63,19 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
             let error = fault(format!("`{name}` cannot be changed on running machines"), advice);
             return Err(error.context(Usage("invalid value of --set")));
         }
-        flags = one.over(flags);
+        flags = one.base.over(flags);
     }
     let file = args.spec_file.as_deref().map(read_spec_file).transpose()?.unwrap_or_default();
     // `secure` is not skipped: a machine whose setting differs is rejected.
-    let unused = only_at_setup(&Draft { secure: None, ..file.clone() });
+    let mut unused = file.only_at_setup();
+    unused.retain(|name| *name != "secure");
     if !unused.is_empty() {
         output.note(&format!(
             "note: these settings only apply at provisioning time and were skipped: {}",
             unused.join(", ")
         ));
     }
-    let given = flags.over(file);
+    let given = flags.over(file.base);
     if given.domain.is_none() && given.dns_port.is_none() && given.client.is_empty() && given.secure.is_none()
     {
         let advice =

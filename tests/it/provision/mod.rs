@@ -4,6 +4,7 @@
 mod architectures;
 mod commands;
 mod linting;
+mod network;
 mod secure;
 mod system;
 mod tools;
@@ -25,10 +26,12 @@ use corediscover_provision::model::endpoint::TlsFiles;
 use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::explain::explain;
 use corediscover_provision::model::format::Format;
+use corediscover_provision::model::full::FullSpec;
 use corediscover_provision::model::ignition::{Version, ignition};
 use corediscover_provision::model::lint::{self, Finding, Language, Rule};
 use corediscover_provision::model::spec::NodeSource;
-use corediscover_provision::model::units::{Manager, unit_files};
+use corediscover_provision::model::spec_file::read_full;
+use corediscover_provision::model::units::{Manager, full_unit_files, unit_files};
 use proptest::prelude::*;
 
 use crate::support::{binary, corediscover};
@@ -61,7 +64,7 @@ fn succeeded(output: Output) -> String {
 }
 
 /// Specs that together use every option.
-fn specs() -> Vec<Spec> {
+fn specs() -> Vec<FullSpec> {
     let digest = "0123456789abcdef".repeat(8);
     let long_url = format!("https://a.example/{}", "%20".repeat(200));
     let binaries = [
@@ -115,7 +118,8 @@ fn specs() -> Vec<Spec> {
         client: vec!["127.0.0.1".parse().unwrap(), "172.17.0.1".parse().unwrap()],
         ..Spec::default()
     });
-    specs
+    let network = read_full(network::SPEC).unwrap().into_spec(Format::Units).unwrap();
+    specs.into_iter().map(FullSpec::from).chain([network]).collect()
 }
 
 /// Compares `text` with a committed file. With `UPDATE_EXPECT=1`, updates the file instead.
@@ -152,10 +156,10 @@ fn every_output_passes_lint_and_is_deterministic() {
             }
         }
         for format in Format::ALL {
-            assert_eq!(format.files(&spec).unwrap(), format.files(&spec).unwrap());
+            assert_eq!(format.full_files(&spec).unwrap(), format.full_files(&spec).unwrap());
         }
         for manager in [Manager::Systemd, Manager::Fleet] {
-            for file in unit_files(&spec, manager).unwrap() {
+            for file in full_unit_files(&spec, manager).unwrap() {
                 assert_eq!(lint::unit(&file.text), [], "{spec:?}\n{}", file.text);
                 assert_eq!(lint::unit(&explain(&file.text)), [], "{spec:?}\n{}", file.text);
             }
@@ -171,12 +175,12 @@ fn cloud_config_contains_the_same_units_as_the_units_command() {
         let text = text.replace("$private_ipv4", "10.0.0.1").replace("$public_ipv4", "192.0.2.1");
         let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
         let units = read["coreos"]["units"].as_array().unwrap();
-        for file in unit_files(&spec, Manager::Systemd).unwrap() {
+        for file in full_unit_files(&spec, Manager::Systemd).unwrap() {
             let unit = units.iter().find(|unit| unit["name"] == file.name).unwrap();
             assert_eq!(unit["content"], file.text);
         }
         if let Some(etcd2) = read["coreos"].get("etcd2") {
-            let address = if spec.address == AddressSource::Public { "192.0.2.1" } else { "10.0.0.1" };
+            let address = if spec.base.address == AddressSource::Public { "192.0.2.1" } else { "10.0.0.1" };
             assert_eq!(etcd2["advertise_client_urls"], format!("http://{address}:2379"));
             let checks = units.iter().find(|unit| unit["name"] == "etcd2.service").unwrap();
             let checks = checks["drop_ins"][0]["content"].as_str().unwrap();
@@ -192,7 +196,7 @@ fn systemd_accepts_every_unit_without_warnings() {
         let dir = tempfile::tempdir().unwrap();
         let mut verify = Command::new("systemd-analyze");
         verify.args(["verify", "--man=no"]).env("SYSTEMD_LOG_LEVEL", "info");
-        for file in unit_files(spec, manager).unwrap() {
+        for file in full_unit_files(spec, manager).unwrap() {
             // The test machine has no /opt/bin/corediscover.
             let text = if number % 2 == 0 { file.text } else { explain(&file.text) };
             let text = text.replace("/opt/bin/corediscover ", &format!("{} ", binary().display()));
@@ -252,7 +256,8 @@ fn unit_text(spec: &Spec, name: &str) -> String {
 
 #[test]
 fn the_etcd_unit_fails_without_an_address() {
-    let read: serde_json::Value = serde_saphyr::from_str(&cloud_config(&Spec::default()).unwrap()).unwrap();
+    let read: serde_json::Value =
+        serde_saphyr::from_str(&cloud_config(&Spec::default().into()).unwrap()).unwrap();
     let units = read["coreos"]["units"].as_array().unwrap();
     let etcd2 = units.iter().find(|unit| unit["name"] == "etcd2.service").unwrap();
     let checks = etcd2["drop_ins"][0]["content"].as_str().unwrap();
@@ -423,9 +428,9 @@ proptest! {
         cuts in prop::collection::vec((any::<prop::sample::Index>(), argument()), 1..6)
     ) {
         let text = match cuts.len() % 3 {
-            0 => cloud_init(&Spec::default()).unwrap(),
-            1 => ignition(&Spec::default(), Version::V3_3).unwrap(),
-            _ => cloud_config(&Spec::default()).unwrap(),
+            0 => cloud_init(&Spec::default().into()).unwrap(),
+            1 => ignition(&Spec::default().into(), Version::V3_3).unwrap(),
+            _ => cloud_config(&Spec::default().into()).unwrap(),
         };
         let mut text: Vec<char> = text.chars().collect();
         for (at, inserted) in cuts {

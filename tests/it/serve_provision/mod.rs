@@ -113,6 +113,20 @@ fn bytes(seed: u64, count: usize) -> Vec<u8> {
 }
 
 #[test]
+fn user_data_includes_the_container_network() {
+    let server = Server::start(b"binary", &["--network", "--network-port", "9000"]);
+    for path in [
+        "/cloud-config",
+        "/cloud-init/user-data",
+        "/ignition",
+        "/butane",
+        "/units/corediscover-network.service",
+    ] {
+        assert!(server.get(path).contains("COREDISCOVER_NETWORK_PORT=9000"), "{path}");
+    }
+}
+
+#[test]
 fn the_binary_supports_range_requests() {
     let program = bytes(2, 100_000);
     let server = Server::start(&program, &[]);

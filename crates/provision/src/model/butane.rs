@@ -5,10 +5,11 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
+use super::full::FullSpec;
 use super::ignition::{MODE_PROGRAM, units_after_fetch};
 use super::key_file::KeyFile;
 use super::render::{RenderError, indented, render};
-use super::spec::{Spec, SpecError};
+use super::spec::SpecError;
 use super::system::System;
 
 /// Indentation of a unit's text, which is under `contents:` in `systemd.units`.
@@ -87,7 +88,8 @@ struct UnitValues {
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn butane(spec: &Spec, variant: Variant) -> Result<String, RenderError> {
+pub fn butane(full: &FullSpec, variant: Variant) -> Result<String, RenderError> {
+    let spec = &full.base;
     let (name, version) = variant.words();
     let file = spec.binary.only_download().map(|(url, sha512)| FileValues {
         path: spec.binary_path(),
@@ -103,7 +105,7 @@ pub fn butane(spec: &Spec, variant: Variant) -> Result<String, RenderError> {
             servers: spec.servers.count(),
             key: KeyFile::of(spec),
             file,
-            units: units_after_fetch(spec)?
+            units: units_after_fetch(full)?
                 .into_iter()
                 .map(|unit| UnitValues { name: unit.name, contents: indented(&unit.text, CONTENT_INDENT) })
                 .collect(),

@@ -75,9 +75,10 @@ mod tests {
     use crate::model::draft::Draft;
     use crate::model::etcd::TlsFiles;
     use crate::model::format::Format;
+    use crate::model::full::FullDraft;
     use crate::model::system::Systemd;
     use crate::model::units::{Manager, packaged_unit_files, unit_files};
-    use crate::model::{reboot, spec_file, template};
+    use crate::model::{network, reboot, template};
 
     /// Directives available in every supported systemd version.
     const ALWAYS: &[&str] = &[
@@ -217,7 +218,6 @@ mod tests {
             Draft { binary: Some("image=a/b:1".parse().unwrap()), ..Draft::default() },
             Draft { proxy: Some(true), ..Draft::default() },
             Draft { secure: Some(true), ..Draft::default() },
-            spec_file::read("network: true\nnetwork_mtu: 1300").unwrap(),
         ]
     }
 
@@ -231,16 +231,15 @@ mod tests {
                 };
                 // The target unit of a system extension starts units with a newer directive.
                 let version = if format == Format::Sysext { 249 } else { version };
-                for mut draft in drafts() {
-                    if format == Format::Compose {
-                        draft.network.enabled = Some(false);
-                    }
+                for draft in drafts() {
                     let systemd = systemd.map(|number| number.parse().unwrap());
                     // Containers always take the binary from their image and do not include HAProxy.
                     let binary = draft.binary.clone().filter(|_| format != Format::Compose);
                     let proxy = draft.proxy.filter(|_| format != Format::Compose);
-                    let spec = Draft { proxy, binary, systemd, ..draft }.into_spec(format).unwrap();
-                    for file in format.files(&spec).unwrap() {
+                    let mut draft = FullDraft::from(Draft { proxy, binary, systemd, ..draft });
+                    draft.network.enabled = Some(format != Format::Compose);
+                    let spec = draft.into_spec(format).unwrap();
+                    for file in format.full_files(&spec).unwrap() {
                         works_since(&format!("{format:?} {}", file.path), &file.text, version);
                     }
                 }
@@ -252,9 +251,11 @@ mod tests {
     fn fleet_and_packaged_units_use_only_supported_directives() {
         for draft in drafts() {
             let spec = draft.into_spec(Format::Units).unwrap();
+            let network = network::unit_file(&spec.clone().into(), Manager::Fleet).unwrap();
             let others =
                 [reboot::unit_file, template::unit_file].map(|make| make(&spec, Manager::Fleet).unwrap());
-            for file in unit_files(&spec, Manager::Fleet).unwrap().into_iter().chain(others) {
+            for file in unit_files(&spec, Manager::Fleet).unwrap().into_iter().chain(others).chain([network])
+            {
                 works_since(file.name, &file.text, 219);
                 assert!(!file.text.contains("DynamicUser"), "{}", file.text);
             }

@@ -9,7 +9,6 @@ use corediscover_catalog::schedule::signer::Signer;
 use super::binary::Binary;
 use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
 use super::format::Format;
-use super::network::NetworkOptions;
 use super::spec::{DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
 use super::system::{System, Systemd};
 use super::wan::Wan;
@@ -59,8 +58,6 @@ pub struct Draft {
     pub system: Option<System>,
     /// Federation with other datacenters.
     pub wan: Wan,
-    /// The container network.
-    pub network: NetworkOptions,
 }
 
 impl Draft {
@@ -99,7 +96,6 @@ impl Draft {
             systemd: self.systemd.or(below.systemd),
             system: self.system.or(below.system),
             wan: self.wan.over(below.wan),
-            network: self.network.over(below.network),
         }
     }
 
@@ -110,7 +106,6 @@ impl Draft {
     pub fn into_spec(self, format: Format) -> Result<Spec, SpecError> {
         let etcd = Etcd::new(self.etcd, self.discovery, self.join, self.etcd_files)?;
         self.wan.check()?;
-        self.network.check(format)?;
         let secure = self.secure.unwrap_or_default();
         let scheduler = self.scheduler.unwrap_or_default();
         if scheduler && format == Format::Compose {
@@ -175,7 +170,6 @@ impl Draft {
             systemd,
             system,
             wan: self.wan,
-            network: self.network,
         })
     }
 }

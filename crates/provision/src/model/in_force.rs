@@ -138,12 +138,6 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("proxy", draft.proxy.is_some()),
         ("scheduler", draft.scheduler.is_some()),
         ("signers", !draft.signers.is_empty()),
-        ("network", draft.network.enabled.is_some()),
-        ("network_range", draft.network.shared.range.is_some()),
-        ("network_block_prefix", draft.network.shared.block_prefix.is_some()),
-        ("network_max_machines", draft.network.shared.max_machines.is_some()),
-        ("network_port", draft.network.shared.port.is_some()),
-        ("network_mtu", draft.network.mtu.is_some()),
         ("binary", draft.binary.is_some()),
         ("datacenter", draft.datacenter.is_some()),
         ("advertise", draft.advertise.is_some()),
@@ -216,7 +210,8 @@ mod tests {
     #[test]
     fn lists_the_provisioning_only_settings_of_a_printed_spec() {
         let spec = Draft::default().into_spec(Format::CloudInit).unwrap();
-        let printed = spec_file::read(&spec_file::print(&spec, Format::CloudInit).unwrap()).unwrap();
+        let printed =
+            spec_file::read(&spec_file::print(&spec.clone().into(), Format::CloudInit).unwrap()).unwrap();
         assert_eq!(
             only_at_setup(&printed),
             ["servers", "fleet", "binary", "datacenter", "advertise", "node"]

@@ -8,6 +8,7 @@ use corediscover_base::architecture::Architecture;
 use super::binary::Binary;
 use super::draft::Draft;
 use super::format::Format;
+use super::full::{FullDraft, FullSpec};
 use super::render::RenderError;
 use super::spec::{NodeSource, SpecError};
 use super::system::System;
@@ -47,11 +48,13 @@ pub struct Document {
 const TEXT: &str = "text/plain; charset=utf-8";
 const YAML: &str = "text/yaml; charset=utf-8";
 
-/// Generates all documents for the settings in `draft`. `binary` is used unless the draft sets its own.
+/// Generates all documents for the settings in `full`, whose network options must be valid. `binary` is used unless
+/// the draft sets its own.
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<Document>, RenderError> {
+pub fn documents(full: &FullDraft, binary: &Binary, explained: bool) -> Result<Vec<Document>, RenderError> {
+    let draft = &full.base;
     let mut documents = Vec::new();
     for (format, path) in DOCUMENTS {
         let binary = Some(draft.binary.clone().unwrap_or_else(|| binary.clone()));
@@ -66,7 +69,7 @@ pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<
             text: made,
         };
         let spec = match spec {
-            Ok(spec) => spec,
+            Ok(base) => FullSpec { base, network: full.network },
             Err(error) => {
                 documents.push(one(path, TEXT, Err(error)));
                 continue;
@@ -92,7 +95,7 @@ pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<
                 documents.push(one(path, YAML, Ok(text(made))));
             }
             _ => {
-                for file in units::unit_files(&spec, units::Manager::Systemd)? {
+                for file in units::full_unit_files(&spec, units::Manager::Systemd)? {
                     let path = format!("{path}{}", file.name);
                     documents.push(one(&path, TEXT, Ok(text(file.text))));
                 }
@@ -231,7 +234,7 @@ mod tests {
     fn documents_use_the_served_binary_unless_the_settings_name_another() {
         let binary =
             format!("url=http://10.0.0.1:8080/corediscover,sha512={}", "ab".repeat(64)).parse().unwrap();
-        let all = documents(&Draft::default(), &binary, false).unwrap();
+        let all = documents(&Draft::default().into(), &binary, false).unwrap();
         let with_binary = all.iter().filter(|document| {
             document.text.as_ref().is_ok_and(|text| text.contains("http://10.0.0.1:8080/corediscover"))
         });
@@ -246,7 +249,7 @@ mod tests {
         ];
         assert_eq!(paths, expected);
         let own = Draft { binary: Some("image=a/b:1".parse().unwrap()), ..Draft::default() };
-        let all = documents(&own, &binary, false).unwrap();
+        let all = documents(&own.clone().into(), &binary, false).unwrap();
         assert!(all.iter().all(|document| !document.text.as_ref().unwrap().contains("10.0.0.1:8080")));
     }
 
@@ -254,7 +257,7 @@ mod tests {
     fn index_page_lists_unsupported_formats_with_the_reason() {
         let join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap()).to_vec();
         let draft = Draft { join, fleet: Some(true), ..Draft::default() };
-        let all = documents(&draft, &"image=a".parse().unwrap(), false).unwrap();
+        let all = documents(&draft.clone().into(), &"image=a".parse().unwrap(), false).unwrap();
         let page = index("http://a:1", &all, "ab", NodeSource::Hostname);
         assert!(page.contains("/cloud-config is not available: fleet needs etcd"), "{page}");
         assert!(page.contains("ds=nocloud;s=http://a:1/cloud-init/\n"), "{page}");

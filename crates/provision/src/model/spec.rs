@@ -16,7 +16,6 @@ use corediscover_resolver::model::STANDARD_PORT;
 use super::binary::Binary;
 use super::endpoint::MachineFile;
 use super::etcd::Etcd;
-use super::network::NetworkOptions;
 pub use super::spec_error::SpecError;
 use super::system::{System, Systemd};
 use super::wan::Wan;
@@ -180,8 +179,6 @@ pub struct Spec {
     pub system: System,
     /// Federation with other datacenters.
     pub wan: Wan,
-    /// The container network.
-    pub network: NetworkOptions,
 }
 
 impl Spec {
@@ -250,7 +247,6 @@ impl Default for Spec {
             systemd: Systemd::default(),
             system: System::default(),
             wan: Wan::default(),
-            network: NetworkOptions::default(),
         }
     }
 }

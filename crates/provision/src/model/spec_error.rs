@@ -12,7 +12,6 @@ use super::system::{System, Systemd};
 
 /// A validation error in the settings of a [`Spec`](super::Spec).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SpecError {
     /// An even number of servers tolerates no more failures than the next lower odd number.
     #[error("cannot use {0} servers: use an odd number up to {SERVERS_MAX}, usually 3 or 5")]
@@ -103,15 +102,6 @@ pub enum SpecError {
          `scheduler` and `signers` in the spec file"
     )]
     SchedulerSigners,
-    #[error(
-        "the container network must configure the machine before Docker starts, so it cannot run in a container: omit \
-         --network (or `network` in the spec file), or use `corediscover units`"
-    )]
-    NetworkInContainer,
-    #[error("the container network is off, so its settings would have no effect: add --network")]
-    NetworkNotEnabled,
-    #[error("invalid settings for the container network: {0}")]
-    NetworkSettings(String),
     /// The binary is part of this output.
     #[error("a system extension already contains the binary at {0}: do not specify a source for the binary")]
     HoldsBinary(&'static str),

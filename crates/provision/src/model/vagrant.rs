@@ -12,11 +12,12 @@ use serde::Serialize;
 use super::binary::{Binary, link_line};
 use super::etcd::Etcd;
 use super::format::OutputFile;
+use super::full::FullSpec;
 use super::key_file::KeyFile;
 use super::network::KERNEL_HAS_WIREGUARD;
 use super::render::{RenderError, render};
 use super::spec::{SERVERS_DEFAULT, Spec, SpecError};
-use super::units::{INSTALL, Manager, unit_files};
+use super::units::{INSTALL, Manager, full_unit_files};
 
 /// Address of the first machine: the first one in `VirtualBox`'s default network.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 28, 128, 3);
@@ -126,7 +127,7 @@ struct UploadPath {
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn vagrant(spec: &Spec, machines: Machines) -> Result<Vec<OutputFile>, RenderError> {
+pub fn vagrant(spec: &FullSpec, machines: Machines) -> Result<Vec<OutputFile>, RenderError> {
     vagrant_with(spec, machines, None)
 }
 
@@ -135,10 +136,11 @@ pub fn vagrant(spec: &Spec, machines: Machines) -> Result<Vec<OutputFile>, Rende
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn vagrant_with(
-    spec: &Spec,
+    full: &FullSpec,
     machines: Machines,
     own_box: Option<&OwnBox>,
 ) -> Result<Vec<OutputFile>, RenderError> {
+    let spec = &full.base;
     let etcd = match &spec.etcd {
         Etcd::Local { .. } => {
             let join = machines.addresses().map(|address| IpAddr::V4(address).into()).collect();
@@ -154,7 +156,7 @@ pub fn vagrant_with(
         }
         Binary::Download { .. } | Binary::Image(_) | Binary::PerArchitecture(_) => None,
     };
-    let units = unit_files(&spec, Manager::Systemd)?;
+    let units = full_unit_files(&FullSpec { base: spec.clone(), ..*full }, Manager::Systemd)?;
     let text = render(
         "vagrant",
         &Values {
@@ -168,7 +170,7 @@ pub fn vagrant_with(
             brought,
             link: link_line(spec.binary_path()),
             proxy: spec.proxy,
-            container_network: spec.network.is_enabled(),
+            container_network: full.network.is_enabled(),
             kernel_has_wireguard: KERNEL_HAS_WIREGUARD,
             key: KeyFile::of(&spec),
             key_copy: KEY_COPY,
@@ -196,7 +198,7 @@ mod tests {
 
     #[test]
     fn machines_without_etcd_join_each_other() {
-        let files = vagrant(&Spec::default(), "5".parse().unwrap()).unwrap();
+        let files = vagrant(&Spec::default().into(), "5".parse().unwrap()).unwrap();
         assert!(files[0].text.contains("\"host-5\" => \"172.28.128.7\""), "{}", files[0].text);
         let agent = &files.iter().find(|file| file.path == "units/corediscover-agent.service").unwrap().text;
         assert!(
@@ -212,7 +214,7 @@ mod tests {
             let address: AddressSource = source.parse().unwrap();
             assert_eq!(address.variable(), variable);
             let spec = Spec { address, ..Spec::default() };
-            let files = vagrant(&spec, Machines::default()).unwrap();
+            let files = vagrant(&spec.clone().into(), Machines::default()).unwrap();
             let agent = files.iter().find(|file| file.path == "units/corediscover-agent.service").unwrap();
             assert!(agent.text.contains(&format!("-advertise {source} ")), "{}", agent.text);
             let script: String =
@@ -228,7 +230,7 @@ mod tests {
         assert!(most.addresses().all(|address| network(address) == network(NETWORK)));
         let line = format!("'* {NETWORK}/{NETWORK_PREFIX}' | sudo tee -a /etc/vbox/networks.conf");
         for (name, text) in [
-            ("Vagrantfile", vagrant(&Spec::default(), most).unwrap().remove(0).text.as_str()),
+            ("Vagrantfile", vagrant(&Spec::default().into(), most).unwrap().remove(0).text.as_str()),
             ("vagrant/README.md", include_str!("../../../../vagrant/README.md")),
             ("docs/provision.md", include_str!("../../../../docs/provision.md")),
         ] {
@@ -240,7 +242,7 @@ mod tests {
     fn the_binary_is_copied_only_if_the_machine_does_not_download_it() {
         let text = |binary: &str| {
             let spec = Spec { binary: binary.parse().unwrap(), ..Spec::default() };
-            vagrant(&spec, Machines::default()).unwrap().remove(0).text
+            vagrant(&spec.clone().into(), Machines::default()).unwrap().remove(0).text
         };
         assert!(text("path=/opt/bin/corediscover").contains("COREDISCOVER_BINARY"));
         assert!(!text("image=a:1").contains("COREDISCOVER_BINARY"));
@@ -249,7 +251,7 @@ mod tests {
     #[test]
     fn installs_haproxy_if_apt_is_available() {
         let script = |proxy: bool| {
-            vagrant(&Spec { proxy, ..Spec::default() }, Machines::default()).unwrap().remove(0).text
+            vagrant(&Spec { proxy, ..Spec::default() }.into(), Machines::default()).unwrap().remove(0).text
         };
         let line = "  command -v haproxy >/dev/null || ! command -v apt-get >/dev/null || missing=\"$missing haproxy\"\n";
         assert!(script(true).contains(line), "{}", script(true));
@@ -259,7 +261,7 @@ mod tests {
     #[test]
     fn custom_box_replaces_the_default() {
         let text = |own_box: Option<&OwnBox>| {
-            vagrant_with(&Spec::default(), Machines::default(), own_box).unwrap().remove(0).text
+            vagrant_with(&Spec::default().into(), Machines::default(), own_box).unwrap().remove(0).text
         };
         assert!(text(None).contains("? \"debian\" : \"flatcar\")"), "{}", text(None));
         let name = "ubuntu/jammy64".parse().unwrap();

@@ -35,7 +35,13 @@ impl NetworkRollout {
         upload: impl Fn(usize) -> Option<&'a Binary>,
         output: &mut dyn Console,
     ) -> anyhow::Result<Self> {
-        if flags == NetworkOptions::default() && !fleet.machines.iter().any(Machine::has_network_unit) {
+        let member = cluster.parts.iter().position(|part| part.becomes.is_none());
+        let cluster_network = |fleet: &Fleet| fleet.machines[member?].cluster_network();
+        let adds_machines = cluster.parts.iter().any(|part| part.becomes.is_some());
+        let is_needed = flags != NetworkOptions::default()
+            || fleet.machines.iter().any(Machine::has_network_unit)
+            || (adds_machines && cluster_network(fleet).is_some());
+        if !is_needed {
             return Ok(Self::default());
         }
         let all: Vec<usize> = (0..fleet.machines.len()).collect();
@@ -50,10 +56,7 @@ impl NetworkRollout {
             ..facts
         };
         let machines: Vec<NetworkFacts> = read.into_iter().map(complete).collect();
-        let running = machines.iter().find_map(|machine| machine.joined).or_else(|| {
-            let member = machines.iter().position(|machine| !machine.is_new)?;
-            fleet.machines[member].cluster_network()
-        });
+        let running = machines.iter().find_map(|machine| machine.joined).or_else(|| cluster_network(fleet));
         let plan = container_network::plan(flags, running, &machines).map_err(|refusal| {
             fault(format!("nothing was changed: {refusal}"), "fix this, then run the command again")
         })?;
@@ -109,14 +112,23 @@ impl NetworkRollout {
         if started.is_empty() {
             return;
         }
-        fleet.on(&started, |_, machine| check_problems(&machine.network_status(wait)?), Clone::clone, output);
+        let inspect = |_, machine: &Machine| {
+            let status = machine.network_status(wait)?;
+            check_problems(&status).map(|warnings| (status, warnings))
+        };
+        let statuses = fleet.on(&started, inspect, |(_, warnings)| warnings.clone(), output);
 
         // Only the listed machines are known to be up, so other peers need no handshake.
         let ready = self.select(fleet, is_peer);
         let end = Instant::now() + HANDSHAKE_TIMEOUT;
         let connect = |number: usize, machine: &Machine| {
-            let others = || ready.iter().filter(|other| **other != number).map(|other| &facts[*other]);
-            retry_until(end, || self.check_handshakes(&machine.network_status(Duration::ZERO)?, others()))
+            let others = statuses
+                .iter()
+                .filter(|(other, _)| *other != number)
+                .map(|(other, (status, _))| (facts[*other].name.as_str(), status));
+            retry_until(end, || {
+                self.check_handshakes(&machine.network_status(Duration::ZERO)?, others.clone())
+            })
         };
         fleet.on(&ready, connect, |()| None, output);
 
@@ -140,13 +152,15 @@ impl NetworkRollout {
     fn check_handshakes<'a>(
         &self,
         status: &Status,
-        others: impl Iterator<Item = &'a Facts>,
+        others: impl Iterator<Item = (&'a str, &'a Status)>,
     ) -> anyhow::Result<()> {
-        let is_connected = |other: &Facts| {
-            status.peers.iter().any(|peer| peer.node == other.hostname && peer.is_connected())
+        // A machine is recognized by its block, because its node name may differ from its host name.
+        let is_connected = |other: &Status| {
+            let owns = |address| other.networks.iter().any(|network| network.block.contains(address));
+            status.peers.iter().any(|peer| owns(&peer.address) && peer.is_connected())
         };
         let silent: Vec<&str> =
-            others.filter(|other| !is_connected(other)).map(|other| other.name.as_str()).collect();
+            others.filter(|(_, other)| !is_connected(other)).map(|(name, _)| name).collect();
         if silent.is_empty() {
             return Ok(());
         }

@@ -5,8 +5,7 @@ mod facts;
 mod tests;
 
 use corediscover_catalog::network::Settings;
-use corediscover_provision::model::SpecError;
-use corediscover_provision::model::network::NetworkOptions;
+use corediscover_provision::model::network::{NetworkOptions, NetworkOptionsError};
 
 pub(crate) use self::facts::{NetworkFacts, SCRIPT};
 
@@ -31,7 +30,7 @@ pub(crate) struct NetworkPlan {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(transparent)]
-    Invalid(#[from] SpecError),
+    Invalid(#[from] NetworkOptionsError),
     #[error(
         "the container network already runs with --network-range {} --network-block-prefix {} --network-max-machines {} \
          --network-port {}. Omit these flags, or first turn the network off on all machines with --no-network",
@@ -48,10 +47,11 @@ pub(crate) fn plan(
     running: Option<Settings>,
     machines: &[NetworkFacts],
 ) -> Result<NetworkPlan, Refusal> {
-    let has_network = machines.iter().any(|machine| machine.is_enabled);
+    let inherits = |machine: &NetworkFacts| machine.is_new && running.is_some();
+    let has_network = machines.iter().any(|machine| machine.is_enabled || inherits(machine));
     let has_flags = flags != NetworkOptions::default();
     if has_flags && flags.enabled.is_none() && !has_network {
-        return Err(SpecError::NetworkNotEnabled.into());
+        return Err(NetworkOptionsError::NotEnabled.into());
     }
     if let Some(running) = running.filter(|running| flags.shared.or(*running) != *running) {
         return Err(Refusal::OtherSettings(running));

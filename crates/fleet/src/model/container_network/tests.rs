@@ -17,7 +17,7 @@ fn member(settings: &str) -> NetworkFacts {
 }
 
 fn options(text: &str) -> NetworkOptions {
-    spec_file::read(text).unwrap().network
+    spec_file::read_full(text).unwrap().network
 }
 
 #[test]
@@ -30,6 +30,14 @@ fn new_machines_inherit_the_network_and_members_change_only_with_a_flag() {
     assert_eq!(steps(""), [Step::Keep, Step::Skip, Step::Install(options(settings))]);
     assert_eq!(steps("network: true"), [Step::Install(options("network: true").over(options(settings))); 3]);
     assert_eq!(steps("network: false"), [Step::Remove, Step::Skip, Step::Skip]);
+}
+
+#[test]
+fn new_machines_inherit_the_network_of_unlisted_members() {
+    let machines = [machine(READY, ""), NetworkFacts { is_new: true, ..machine(READY, "") }];
+    let steps = |running| plan(options(""), running, &machines).unwrap().steps;
+    assert_eq!(steps(Some(Settings::default())), [Step::Skip, Step::Install(options(""))]);
+    assert_eq!(steps(None), [Step::Skip; 2]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use super::binary::{Binary, IMAGE_BINARY_PATH};
 use super::cloud_init::PACKAGES;
 use super::directives::Directives;
 use super::etcd::Url;
+use super::full::FullSpec;
 use super::render::{RenderError, render};
 use super::spec::{DnsPort, NodeSource, Spec};
 use super::{network, proxy, reboot, resolved, scheduler, template, tokens};
@@ -203,6 +204,14 @@ pub struct Place<'a> {
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn unit_files(spec: &Spec, manager: Manager) -> Result<Vec<UnitFile>, RenderError> {
+    full_unit_files(&spec.clone().into(), manager)
+}
+
+/// Like [`unit_files`], with all settings.
+///
+/// # Errors
+/// Only if a built-in template is broken.
+pub fn full_unit_files(spec: &FullSpec, manager: Manager) -> Result<Vec<UnitFile>, RenderError> {
     all_files(spec, manager, Agent::default())
 }
 
@@ -211,15 +220,16 @@ pub fn unit_files(spec: &Spec, manager: Manager) -> Result<Vec<UnitFile>, Render
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn unit_files_at(spec: &Spec, place: Place<'_>) -> Result<Vec<UnitFile>, RenderError> {
-    all_files(spec, Manager::Systemd, Agent { place: Some(place), ..Agent::default() })
+    all_files(&spec.clone().into(), Manager::Systemd, Agent { place: Some(place), ..Agent::default() })
 }
 
 /// Like [`unit_files`], for a machine that downloads the binary before its first boot. There is no install unit,
 /// so the agent's unit checks the architecture.
-pub(super) fn unit_files_after_download(spec: &Spec) -> Result<Vec<UnitFile>, RenderError> {
+pub(super) fn unit_files_after_download(full: &FullSpec) -> Result<Vec<UnitFile>, RenderError> {
+    let spec = &full.base;
     let agent = Agent { architecture_check: spec.binary.architecture_check(), ..Agent::default() };
     let installed = Spec { binary: Binary::Path(spec.binary_path().to_owned()), ..spec.clone() };
-    all_files(&installed, Manager::Systemd, agent)
+    all_files(&FullSpec { base: installed, ..*full }, Manager::Systemd, agent)
 }
 
 /// Generates the units of the Debian package. The agent reads all settings from files, so the same units work
@@ -230,14 +240,14 @@ pub(super) fn unit_files_after_download(spec: &Spec) -> Result<Vec<UnitFile>, Re
 pub fn packaged_unit_files() -> Result<Vec<UnitFile>, RenderError> {
     let spec = Spec { binary: Binary::Path(PACKAGED_BINARY.to_owned()), ..Spec::default() };
     let agent = Agent { config_dir: PACKAGED_CONFIG, ..Agent::default() };
-    let mut files = all_files(&spec, Manager::Systemd, agent)?;
+    let mut files = all_files(&spec.clone().into(), Manager::Systemd, agent)?;
     // The optional units can be included, because the package enables nothing automatically.
     files.push(proxy::unit_file(&spec, Manager::Systemd)?);
     files.push(template::unit_file(&spec, Manager::Systemd)?);
     files.push(reboot::unit_file(&spec, Manager::Systemd)?);
     files.push(tokens::unit_file(&spec, Manager::Systemd)?);
     files.push(scheduler::unit_file(&spec, Manager::Systemd)?);
-    files.push(network::unit_file(&spec, Manager::Systemd)?);
+    files.push(network::unit_file(&spec.into(), Manager::Systemd)?);
     Ok(files)
 }
 
@@ -249,7 +259,8 @@ struct Agent<'a> {
     architecture_check: Option<String>,
 }
 
-fn all_files(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<Vec<UnitFile>, RenderError> {
+fn all_files(full: &FullSpec, manager: Manager, settings: Agent<'_>) -> Result<Vec<UnitFile>, RenderError> {
+    let spec = &full.base;
     let mut files = Vec::new();
     if let Some(text) = install(spec, manager)? {
         files.push(UnitFile { name: INSTALL, text });
@@ -266,8 +277,8 @@ fn all_files(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<Vec<U
     if spec.proxy {
         files.push(proxy::unit_file(spec, manager)?);
     }
-    if spec.network.is_enabled() {
-        files.push(network::unit_file(spec, manager)?);
+    if full.network.is_enabled() {
+        files.push(network::unit_file(full, manager)?);
     }
     if spec.scheduler {
         files.push(scheduler::unit_file(spec, manager)?);

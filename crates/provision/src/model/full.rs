@@ -1,0 +1,72 @@
+//! All settings of a cluster. [`Draft`], [`Spec`] and [`SpecError`] are released types that cannot grow, so new
+//! settings and their errors are added here.
+
+use super::draft::Draft;
+use super::format::Format;
+use super::in_force;
+use super::network::{NetworkOptions, NetworkOptionsError};
+use super::spec::{Spec, SpecError};
+
+/// Partial settings from flags or a spec file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FullDraft {
+    pub base: Draft,
+    pub network: NetworkOptions,
+}
+
+/// Validated settings, with the defaults filled in.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FullSpec {
+    pub base: Spec,
+    pub network: NetworkOptions,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FullSpecError {
+    #[error(transparent)]
+    Base(#[from] SpecError),
+    #[error(transparent)]
+    Network(#[from] NetworkOptionsError),
+}
+
+impl FullDraft {
+    /// Merges two drafts; values in `self` take precedence.
+    #[must_use]
+    pub fn over(self, below: Self) -> Self {
+        Self { base: self.base.over(below.base), network: self.network.over(below.network) }
+    }
+
+    /// Fills in the defaults of `format`.
+    ///
+    /// # Errors
+    /// If the settings conflict with each other or with the format.
+    pub fn into_spec(self, format: Format) -> Result<FullSpec, FullSpecError> {
+        self.network.check(format)?;
+        Ok(FullSpec { base: self.base.into_spec(format)?, network: self.network })
+    }
+
+    /// The keys that are set and that `base` cannot hold.
+    pub fn extra_keys(&self) -> Vec<&'static str> {
+        self.network.keys().collect()
+    }
+
+    /// The keys that are set and that only apply at provisioning time.
+    pub fn only_at_setup(&self) -> Vec<&'static str> {
+        in_force::only_at_setup(&self.base).into_iter().chain(self.network.keys()).collect()
+    }
+}
+
+impl From<Draft> for FullDraft {
+    fn from(base: Draft) -> Self {
+        Self { base, ..Self::default() }
+    }
+}
+
+impl From<Spec> for FullSpec {
+    fn from(base: Spec) -> Self {
+        Self { base, ..Self::default() }
+    }
+}
