@@ -66,7 +66,12 @@ impl Docker {
             subnet: Some(network.subnet.to_string()),
             ip_range: Some(network.block.to_string()),
             gateway: Some(network.gateway().to_string()),
-            auxiliary_addresses: None,
+            auxiliary_addresses: Some(
+                network
+                    .reserved_addresses()
+                    .map(|(name, address)| (name.to_owned(), address.to_string()))
+                    .collect(),
+            ),
         };
         let request = NetworkCreateRequest {
             name: network.name.clone(),

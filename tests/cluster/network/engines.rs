@@ -47,7 +47,7 @@ fn network_spans_docker_20_to_28_and_reports_its_limits() {
 
     all.into_iter().for_each(reports_a_full_block);
     let message = refusal(newest, "corediscover network create third");
-    assert!(message.contains(RANGE), "the error must name the full range: {message}");
+    assert!(message.contains("room for 2 networks") && message.contains("--network-range"), "{message}");
     reports_missing_docker(oldest);
     reports_missing_wireguard(oldest);
     until_connected(&hosts);
@@ -66,8 +66,8 @@ fn docker_major_version(machine: &Machine) -> u32 {
 fn reports_a_full_block(machine: &Machine) {
     let run = format!("docker run -d --label filler --network {DEFAULT} {IMAGE}");
     let capacity = 1 + (0..8).take_while(|_| machine.try_shell(&run).status.success()).count();
-    // The machine has one of the eight addresses, and Docker may withhold the first and the last.
-    assert!((5..=7).contains(&capacity), "{}: the block holds {capacity} containers", machine.name);
+    // The machine has one of the eight addresses, and the first and the last are reserved.
+    assert_eq!(capacity, 5, "{}", machine.name);
     until_problem(machine, "full_block", "is full");
     // A full block is a warning, so the command succeeds.
     machine.shell_until("corediscover network status 2>&1", &|report| report.contains("is full"));

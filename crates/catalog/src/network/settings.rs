@@ -70,7 +70,7 @@ impl Settings {
         bits.map_or(0, |bits| 2_u32.saturating_pow(bits.into()).min(NETWORKS_MAX))
     }
 
-    /// The number of containers that fit into every block. Docker may withhold a block's first and last address.
+    /// The number of containers that fit into a block, beside its first and last address and the machine's own.
     pub fn max_containers(&self) -> u32 {
         2_u32.saturating_pow(32_u8.saturating_sub(self.block_prefix).into()).saturating_sub(3)
     }

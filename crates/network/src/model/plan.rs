@@ -88,6 +88,14 @@ impl Network {
     pub(crate) fn gateway(&self) -> Ipv4Addr {
         gateway(self.block)
     }
+
+    /// Docker withholds the first and last address of the subnet. Reserving those of the block gives every machine room
+    /// for the same number of containers.
+    pub(crate) fn reserved_addresses(&self) -> impl Iterator<Item = (&'static str, Ipv4Addr)> {
+        let withheld = [self.subnet.network(), self.subnet.broadcast()];
+        let ends = [("first", self.block.network()), ("last", self.block.broadcast())];
+        ends.into_iter().filter(move |(_, address)| !withheld.contains(address))
+    }
 }
 
 impl RemotePeer {
