@@ -11,15 +11,15 @@ pub mod model {
     pub mod butane {
         pub use corediscover_provision::model::butane::Variant;
 
-        pub use crate::compat::provision_functions::butane;
+        pub use super::super::super::provision_functions::butane;
     }
     pub mod cloud_config {
         pub use corediscover_provision::model::cloud_config::needs_discovery;
 
-        pub use crate::compat::provision_functions::cloud_config;
+        pub use super::super::super::provision_functions::cloud_config;
     }
     pub mod cloud_init {
-        pub use crate::compat::provision_functions::cloud_init;
+        pub use super::super::super::provision_functions::cloud_init;
     }
     pub mod compose {
         pub use corediscover_provision::model::compose::{IMAGE_DEFAULT, compose};
@@ -56,7 +56,7 @@ pub mod model {
     pub mod ignition {
         pub use corediscover_provision::model::ignition::Version;
 
-        pub use crate::compat::provision_functions::ignition;
+        pub use super::super::super::provision_functions::ignition;
     }
     pub mod in_force {
         pub use corediscover_provision::model::in_force::{
@@ -90,7 +90,7 @@ pub mod model {
     pub mod served {
         pub use corediscover_provision::model::served::{BINARY_PATH, DIGEST_PATH, Document, index};
 
-        pub use crate::compat::provision_functions::documents;
+        pub use super::super::super::provision_functions::documents;
     }
     pub mod shell {
         pub use corediscover_provision::model::shell::{WordError, eval_word};
@@ -106,12 +106,12 @@ pub mod model {
     pub mod spec_file {
         pub use corediscover_provision::model::spec_file::{SPEC_FILE_BYTES_MAX, SpecFileError};
 
-        pub use crate::compat::provision_functions::{print, read, read_one};
+        pub use super::super::super::provision_functions::{print, read, read_one};
     }
     pub mod sysext {
         pub use corediscover_provision::model::sysext::{BINARY_FILE, BINARY_PATH, Host, NAME};
 
-        pub use crate::compat::provision_functions::{sysext, sysext_for};
+        pub use super::super::super::provision_functions::{sysext, sysext_for};
     }
     pub mod system {
         pub use corediscover_provision::model::system::{System, Systemd};
@@ -132,7 +132,7 @@ pub mod model {
     pub mod vagrant {
         pub use corediscover_provision::model::vagrant::{BoxName, KEY_COPY, MACHINES_MAX, Machines, OwnBox};
 
-        pub use crate::compat::provision_functions::{vagrant, vagrant_with};
+        pub use super::super::super::provision_functions::{vagrant, vagrant_with};
     }
     pub mod wan {
         pub use corediscover_provision::model::wan::{

@@ -75,7 +75,8 @@ fn calls(text: &str) -> Vec<Vec<String>> {
         let words: Vec<&str> = line.split_whitespace().collect();
         for (position, word) in words.iter().enumerate() {
             let before = words[..position].join(" ");
-            let is_image = before.contains("docker run") || before.contains("docker image");
+            let is_image = (before.contains("docker run") || before.contains("docker image"))
+                && !before.ends_with("--network");
             let name = word.trim_start_matches(['(', '$']);
             if (position == 0 || is_image || word.starts_with("$("))
                 && matches!(name, "corediscover" | "corediscover:latest")

@@ -59,6 +59,19 @@ pub async fn run(client: &Client, machine: &Machine, options: Options) -> anyhow
     })
 }
 
+/// Configures the kernel once from the stored state, for a unit that cannot start [`run`].
+pub async fn restore(machine: &Machine) -> anyhow::Result<()> {
+    if machine.load()?.is_none() {
+        return Ok(());
+    }
+    let _lock = machine.lock().await?;
+    let state = load_or_generate(machine)?;
+    let Some(plan) = state.plan()? else { return Ok(()) };
+    // An existing device may have an MTU that the operator chose.
+    let mtu = kernel::routing().await?.link(DEVICE).map(|device| device.mtu);
+    configure_kernel(&plan, state.private_key()?, mtu).await.map(drop).map_err(problem::into_error)
+}
+
 fn load_or_generate(machine: &Machine) -> anyhow::Result<State> {
     let machine_id = read_if_there(Path::new("/etc/machine-id"))?.unwrap_or_default();
     let machine_id = String::from_utf8_lossy(&machine_id).trim().to_owned();

@@ -81,9 +81,7 @@ fn stopped(machine: &Machine) -> Problem {
     let (message, fix) = if machine.has_network() {
         (
             format!("{UNIT} is not running, so this machine misses new machines and networks"),
-            format!(
-                "run `systemctl enable --now {UNIT}`, or remove the network with `corediscover network leave`"
-            ),
+            format!("run `systemctl enable --now {UNIT}`; if it fails, `journalctl -u {UNIT}` shows why"),
         )
     } else {
         (

@@ -43,7 +43,7 @@ mod problem;
 mod removal;
 
 pub use self::cluster::release;
-pub use self::daemon::{Options, run};
+pub use self::daemon::{Options, restore, run};
 pub use self::inspection::{inspect, wait_for_network, wait_until_working};
 pub use self::machine::{DOCKER_SOCKET, Machine, RUNTIME_DIR, STATE_DIR};
 pub use self::removal::{attached_containers, remove};

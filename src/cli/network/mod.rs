@@ -1,5 +1,6 @@
 //! `corediscover network`: manages the cluster's container networks.
 
+mod daemon;
 mod local;
 mod status;
 
@@ -53,7 +54,7 @@ enum Command {
     /// Exits with status 1 if this machine has an error. A peer without a handshake is only a warning.
     Status(status::Args),
     /// Configure WireGuard, the firewall and Docker on this machine. Runs as corediscover-network.service.
-    Run(local::RunArgs),
+    Run(daemon::Args),
     /// Remove the container network from this machine, and release its blocks.
     Leave(local::LeaveArgs),
 }
@@ -70,7 +71,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             output.data(&format!("Deleted the network {name}\n"))?;
         }
         Command::Status(args) => return status::run(args, output),
-        Command::Run(args) => match local::run(args)? {},
+        Command::Run(args) => match daemon::run(args)? {},
         Command::Leave(args) => local::leave(args, output)?,
     }
     Ok(EXIT_SUCCESS)

@@ -34,8 +34,10 @@ pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
         for peer in status.peers.iter().filter(|peer| !peer.is_connected()) {
             output.note(&format!(
-                "warning: there is no recent handshake with {}; the machine is down, or UDP port {} is blocked",
+                "warning: there is no recent handshake with {} ({}); that machine is down or was replaced, or UDP port {} \
+                 is blocked. `corediscover doctor` finds the cause",
                 table::visible(&peer.node),
+                peer.address,
                 peer.endpoint.port()
             ));
         }

@@ -54,6 +54,7 @@ fn containers_communicate_encrypted_and_isolated_through_outages() {
     outages::survives_a_restart_of_docker(&workload, two);
     outages::restores_flushed_rules(&workload, two);
     outages::survives_the_loss_of_all_agents(&workload, two);
+    outages::survives_an_invalid_setting(&workload, two);
     outages::drops_traffic_that_would_bypass_the_tunnel(&workload);
     outages::follows_a_lower_mtu(&workload);
     doctor::finds_each_fault(three);

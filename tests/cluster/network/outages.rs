@@ -39,6 +39,18 @@ pub(super) fn restores_flushed_rules(workload: &Workload<'_>, machine: &Machine)
     workload.check();
 }
 
+/// The unit fails with an invalid setting, but first restores the network, as it must after a reboot.
+pub(super) fn survives_an_invalid_setting(workload: &Workload<'_>, machine: &Machine) {
+    let file = "/etc/corediscover/network.env";
+    machine.shell(&format!("echo 'COREDISCOVER_NETWORK_MTU=1300 # VPN' >{file}"));
+    machine.shell(&format!(
+        "systemctl stop {UNIT} && ip link delete wg-corediscover && ! systemctl start {UNIT}"
+    ));
+    machine.shell_until(&format!("journalctl -u {UNIT}"), &|log| log.contains(file));
+    workload.check_connectivity();
+    machine.shell(&format!("systemctl stop {UNIT} && rm {file} && systemctl start {UNIT}"));
+}
+
 /// A VPN client's routing rule must not make the first machine send the containers' traffic unencrypted.
 pub(super) fn drops_traffic_that_would_bypass_the_tunnel(workload: &Workload<'_>) {
     let [one, two, _] = workload.hosts;

@@ -4,6 +4,7 @@ use corediscover_catalog::network::{ContainerNetwork, Join, JoinRequest, Network
 use corediscover_catalog::state::{Command, TableCommand};
 
 use super::TestApi;
+use super::permissions::MANAGEMENT;
 
 fn join_request(letter: char) -> JoinRequest {
     JoinRequest {
@@ -18,7 +19,8 @@ async fn requests_without_an_effect_write_no_log_entry() {
     let subject = TestApi::guarded().await;
     let before = subject.replica.load().index();
     subject.manage("DELETE", "/v1/network/peer", "").await;
-    subject.manage("PUT", "/v1/agent/force-leave/n1", "").await;
+    let unknown = subject.send_as(MANAGEMENT, "PUT", "/v1/agent/force-leave/unknown", "").await;
+    assert!(unknown.text().contains("No node found"), "{}", unknown.text());
     assert_eq!(subject.replica.load().index(), before);
     let body = serde_json::to_string(&join_request('B')).unwrap();
     for _ in 0..2 {

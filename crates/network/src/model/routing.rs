@@ -204,8 +204,8 @@ impl Routing {
                 "the route to {destination}{device} overlaps the container network's range {range}"
             ),
             fix: format!(
-                "if the route is not needed, run `ip route delete {destination}{table}`; otherwise turn the network off \
-                 on all machines, and choose another range with --network-range or COREDISCOVER_NETWORK_RANGE"
+                "turn the network off on all machines, and choose another range with --network-range or \
+                 COREDISCOVER_NETWORK_RANGE; if nothing uses that route, run `ip route delete {destination}{table}` instead"
             ),
         })
     }

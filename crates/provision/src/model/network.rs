@@ -21,9 +21,9 @@ pub(super) const KERNEL_HAS_WIREGUARD: &str =
 /// The unit passes settings as variables instead of flags, so that a machine's `network.env` can override them.
 const VARIABLE_PREFIX: &str = "COREDISCOVER_";
 /// The size of a datagram that every IPv4 host must accept (RFC 791).
-const MTU_MIN: u32 = 576;
+pub const MTU_MIN: u32 = 576;
 /// The largest IP packet, less WireGuard's headers.
-const MTU_MAX: u32 = 65_455;
+pub const MTU_MAX: u32 = 65_455;
 
 /// The flag `--network` and the flags that begin with `--network-`, or the same keys of a spec file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use corediscover_base::shell::quote;
 use corediscover_catalog::network::DEVICE;
-use corediscover_network::UNIT;
 use corediscover_network::model::status::PeerStatus;
+use corediscover_provision::model::network::NETWORK;
 
 use super::echo::Outcome;
 use super::firewall::TunnelPort;
@@ -103,7 +103,7 @@ fn wrong_mtu(peers: &[&PeerStatus], size: u16) -> Finding {
         "the network between the machines drops larger packets, so connections open but large transfers hang",
         // In an environment file, the last assignment takes precedence. The file may lack a final line break.
         format!(
-            "mkdir -p {SETTINGS_DIRECTORY} && printf '\\n{MTU_VARIABLE}={size}\\n' >>{file} && systemctl restart {UNIT} \
+            "mkdir -p {SETTINGS_DIRECTORY} && printf '\\n{MTU_VARIABLE}={size}\\n' >>{file} && systemctl restart {NETWORK} \
              # repeat this on every machine, or use `corediscover fleet up --network-mtu {size}`"
         ),
     )

@@ -117,6 +117,16 @@ impl NetworkRollout {
             check_problems(&status).map(|warnings| (status, warnings))
         };
         let statuses = fleet.on(&started, inspect, |(_, warnings)| warnings.clone(), output);
+        for (number, (status, _)) in &statuses {
+            if let Step::Install(NetworkOptions { mtu: Some(wanted), .. }) = self.plan.steps[*number]
+                && let Some(device) = status.device.filter(|device| device.mtu != wanted)
+            {
+                output.note(&format!(
+                    "warning: {} uses the MTU {} instead of {wanted}; /etc/corediscover/network.env there takes precedence",
+                    self.machines[*number].name, device.mtu
+                ));
+            }
+        }
 
         // Only the listed machines are known to be up, so other peers need no handshake.
         let ready = self.select(fleet, is_peer);

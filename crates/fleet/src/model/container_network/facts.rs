@@ -75,10 +75,7 @@ impl NetworkFacts {
         };
         let route = self.routes.iter().find(|route| foreign_destination(route).is_some_and(overlaps));
         let overlap = route.map(|route| {
-            format!(
-                "the route `{}` overlaps the range {range}; remove the route, or choose another --network-range",
-                route.trim()
-            )
+            format!("the route `{}` overlaps the range {range}; choose another --network-range", route.trim())
         });
         self.missing.iter().cloned().chain(overlap).collect()
     }
