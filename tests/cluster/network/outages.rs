@@ -64,6 +64,7 @@ pub(super) fn drops_traffic_that_would_bypass_the_tunnel(workload: &Workload<'_>
     one.shell(&format!("! curl -sm 1 http://{target}/secret"));
     let counters = one.shell("iptables-save -c -t mangle && ip rule delete lookup 52");
     assert!(counters.contains(&format!("[0:0] -A {counter}")), "{counters}");
+    one.shell(&format!("iptables -w -t mangle -D {counter}"));
     workload.check_connectivity();
 }
 
