@@ -43,6 +43,7 @@ pub mod rng;
 pub mod secret;
 pub mod shell;
 pub mod shuffle;
+pub mod size;
 pub mod ssh_signature;
 pub mod table;
 pub mod tags;

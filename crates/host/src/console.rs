@@ -20,7 +20,15 @@ pub trait Console: Send {
 
     /// Like [`Console::note`], but never escapes. It is for the output of a command that the user chose to run.
     fn verbatim_note(&mut self, text: &str);
+
+    /// Adds a progress bar for a transfer of about `total_bytes`. It is visible only on a terminal.
+    fn progress_bar(&mut self, _label: &str, _total_bytes: u64) -> ProgressBar {
+        Box::new(|_| {})
+    }
 }
+
+/// Receives the size of each transferred chunk. The bar disappears when this is dropped.
+pub type ProgressBar = Box<dyn Fn(u64) + Send + Sync>;
 
 /// An error context that makes the command exit with [`EXIT_USAGE`].
 #[derive(Debug)]

@@ -162,6 +162,9 @@ impl<'a> Board<'a> {
         if self.table.machines[node].drain == Drain::Force {
             return Some(DRAINED.to_owned());
         }
+        if let Some((_, transfer)) = self.table.transfer_of(name) {
+            return Some(format!("its data is being moved to {}", transfer.to));
+        }
         if let Some(peer) = rules.machine_of.iter().find(|peer| self.role(peer, node).is_none()) {
             return Some(format!("it does not have {peer} (MachineOf)"));
         }

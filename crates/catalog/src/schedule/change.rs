@@ -7,7 +7,10 @@ use std::sync::Arc;
 use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
 
+use super::attachments::Attachments;
+use super::inventory::PushedImage;
 use super::rows::{Drain, ParsedUnit, Phase, Placement, SignedUnit, Slot, Unit};
+use super::transfers::TransferChange;
 use super::validation::parse_unit;
 use super::{Schedule, UNITS_MAX};
 
@@ -50,6 +53,16 @@ pub enum Change {
         name: String,
         to: Option<String>,
     },
+    /// Switches the cluster to [`super::EXTENDED_PROTOCOL`]. Agents that would ignore its rules reject this change.
+    Extend,
+    /// Stores attachments. They are kept only if a later change of the same request refers to them.
+    Attach(Arc<Attachments>),
+    /// Records a pushed image, or forgets it.
+    SetImage {
+        reference: String,
+        image: Option<PushedImage>,
+    },
+    Transfer(TransferChange),
 }
 
 /// A new unit, or a new version of a unit.
@@ -83,7 +96,16 @@ impl Change {
     pub(crate) fn uses_pins(&self) -> bool {
         match self {
             Self::Put(submission) => submission.parsed.rules.pinned,
-            other => matches!(other, Self::EnablePins | Self::Unpin { .. }),
+            other => matches!(other, Self::EnablePins | Self::Unpin { .. } | Self::Transfer(_)),
+        }
+    }
+
+    pub(crate) fn is_extended(&self) -> bool {
+        match self {
+            Self::Put(submission) => submission.parsed.rules.is_extended(),
+            other => {
+                matches!(other, Self::Extend | Self::Attach(_) | Self::SetImage { .. } | Self::Transfer(_))
+            }
         }
     }
 
@@ -120,6 +142,7 @@ impl Change {
                 check_state(name, submission.desired)
             }
             Self::SetState { name, desired } => check_state(name, *desired),
+            Self::Attach(attachments) => attachments.check(),
             Self::Grace { seconds } if !GRACE_SECONDS.contains(seconds) => {
                 Err("the grace period must be between 10s and 24h".to_owned())
             }
@@ -158,15 +181,31 @@ impl Schedule {
             }
             Change::Destroy { name } => {
                 self.units.remove(name).ok_or_else(|| ChangeError::NoUnit(name.clone()))?;
+                self.histories.remove(name);
+                self.cancel_transfer_of(name);
             }
             Change::Drain { node, drain } => {
                 self.machines.get_mut(node).ok_or_else(|| ChangeError::NoMachine(node.clone()))?.drain =
                     *drain;
             }
             Change::Grace { seconds } => self.grace_seconds = Some(*seconds),
-            Change::EnablePins => {}
-            Change::Unpin { name, to } => self.unpin(name, to.as_deref())?,
+            Change::EnablePins | Change::Extend => {}
+            Change::Unpin { name, to } => {
+                self.cancel_transfer_of(name);
+                self.unpin(name, to.as_deref())?;
+            }
+            Change::Attach(attachments) => {
+                self.attachments.insert(attachments.digest(), attachments.clone());
+            }
+            Change::SetImage { reference, image: Some(image) } => {
+                self.pushed.insert(reference.clone(), image.clone());
+            }
+            Change::SetImage { reference, image: None } => {
+                self.pushed.remove(reference);
+            }
+            Change::Transfer(change) => self.change_transfer(change)?,
         }
+        self.extended |= change.is_extended();
         self.uses_pins |= change.uses_pins();
         Ok(())
     }
@@ -185,6 +224,12 @@ impl Schedule {
         }
         if let Some(node) = adopt.iter().find(|node| !self.machines.contains_key(*node)) {
             return Err(ChangeError::NoMachine(node.clone()));
+        }
+        if parsed.rules.attachments.as_ref().is_some_and(|digest| !self.attachments.contains_key(digest)) {
+            return Err(ChangeError::Changed(format!("an attachment of {name}")));
+        }
+        if let Some(old) = old.filter(|old| self.extended && old.signed.text != signed.text) {
+            Arc::make_mut(self.histories.entry(name.clone()).or_default()).record(old, &signed);
         }
         let restarts = old.map_or(0, |old| old.restarts);
         let held =

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use corediscover_base::metadata::Metadata;
 use serde::{Deserialize, Serialize};
 
+use super::inventory::Inventory;
 use super::pins::Markers;
 use super::rows::{Phase, SignedUnit};
 
@@ -39,6 +40,8 @@ pub struct Report {
     pub units: BTreeMap<String, UnitState>,
     #[serde(skip_serializing_if = "Markers::is_empty")]
     pub markers: Markers,
+    #[serde(skip_serializing_if = "Inventory::is_empty")]
+    pub inventory: Inventory,
 }
 
 /// The state of one copy of a unit.

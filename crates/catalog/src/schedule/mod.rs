@@ -6,12 +6,17 @@
 #[cfg(test)]
 mod alarm_tests;
 pub mod alarms;
+pub mod attachments;
 pub mod board;
 pub mod change;
 pub mod detail;
+pub mod history;
+pub mod images;
+pub mod inventory;
 pub mod messages;
 pub mod overview;
 pub mod pins;
+mod queries;
 mod renewal;
 pub mod requirements;
 mod rivals;
@@ -21,12 +26,13 @@ pub mod signer;
 mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod transfers;
 pub mod validation;
 
 use std::time::Duration;
 
 pub(crate) use self::table::PROTOCOL;
-pub use self::table::{Decision, Schedule, ScheduleCommand, is_outage};
+pub use self::table::{Decision, EXTENDED_PROTOCOL, Schedule, ScheduleCommand, is_outage};
 
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1024);
 /// Shorter than half of [`LEASE`], so that one lost heartbeat stops no unit.
@@ -58,8 +64,12 @@ pub const UNITS_PER_MACHINE_MAX: usize = 256;
 pub const STATE_PATH: &str = "/v1/scheduler/state";
 pub const UNITS_PATH: &str = "/v1/scheduler/units";
 pub const CHANGES_PATH: &str = "/v1/scheduler/changes";
-/// The route for the executor on the agent's own machine.
+pub const PREVIOUS_PATH: &str = "/v1/scheduler/previous";
+pub const SALTS_PATH: &str = "/v1/scheduler/salts";
+/// The routes for the executor on the agent's own machine.
 pub const MACHINE_PATH: &str = "/v1/agent/scheduler";
+pub const ATTACHMENTS_PATH: &str = "/v1/agent/scheduler/attachments";
+pub const IMAGES_PATH: &str = "/v1/agent/scheduler/images";
 
 /// The keys that may sign the units of a machine.
 pub const SIGNERS_FILE: &str = "/etc/corediscover/allowed_signers";

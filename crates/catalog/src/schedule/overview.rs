@@ -1,38 +1,25 @@
 //! The reads of the scheduler's table, in the form that the API returns.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use corediscover_base::metadata::Metadata;
 use serde::{Deserialize, Serialize};
 
 use super::Schedule;
 use super::board::Board;
+use super::inventory::{Inventory, PushedImage};
 use super::messages::{Health, UnitState};
 use super::pins::PinView;
-use super::rows::{Drain, Machine, Move, Phase, Presence, Role, SignedUnit, Unit};
+pub use super::queries::{ScheduleQuery, ScheduleRows};
+use super::rows::{Drain, Machine, Move, Phase, Presence, Role, Unit};
 use super::table::is_outage;
+use super::transfers::Transfer;
 use crate::schedule::detail::short_line;
 
 /// The number of unit files that one request may read.
 pub const NAMES_MAX: usize = 64;
 /// The number of units for which an overview lists the reason of every machine.
 const EXPLAINED_MAX: usize = 100;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ScheduleQuery {
-    Overview,
-    /// The unit files with these names, as far as they exist.
-    Units(BTreeSet<String>),
-    Count,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ScheduleRows {
-    Overview(Box<Overview>),
-    Units(Vec<Arc<SignedUnit>>),
-    Count(usize),
-}
 
 /// The whole table without the unit files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +44,21 @@ pub struct Overview {
     /// The nodes that can receive pinned units. It is empty until the cluster uses pins.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub pinnable: BTreeSet<String>,
+    /// See [`Schedule::extended`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub extended: bool,
+    /// By node name, for the machines that report one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub inventories: BTreeMap<String, Inventory>,
+    /// The bytes of memory that each copy reserves, by unit name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub reservations: BTreeMap<String, u64>,
+    /// By normalized reference.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pushed: BTreeMap<String, PushedImage>,
+    /// By id.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub transfers: BTreeMap<String, Transfer>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,16 +130,6 @@ impl UnitView {
 }
 
 impl Schedule {
-    pub fn query(&self, query: &ScheduleQuery) -> ScheduleRows {
-        match query {
-            ScheduleQuery::Overview => ScheduleRows::Overview(Box::new(self.overview())),
-            ScheduleQuery::Units(names) => ScheduleRows::Units(
-                names.iter().filter_map(|name| Some(self.units.get(name)?.signed.clone())).collect(),
-            ),
-            ScheduleQuery::Count => ScheduleRows::Count(self.units.len()),
-        }
-    }
-
     pub fn overview(&self) -> Overview {
         let board = Board::new(self);
         let mut units: BTreeMap<String, UnitView> =
@@ -196,6 +188,20 @@ impl Schedule {
             alarms: Vec::new(),
             pins,
             pinnable: pinnable.map(|(node, _)| node.clone()).collect(),
+            extended: self.extended,
+            inventories: self
+                .machines
+                .iter()
+                .filter(|(_, machine)| !machine.report.inventory.is_empty())
+                .map(|(node, machine)| (node.clone(), machine.report.inventory.clone()))
+                .collect(),
+            reservations: self
+                .units
+                .iter()
+                .filter_map(|(name, unit)| Some((name.clone(), unit.parsed.rules.memory?)))
+                .collect(),
+            pushed: self.pushed.clone().into_iter().collect(),
+            transfers: self.transfers.clone().into_iter().collect(),
         };
         overview.alarms = super::alarms::of(&overview);
         overview

@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_base::glob::glob;
 use corediscover_base::metadata::Metadata;
+use corediscover_base::size;
 use corediscover_base::unit_file::{resolve_specifiers, unit_options, words};
 use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
+
+use super::attachments::{DIGEST_KEY, FILE_KEY, LOGIN_KEY};
 
 /// The metadata key whose value is a machine's node name, unless the operator sets another value.
 pub const HOSTNAME_KEY: &str = "hostname";
@@ -32,6 +35,15 @@ pub struct Requirements {
     /// Stay on the first machine, even while it is dead. Only the scheduler applies this, and fleet does not have it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pinned: bool,
+    /// The digest of the attached files and logins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attachments: Option<String>,
+    /// The bytes of memory that each copy reserves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u64>,
+    /// In an update, start the new version on another machine before the old one stops.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub start_first: bool,
     /// Unknown keys in the section.
     pub unknown: Vec<String>,
 }
@@ -67,6 +79,11 @@ impl Requirements {
                 // These two keep their quotes, because the executors of release 0.3 read `"true"` as false.
                 "Exclusive" => read.exclusive = is_true(&value),
                 "Pinned" => read.pinned = is_true(&value),
+                "StartFirst" => read.start_first = is_true(&value),
+                "ReserveMemory" => read.memory = size::parse(unquote(&value)).filter(|bytes| *bytes > 0),
+                DIGEST_KEY => read.attachments = Some(value),
+                // These name things on the operator's machine, so only `fleet` reads them.
+                FILE_KEY | LOGIN_KEY => {}
                 "MachineID" | "X-ConditionMachineID" => read.machine_id = Some(unquote(&value).to_owned()),
                 "MachineOf" | "X-ConditionMachineOf" => read.machine_of.extend(words(&value)),
                 "Conflicts" | "X-Conflicts" => read.conflicts.extend(words(&value)),
@@ -88,6 +105,11 @@ impl Requirements {
         Ok(read)
     }
 
+    /// Whether the rules need [`super::EXTENDED_PROTOCOL`].
+    pub fn is_extended(&self) -> bool {
+        self.attachments.is_some() || self.memory.is_some() || self.start_first
+    }
+
     fn check(&self) -> Result<(), RequirementsError> {
         let (peers, conflicts, replaces) =
             (!self.machine_of.is_empty(), !self.conflicts.is_empty(), !self.replaces.is_empty());
@@ -102,6 +124,9 @@ impl Requirements {
             (conflicts && replaces, "Conflicts", "Replaces"),
             (self.global && self.exclusive, "Global", "Exclusive"),
             (self.global && self.pinned, "Global", "Pinned"),
+            (self.global && self.start_first, "Global", "StartFirst"),
+            (self.exclusive && self.start_first, "Exclusive", "StartFirst"),
+            (self.pinned && self.start_first, "Pinned", "StartFirst"),
         ];
         if let Some((_, one, other)) = excluded.into_iter().find(|(both, ..)| *both) {
             return Err(RequirementsError::Together(one, other));

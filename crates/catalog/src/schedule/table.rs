@@ -9,14 +9,20 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::GRACE;
+use super::attachments::Attachments;
 use super::change::Change;
+use super::history::History;
+use super::inventory::{Inventory, PushedImage};
 use super::messages::{Assignment, Plan, Report};
 use super::pins::{self, Pin};
 use super::rows::{Drain, Machine, Placement, Presence, Role, Unit};
+use super::transfers::Transfer;
 use crate::encoding::pairs;
 
 /// The protocol version that introduced the scheduler.
 pub(crate) const PROTOCOL: u32 = 6;
+/// The protocol version that added attachments, histories, inventories, pushed images and transfers to the table.
+pub const EXTENDED_PROTOCOL: u32 = 12;
 /// More epochs than the log entries that a recovery can lose.
 const RECOVERY_EPOCHS: u64 = 1 << 24;
 
@@ -44,6 +50,22 @@ pub struct Schedule {
     /// By unit name. A row outlives its unit and its machine.
     #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
     pub pins: OrdMap<String, Pin>,
+    /// Whether the cluster uses [`EXTENDED_PROTOCOL`]. Until then, the table stores no histories or inventories,
+    /// because older servers would drop them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub extended: bool,
+    /// By digest.
+    #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
+    pub attachments: OrdMap<String, Arc<Attachments>>,
+    /// By unit name.
+    #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
+    pub histories: OrdMap<String, Arc<History>>,
+    /// By normalized reference.
+    #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
+    pub pushed: OrdMap<String, PushedImage>,
+    /// By id.
+    #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
+    pub transfers: OrdMap<String, Transfer>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +104,7 @@ impl ScheduleCommand {
     /// The protocol version that the command needs.
     pub(crate) fn protocol(&self) -> u32 {
         match self {
+            Self::Change(changes) if changes.iter().any(Change::is_extended) => EXTENDED_PROTOCOL,
             Self::Change(changes) if changes.iter().any(Change::uses_pins) => pins::PROTOCOL,
             Self::Decide(decision) if !decision.pins.is_empty() => pins::PROTOCOL,
             _ => PROTOCOL,
@@ -134,7 +157,7 @@ impl Schedule {
     pub fn is_news(&self, node: &str, report: &Report) -> bool {
         let Some(Machine { report: stored, .. }) = self.machines.get(node) else { return true };
         let mut slots = self.placements.values().filter_map(|placement| placement.slots.get(node));
-        Report { epoch: stored.epoch, markers: self.storable_markers(report), ..report.clone() } != **stored
+        Report { epoch: stored.epoch, ..self.storable(report) } != **stored
             || (report.epoch > stored.epoch
                 && slots.any(|slot| slot.role == Role::Released && slot.released > stored.epoch))
     }
@@ -149,6 +172,8 @@ impl Schedule {
         saved.unplanned = true;
         saved.machines.extend(self.machines.clone());
         saved.uses_pins |= self.uses_pins;
+        saved.extended |= self.extended;
+        saved.pushed.extend(self.pushed.clone());
         saved.pins.extend(self.pins.clone());
         saved.skip_lost_epochs();
         saved
@@ -186,8 +211,9 @@ impl Schedule {
         self.unplanned = false;
     }
 
-    pub(crate) fn storable(&self, report: &Report) -> Arc<Report> {
-        Arc::new(Report { markers: self.storable_markers(report), ..report.clone() })
+    pub(crate) fn storable(&self, report: &Report) -> Report {
+        let inventory = if self.extended { report.inventory.clone() } else { Inventory::default() };
+        Report { markers: self.storable_markers(report), inventory, ..report.clone() }
     }
 }
 

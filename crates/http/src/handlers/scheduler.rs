@@ -136,6 +136,7 @@ async fn respond(api: &Api, request: &Request, query: ScheduleQuery) -> Result<A
         }
         ScheduleRows::Units(units) => ApiResponse::value(&units),
         ScheduleRows::Count(count) => ApiResponse::value(&count),
+        _ => Err(unexpected()),
     };
     Ok(response?.meta(meta))
 }

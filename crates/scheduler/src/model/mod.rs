@@ -12,5 +12,6 @@ pub mod planner;
 pub mod restore;
 #[cfg(test)]
 mod tests;
+pub mod unit_data;
 pub mod volumes;
 pub mod warnings;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use corediscover_catalog::schedule::EXTENDED_PROTOCOL;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::{MachineView, NAMES_MAX, Overview};
-use corediscover_catalog::schedule::rows::SignedUnit;
-use corediscover_host::hint::fault;
+use corediscover_catalog::schedule::rows::{Presence, SignedUnit};
+use corediscover_host::hint::{causes, fault};
 use serde::de::DeserializeOwned;
 
 use super::transport::{Request, Transport};
@@ -16,6 +17,8 @@ use super::transport::{Request, Transport};
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// The time for all executors to send a heartbeat. Those of earlier releases never report an inventory.
+const INVENTORY_WAIT: Duration = Duration::from_secs(5);
 /// The length of a machine-id in `list-machines`. A shorter prefix could be a mistyped host name such as `db`.
 const ID_PREFIX_MIN: usize = 8;
 
@@ -43,6 +46,28 @@ impl<'a> Cluster<'a> {
             ));
         }
         Ok(overview)
+    }
+
+    /// Returns an overview with the machines' inventories, and first raises the cluster's protocol version if necessary.
+    pub fn extended_overview(&self) -> anyhow::Result<Overview> {
+        let overview = self.overview()?;
+        if overview.extended {
+            return Ok(overview);
+        }
+        self.change(vec![Change::Extend]).map_err(|error| {
+            fault(
+                format!(
+                    "cannot switch the cluster to protocol {EXTENDED_PROTOCOL}, which this command needs: {}",
+                    causes(&error)
+                ),
+                "if machines run an earlier release, upgrade them with `corediscover fleet up --binary FILE`",
+            )
+        })?;
+        self.poll(INVENTORY_WAIT, |overview| {
+            let mut online =
+                overview.machines.iter().filter(|(_, machine)| machine.presence == Presence::Online);
+            online.all(|(node, _)| overview.inventories.contains_key(node))
+        })
     }
 
     /// The signed files of those units that exist.

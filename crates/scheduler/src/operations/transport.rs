@@ -1,7 +1,7 @@
 //! The requests of the scheduler's API, and the means of delivering them.
 
 use corediscover_catalog::schedule::change::Change;
-use corediscover_catalog::schedule::{CHANGES_PATH, STATE_PATH, UNITS_PATH};
+use corediscover_catalog::schedule::{CHANGES_PATH, PREVIOUS_PATH, SALTS_PATH, STATE_PATH, UNITS_PATH};
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::runtime;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,8 @@ pub enum Request {
     State,
     Units(Vec<String>),
     Changes(Vec<Change>),
+    Previous(Vec<String>),
+    Salts(Vec<String>),
 }
 
 /// Delivers requests to an agent of the cluster.
@@ -48,20 +50,19 @@ pub struct AgentTransport {
     pub explain: fn(Result<Reply, ClientError>, &str) -> anyhow::Result<Reply>,
 }
 
+fn by_name(names: &[String]) -> Vec<(&str, &str)> {
+    names.iter().map(|name| ("name", name.as_str())).collect()
+}
+
 impl Transport for AgentTransport {
     fn send(&self, request: &Request) -> anyhow::Result<String> {
         let Self { client, explain } = self;
         let response = runtime::block_on(async {
             anyhow::Ok(match request {
                 Request::State => client.get(STATE_PATH, &[]).await,
-                Request::Units(names) => {
-                    client
-                        .get(
-                            UNITS_PATH,
-                            &names.iter().map(|name| ("name", name.as_str())).collect::<Vec<_>>(),
-                        )
-                        .await
-                }
+                Request::Units(names) => client.get(UNITS_PATH, &by_name(names)).await,
+                Request::Previous(names) => client.get(PREVIOUS_PATH, &by_name(names)).await,
+                Request::Salts(names) => client.get(SALTS_PATH, &by_name(names)).await,
                 Request::Changes(changes) => {
                     client.put(CHANGES_PATH, &[], serde_json::to_vec(changes)?).await
                 }

@@ -8,9 +8,10 @@ use corediscover_base::glob::is_pattern;
 use corediscover_base::unit_file::{
     self, LINE_BYTES_LIMIT, Position, Remark, UnitOption, resolve_specifiers, words,
 };
-use corediscover_base::unit_name;
+use corediscover_base::{size, unit_name};
 
 use super::UNIT_BYTES_MAX;
+use super::attachments::{DIGEST_KEY, FILE_KEY, LOGIN_KEY};
 use super::requirements::{Requirements, RequirementsError, is_true, needs_instance, unquote};
 use super::rows::ParsedUnit;
 use super::services::{ServiceMatcher, containers};
@@ -19,8 +20,21 @@ use super::services::{ServiceMatcher, containers};
 const NAME_BYTES_MAX: usize = 200;
 /// The number of values in `[X-Fleet]`. The leader compares each of them with the other units.
 const RULES_MAX: usize = 64;
-const RULES: [&str; 8] =
-    ["Global", "MachineID", "MachineOf", "MachineMetadata", "Conflicts", "Replaces", "Exclusive", "Pinned"];
+const RULES: [&str; 13] = [
+    "Global",
+    "MachineID",
+    "MachineOf",
+    "MachineMetadata",
+    "Conflicts",
+    "Replaces",
+    "Exclusive",
+    "Pinned",
+    "StartFirst",
+    "ReserveMemory",
+    FILE_KEY,
+    LOGIN_KEY,
+    DIGEST_KEY,
+];
 const SECTIONS: [&str; 12] = [
     "Unit",
     "Install",
@@ -197,6 +211,9 @@ fn check_rule_names(options: &Options) -> Result<(), UnitError> {
 fn read_rules(name: &str, text: &str, options: &Options) -> Result<Requirements, UnitError> {
     let mut count = 0;
     for entry @ (_, UnitOption { key, value, .. }) in options.section("X-Fleet") {
+        if [FILE_KEY, LOGIN_KEY].contains(&key.as_str()) {
+            continue;
+        }
         let values = words(&resolve_specifiers(name, value));
         count += values.len().max(1);
         if count > RULES_MAX {
@@ -211,8 +228,18 @@ fn read_rules(name: &str, text: &str, options: &Options) -> Result<Requirements,
         let is_replaceable =
             |word: &String| is_other_unit(word) || (word.contains(['*', '?', '[']) && is_pattern(word));
         let reason = match key.as_str() {
-            "Exclusive" | "Pinned" if value.starts_with('"') => "must be true or false, without quotes",
-            "Exclusive" | "Global" | "Pinned" if !is_true(value) && !is_false => "must be true or false",
+            "Exclusive" | "Pinned" | "StartFirst" if value.starts_with('"') => {
+                "must be true or false, without quotes"
+            }
+            "Exclusive" | "Global" | "Pinned" | "StartFirst" if !is_true(value) && !is_false => {
+                "must be true or false"
+            }
+            // A smaller amount means that the suffix was forgotten.
+            "ReserveMemory"
+                if size::parse(unquote(value)).is_none_or(|bytes| (1..1 << 20).contains(&bytes)) =>
+            {
+                "needs a size of at least 1M, such as 512M or 1.5G"
+            }
             "MachineID" if !values.concat().bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 "needs a machine-id from `corediscover fleet list-machines --full`. To name a host, write \
                  MachineMetadata=hostname=NAME"

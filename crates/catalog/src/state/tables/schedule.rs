@@ -1,8 +1,10 @@
 //! Applies the scheduler's commands to its table.
 
+use std::sync::Arc;
+
 use super::{Applied, Holder, Table};
 use crate::schedule::rows::Presence;
-use crate::schedule::{PROTOCOL, Schedule, ScheduleCommand};
+use crate::schedule::{EXTENDED_PROTOCOL, PROTOCOL, Schedule, ScheduleCommand};
 use crate::state::Catalog;
 use crate::state::change::Changes;
 use crate::state::command::{CatalogError, Reply};
@@ -21,27 +23,30 @@ impl Table for Schedule {
         _changes: &mut Changes,
     ) -> Result<Applied, CatalogError> {
         let applied = |changed| Ok(Applied { reply: Reply::Bool(changed), changed });
+        let extended = self.extended || catalog.protocol() >= EXTENDED_PROTOCOL;
         match command {
             ScheduleCommand::Change(changes) => {
-                let mut next = self.clone();
+                let mut next = Self { extended, ..self.clone() };
                 changes.iter().try_for_each(|change| next.change(change))?;
+                next.remove_unused_attachments();
                 if next == *self {
                     return applied(false);
                 }
                 *self = Self { unplanned: true, ..next };
             }
             ScheduleCommand::Attend { node, report } => {
+                self.extended = extended;
                 if self.cluster.is_empty() {
                     self.cluster = catalog.cluster().map(ToString::to_string).unwrap_or_default();
                 }
                 // Global and pinned units must be assigned again before the machine gets a plan, or it would stop them.
                 self.unplanned |= self.machines.get(node).is_none_or(|old| old.presence == Presence::Dead);
-                let report = self.storable(report);
+                let report = Arc::new(self.storable(report));
                 let machine = self.machines.entry(node.clone()).or_default();
                 (machine.presence, machine.report) = (Presence::Online, report);
             }
             ScheduleCommand::Report { node, report } => {
-                let report = self.storable(report);
+                let report = Arc::new(self.storable(report));
                 let Some(machine) = self.machines.get_mut(node).filter(|machine| machine.report != report)
                 else {
                     return applied(false);

@@ -6,7 +6,6 @@
 
 mod fence;
 mod health;
-mod images;
 mod pulls;
 mod runs;
 
@@ -15,6 +14,7 @@ use std::time::Duration;
 
 use corediscover_base::unit_file::{hash, resolve_specifiers, unit_options, words};
 use corediscover_base::unit_name::is_template;
+pub use corediscover_catalog::schedule::images::{Image, detaches, images};
 use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::Phase;
@@ -25,7 +25,6 @@ use histories::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 pub use self::fence::Fence;
-pub use self::images::{Image, detaches, images};
 pub use self::pulls::ImageRequest;
 use self::pulls::Pull;
 use self::runs::Runs;

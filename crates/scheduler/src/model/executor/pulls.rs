@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use corediscover_catalog::schedule::images::{Image, images};
 use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::Phase;
 
-use super::images::{Image, images};
 use super::{Entry, Executor, Observed};
 
 /// Work that can take minutes, so the caller does it in the background.

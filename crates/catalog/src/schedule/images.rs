@@ -3,8 +3,9 @@
 //! A failed pull ends an update, so a unit gets no images if it might obtain them in a way that the executor cannot.
 
 use corediscover_base::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
-use corediscover_catalog::schedule::services::COMMAND_PREFIXES;
-use corediscover_catalog::schedule::validation::is_yes;
+
+use super::services::COMMAND_PREFIXES;
+use super::validation::is_yes;
 
 /// The long options of `docker run` and `podman run` that take no value.
 const SWITCHES: &str = "detach disable-content-trust env-host help http-proxy init interactive no-healthcheck \

@@ -1,0 +1,61 @@
+//! The memory, images and abilities that a machine reports, and the images that operators have pushed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The ability of an executor to install attached files and logins.
+pub const ATTACHMENTS: &str = "attachments";
+/// The ability of an executor to report images.
+pub const IMAGES: &str = "images";
+/// The number of images in a machine's report, and of pushed images in a cluster.
+pub const IMAGES_MAX: usize = 1024;
+
+/// Executors and agents before protocol 12 report an empty inventory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Inventory {
+    /// These are strings, so that an agent can forward the abilities of a newer executor.
+    pub abilities: BTreeSet<String>,
+    /// The bytes of memory that units may reserve.
+    pub memory: Option<u64>,
+    /// The references of the units' images and of the pushed images, as far as the machine has them.
+    pub images: BTreeSet<String>,
+    /// By unit name, because the result of a pull depends on the unit's login.
+    pub failed_pulls: BTreeMap<String, FailedPull>,
+}
+
+impl Inventory {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The reason why a machine could not start a new copy of a unit.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FailedPull {
+    /// The failure does not apply to another version or restart count of the unit.
+    pub version: u64,
+    pub restarts: u64,
+    pub image: String,
+    pub error: String,
+}
+
+/// An image that `fleet push` has sent to machines. Executors never pull it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PushedImage {
+    /// A machine has the image if the reference leads to one of these ids. There can be several, because Docker's
+    /// two image stores compute different ids for the same image.
+    pub ids: BTreeSet<String>,
+}
+
+/// The images on which machines report, by reference. Those that come from a registry have the value `None`.
+pub type WantedImages = BTreeMap<String, Option<PushedImage>>;
+
+/// Adds the tag `latest` to a reference that has neither a tag nor a digest.
+pub fn normalize_reference(reference: &str) -> String {
+    let has_tag = reference.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    if has_tag { reference.to_owned() } else { format!("{reference}:latest") }
+}
