@@ -1,5 +1,6 @@
 //! The scheduler on whole machines.
 
+mod application;
 mod databases;
 mod documented;
 mod failures;
