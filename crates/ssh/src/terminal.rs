@@ -1,4 +1,4 @@
-//! Runs a remote shell in this terminal.
+//! Runs a remote shell or command in this terminal.
 
 use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
 
 use super::Connection;
-use super::channel::{NonBlockingGuard, directions, exit_code, granted, ready};
+use super::channel::{NonBlockingGuard, directions, exit_code, granted, ready, still_runs};
 use super::modes::ModesGuard;
 
 /// Terminal type if `TERM` is not set.
@@ -29,6 +29,19 @@ impl Connection {
         terminal: Option<&str>,
         sink: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
+        self.run_in_terminal(None, terminal, sink)
+    }
+
+    /// Like [`Connection::shell`], but runs the command line `command` if there is one.
+    ///
+    /// # Errors
+    /// If standard input is not a terminal, or the connection is lost.
+    pub fn run_in_terminal(
+        &self,
+        command: Option<&str>,
+        terminal: Option<&str>,
+        sink: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<i32> {
         let stdin = std::io::stdin();
         if !isatty(&stdin) {
             return Err(fault(
@@ -42,7 +55,10 @@ impl Connection {
         let terminal = terminal.unwrap_or(TERMINAL_DEFAULT);
         let reply = channel.request_pty(terminal, None, Some((columns, rows, 0, 0)));
         granted(reply, "the machine refused to allocate a terminal")?;
-        granted(channel.shell(), "the machine refused to start a shell")?;
+        match command {
+            Some(command) => granted(channel.exec(command), "the machine refused to run the command")?,
+            None => granted(channel.shell(), "the machine refused to start a shell")?,
+        }
         // Pass on every key, including Ctrl-C.
         let raw = ModesGuard::new(&stdin, OptionalActions::Now, rustix::termios::Termios::make_raw)?;
         let unblocked = NonBlockingGuard::new(&self.session);
@@ -62,7 +78,7 @@ impl Connection {
                 moved |= count > 0;
                 typed.drain(..count);
             }
-            if channel.eof() && !moved {
+            if channel.eof() && !moved && !still_runs(&mut channel) {
                 break;
             }
             if moved {

@@ -3,6 +3,7 @@
 mod apply;
 mod doctor;
 mod down;
+mod exec;
 mod fleetctl;
 mod list;
 mod machines;
@@ -82,8 +83,13 @@ enum Command {
     Doctor(doctor::Args),
     /// Print a unit's file.
     Cat(read::CatArgs),
-    /// Print a unit's log.
+    /// Print a unit's log, or the merged logs of several units or copies.
     Journal(read::JournalArgs),
+    /// Run a command in a unit's container.
+    ///
+    /// Standard input is forwarded, and the command gets a terminal if standard input and output are terminals.
+    /// Flags after the command's first word belong to the command. The exit status is as for `fleet ssh`.
+    Exec(exec::Args),
     /// Run a command or open a shell on a machine.
     ///
     /// Exits with the command's status, or 128 plus the signal number if a signal killed it. Exits with 255
@@ -121,7 +127,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Status(args) => commands::read::status(&machines, args.into(), output),
         Command::Doctor(args) => doctor::run(&machines, args, output),
         Command::Cat(args) => commands::read::cat(&machines, &args.units, output),
-        Command::Journal(args) => commands::read::journal(&machines, args.into(), output),
+        Command::Journal(args) => commands::journal::run(&machines, args.into(), output),
+        Command::Exec(args) => exec::run(&machines, args, output),
         Command::Ssh(args) => ssh::run(&machines, args, output),
     }
 }

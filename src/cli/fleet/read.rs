@@ -1,6 +1,7 @@
 //! The flags of `fleet status`, `journal` and `cat`.
 
-use corediscover_fleet::commands::read::{JournalOptions, StatusOptions};
+use corediscover_fleet::commands::journal;
+use corediscover_fleet::commands::read::StatusOptions;
 
 /// Arguments of `status`.
 #[derive(clap::Args)]
@@ -26,15 +27,18 @@ impl From<StatusArgs> for StatusOptions {
 /// Arguments of `journal`.
 #[derive(clap::Args)]
 pub(super) struct JournalArgs {
-    /// Name of the unit.
-    #[arg(value_name = "UNIT")]
-    unit: String,
+    /// Names of units. A template such as `web@` selects all its instances.
+    #[arg(required = true, value_name = "UNIT")]
+    units: Vec<String>,
     /// Keep printing new lines.
     #[arg(long, short)]
     follow: bool,
-    /// Number of lines to print, counted from the end.
-    #[arg(long, short = 'n', default_value_t = 10)]
-    lines: u32,
+    /// Number of lines to print, counted from the end [default: 10, or all with --since].
+    #[arg(long, short = 'n')]
+    lines: Option<u32>,
+    /// Omit lines before this time, such as `10m`, `yesterday` or `2026-03-05 14:30`, in your time zone.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<String>,
     /// Output format of journalctl, such as `cat` or `json`.
     #[arg(long, short, value_name = "FORMAT")]
     output: Option<String>,
@@ -43,9 +47,10 @@ pub(super) struct JournalArgs {
     sudo: bool,
 }
 
-impl From<JournalArgs> for JournalOptions {
+impl From<JournalArgs> for journal::Options {
     fn from(args: JournalArgs) -> Self {
-        Self { unit: args.unit, follow: args.follow, lines: args.lines, output: args.output, sudo: args.sudo }
+        let JournalArgs { units, follow, lines, since, output, sudo } = args;
+        Self { units, follow, lines, since, output, sudo }
     }
 }
 

@@ -9,7 +9,12 @@ use crate::cli::arguments::{is_one_dash_flag, settle_switches};
 pub(in crate::cli) fn normalise(args: &mut Vec<String>, is_fleetctl: bool) {
     let (subcommand, end) = scan(args);
     let verbatim = args.split_off(end);
+    let is_exec = subcommand.is_some_and(|at| args[at] == "exec");
     for arg in args.iter_mut().skip(2) {
+        // clap would read Docker's `-it` as the SSH key `t`.
+        if is_exec && matches!(arg.as_str(), "-it" | "-ti" | "-iT" | "-Ti") {
+            "--tty".clone_into(arg);
+        }
         // The agent's hints name `-token-file` with one dash.
         if (is_fleetctl && is_one_dash_flag(arg)) || arg.starts_with("-token-file") {
             arg.insert(0, '-');
@@ -34,28 +39,31 @@ pub(in crate::cli) fn normalise(args: &mut Vec<String>, is_fleetctl: bool) {
 }
 
 /// Returns the position of the subcommand, and the position at which our own flags end. They end at `--`, and at
-/// the remote command of `ssh`.
+/// the remote command of `ssh` or `exec`.
 fn scan(args: &[String]) -> (Option<usize>, usize) {
     let flags = super::ssh::Args::augment_args(super::MachineArgs::augment_args(Command::new(NAME)));
+    let exec_flags = super::exec::Args::augment_args(Command::new(NAME));
     let mut subcommand: Option<usize> = None;
-    let mut has_machine = false;
+    let mut has_target = false;
     let mut words = args.iter().enumerate().skip(2);
     while let Some((at, word)) = words.next() {
         let name = word.trim_start_matches('-');
         if word == "--" {
             return (subcommand, at);
         }
+        let is_exec = subcommand.is_some_and(|at| args[at] == "exec");
         if word.starts_with('-') {
-            has_machine |= matches!(name.split('=').next(), Some("unit" | "machine"));
-            if flags.get_arguments().any(|flag| takes_next_word(flag, name)) {
+            has_target |= !is_exec && matches!(name.split('=').next(), Some("unit" | "machine"));
+            if flags.get_arguments().chain(exec_flags.get_arguments()).any(|flag| takes_next_word(flag, name))
+            {
                 words.next();
             }
             continue;
         }
         match subcommand {
             None => subcommand = Some(at),
-            Some(position) if has_machine && args[position] == "ssh" => return (subcommand, at),
-            Some(_) => has_machine = true,
+            Some(position) if has_target && (is_exec || args[position] == "ssh") => return (subcommand, at),
+            Some(_) => has_target = true,
         }
     }
     (subcommand, args.len())
@@ -87,6 +95,12 @@ mod tests {
             ("fleetctl -version", "version"),
             ("fleetctl -tunnel a start ssh -no-block=true", "fleet --tunnel a start ssh --no-block"),
             ("fleetctl ssh -unit web find -name a", "fleet ssh --unit web -- find -name a"),
+            ("corediscover fleet exec -i key db cli -i 1 -it", "fleet exec -i key db -- cli -i 1 -it"),
+            (
+                "fleetctl exec -machine a db -workdir / ls -la",
+                "fleet exec --machine a db --workdir / -- ls -la",
+            ),
+            ("corediscover fleet exec -it db sh", "fleet exec --tty db -- sh"),
             ("fleetctl ssh a -- ls -la", "fleet ssh a -- ls -la"),
             ("corediscover fleet -i key ssh a --stdin ls -A", "fleet -i key ssh a --stdin -- ls -A"),
         ] {
@@ -100,6 +114,8 @@ mod tests {
             "-debug=true -driver API -request-timeout 5 -ssh-timeout 2.5 list-units --l",
             "-ca-file a -cert-file b -key-file c -strict-host-key-checking list-machines",
             "journal -sudo -output json -ssh-port 2222 -f web",
+            "journal -since -1h web@ db",
+            "exec -T db cli --user x -- --help",
             "status -no-block web",
             "submit -no-block web",
             "ssh -machine 0123 uptime",

@@ -1,5 +1,5 @@
-//! Finds and connects to the machines for `ssh`, `status` and `journal`. The scheduler provides the addresses of the
-//! machines that are not listed.
+//! Finds and connects to the machines for `ssh`, `exec`, `status` and `journal`. The scheduler provides the addresses
+//! of the machines that are not listed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,12 +7,15 @@ use std::net::IpAddr;
 use corediscover_base::metadata::Metadata;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_scheduler::operations::report::report_failure;
 use corediscover_ssh::model::machines::Target;
 
 use super::connected::Fleet;
 use super::machines::{MachineOptions, SelectedMachines};
 use crate::Machine;
+use crate::model::journal::filters::selects;
 use crate::model::schedule::{holders, whole_name};
 
 /// Whether `name` is a name or an address of the machine.
@@ -29,13 +32,25 @@ pub(super) fn is_id_prefix(id: &str, name: &str) -> bool {
     !prefix.is_empty() && id.starts_with(prefix)
 }
 
+pub(super) fn unknown_unit() -> anyhow::Error {
+    fault(
+        "no reachable machine has this unit",
+        "`corediscover fleet list-units` lists loaded units, and `list-unit-files` all submitted units",
+    )
+}
+
+/// Connects to the listed machines, or to none if the command uses an agent.
+pub(super) fn reach_listed(options: &MachineOptions, output: &mut dyn Console) -> anyhow::Result<Fleet> {
+    if options.uses_agent() { Ok(Fleet::default()) } else { Fleet::reach(options, output) }
+}
+
 /// Connects to the listed machines, and to the machines of those scheduled units that none of them has.
 pub(super) fn reach_holders(
     options: &MachineOptions,
     units: &[String],
     output: &mut dyn Console,
 ) -> anyhow::Result<Fleet> {
-    let mut fleet = if options.uses_agent() { Fleet::default() } else { Fleet::reach(options, output)? };
+    let mut fleet = reach_listed(options, output)?;
     extend(&mut fleet, options, units, &[], output)?;
     Ok(fleet)
 }
@@ -50,16 +65,71 @@ pub(super) fn extend(
 ) -> anyhow::Result<()> {
     let names = units.iter().map(|unit| whole_name(unit));
     let missing: Vec<String> = names.filter(|name| holders(&fleet.known(), name).is_empty()).collect();
-    let has_scheduler = !options.no_scheduler && (options.uses_agent() || fleet.has_scheduler());
-    if !has_scheduler || (missing.is_empty() && hosts.is_empty()) {
-        return Ok(());
+    if (!missing.is_empty() || !hosts.is_empty())
+        && let Some(overview) = read_overview(fleet, options)?
+    {
+        connect(fleet, options, &overview, &missing, hosts, output)?;
     }
-    let overview = match options.agent()? {
+    Ok(())
+}
+
+/// The result of [`extend_to_copies`].
+pub(super) struct Copies {
+    /// The selected units that a machine or the scheduler has, including templates.
+    pub(super) units: BTreeSet<String>,
+    /// Whether the scheduler has more machines than were contacted.
+    pub(super) has_other_machines: bool,
+}
+
+/// Adds the scheduler's machines that have any copy of these units or templates. If the scheduler is unavailable, that
+/// counts as a failure, but the listed machines remain usable.
+pub(super) fn extend_to_copies(
+    fleet: &mut Fleet,
+    options: &MachineOptions,
+    names: &[String],
+    output: &mut dyn Console,
+) -> anyhow::Result<Copies> {
+    let overview = match read_overview(fleet, options) {
+        Err(error) if !fleet.machines.is_empty() => {
+            report_failure("cannot find the copies on unlisted machines", &error, output);
+            fleet.failed.push("the scheduler".to_owned());
+            None
+        }
+        result => result?,
+    };
+    let is_selected = |unit: &&String| names.iter().any(|name| selects(name, unit));
+    let (mut units, mut has_other_machines) = (Vec::new(), false);
+    if let Some(overview) = overview {
+        units.extend(overview.units.keys().filter(is_selected).cloned());
+        connect(fleet, options, &overview, &units, &[], output)?;
+        has_other_machines = overview.machines.len() > fleet.machines.len() + fleet.failed.len();
+    }
+    let installed = fleet.machines.iter().flat_map(|machine| machine.survey.all_units());
+    let units = installed.map(|unit| &unit.name).filter(is_selected).cloned().chain(units).collect();
+    Ok(Copies { units, has_other_machines })
+}
+
+/// Returns `None` if the command does not use the scheduler.
+fn read_overview(fleet: &Fleet, options: &MachineOptions) -> anyhow::Result<Option<Overview>> {
+    if options.no_scheduler || !(options.uses_agent() || fleet.has_scheduler()) {
+        return Ok(None);
+    }
+    Ok(Some(match options.agent()? {
         Some(agent) => Cluster::new(agent).overview()?,
         None => fleet.cluster().overview()?,
-    };
+    }))
+}
+
+fn connect(
+    fleet: &mut Fleet,
+    options: &MachineOptions,
+    overview: &Overview,
+    units: &[String],
+    hosts: &[String],
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
     let user = fleet.machines.first().map(|machine| machine.connection.user.clone());
-    let targets = nodes(&overview, &missing, hosts)
+    let targets = nodes(overview, units, hosts)
         .into_iter()
         .filter_map(|node| overview.machines.get(node))
         .filter(|view| fleet.machines.iter().all(|machine| machine.survey.machine_id != view.machine_id))

@@ -1,10 +1,7 @@
-//! `fleet status`, `cat` and `journal`: show a unit's state, file and log. Without a unit, `status` shows the
-//! whole cluster.
+//! `fleet status` and `cat`: show a unit's state and file. Without a unit, `status` shows the whole cluster.
 
-use corediscover_base::shell::command_line;
 use corediscover_base::unit_name;
 use corediscover_host::console::{Console, EXIT_FAILED};
-use corediscover_host::hint::fault;
 use corediscover_scheduler::fleetctl::tables::{self, Place, View};
 use corediscover_scheduler::operations::control;
 use corediscover_scheduler::operations::report::report_failure;
@@ -12,7 +9,7 @@ use serde::Serialize;
 
 use super::backend::{Backend, Mode};
 use super::connected::Fleet;
-use super::locate::{extend, is_called, reach_holders};
+use super::locate::{extend, is_called, reach_holders, unknown_unit};
 use super::machines::MachineOptions;
 use super::overview;
 use super::units::files::whole_names;
@@ -23,15 +20,6 @@ use crate::model::schedule::{holders, text_to_read, whole_name};
 pub struct StatusOptions {
     pub units: Vec<String>,
     pub json: bool,
-}
-
-/// Options of `fleet journal`. The command's help describes the flags with the same names.
-pub struct JournalOptions {
-    pub unit: String,
-    pub follow: bool,
-    pub lines: u32,
-    pub output: Option<String>,
-    pub sudo: bool,
 }
 
 /// The JSON output of `status` for one unit on one machine.
@@ -132,18 +120,18 @@ fn select_hosts(
 
 /// Returns a pair of full unit name and machine index for each machine that has one of the units. The second
 /// value is `false` if some unit was not found on any machine; each such unit is reported.
-fn find(fleet: &Fleet, units: &[String], output: &mut dyn Console) -> (Vec<(String, usize)>, bool) {
+pub(super) fn find(
+    fleet: &Fleet,
+    units: &[String],
+    output: &mut dyn Console,
+) -> (Vec<(String, usize)>, bool) {
     let known = fleet.known();
     let mut found = Vec::new();
     let mut all_ok = true;
     for unit in units.iter().map(|unit| whole_name(unit)) {
         let places = holders(&known, &unit);
         if places.is_empty() {
-            let error = fault(
-                "no reachable machine has this unit",
-                "`corediscover fleet list-units` lists loaded units, and `list-unit-files` all submitted units",
-            );
-            report_failure(&unit, &error, output);
+            report_failure(&unit, &unknown_unit(), output);
             all_ok = false;
         }
         found.extend(places.into_iter().map(|number| (unit.clone(), number)));
@@ -162,57 +150,6 @@ pub fn cat(machines: &MachineOptions, units: &[String], output: &mut dyn Console
         if let Some(text) = text_to_read(&fleet.known(), &whole_name(unit)) {
             output.data(&text)?;
         }
-    }
-    Ok(if all_ok { fleet.code() } else { EXIT_FAILED })
-}
-
-/// Runs `journal`. If several machines have the unit, prints each log under the machine's name.
-pub fn journal(
-    machines: &MachineOptions,
-    options: JournalOptions,
-    output: &mut dyn Console,
-) -> anyhow::Result<u8> {
-    let fleet = reach_holders(machines, std::slice::from_ref(&options.unit), output)?;
-    let unit = whole_name(&options.unit);
-    let (found, mut all_ok) = find(&fleet, std::slice::from_ref(&unit), output);
-    if options.follow && found.len() > 1 {
-        return Err(fault(
-            format!("{unit} is on {} machines, and only one can be followed", found.len()),
-            "omit -f, or select one machine with --machines",
-        ));
-    }
-    let lines = options.lines.to_string();
-    let mut words = vec!["journalctl", "--no-pager", "--unit", &unit, "--lines", &lines];
-    if options.follow {
-        words.push("--follow");
-    }
-    if let Some(format) = &options.output {
-        words.extend(["--output", format.as_str()]);
-    }
-    let as_root: Vec<&str> = ["sudo", "-n", "--"].into_iter().chain(words.iter().copied()).collect();
-    let several = found.len() > 1;
-    for (_, number) in found {
-        let machine = &fleet.machines[number];
-        if several {
-            output.data(&format!("-- {}\n", tables::place(&machine.place(), &View::default())))?;
-        }
-        // Without root, journalctl still prints the user's own lines.
-        let needs_sudo = machine.survey.user != 0 && (options.sudo || machine.check_root().is_ok());
-        let words = if needs_sudo { &as_root } else { &words };
-        let mut printed = Ok(());
-        let code = machine.connection.follow(&command_line(words), &mut |_, bytes| {
-            printed = output.bytes(bytes);
-            printed.as_ref().map_err(|_| anyhow::anyhow!("standard output is closed")).copied()
-        });
-        // If standard output is closed, skip the remaining machines.
-        printed?;
-        let error = match code {
-            Ok(0) => continue,
-            Ok(code) => fault(format!("journalctl exited with status {code}"), "see its message above"),
-            Err(error) => error,
-        };
-        report_failure(&machine.target.name, &error, output);
-        all_ok = false;
     }
     Ok(if all_ok { fleet.code() } else { EXIT_FAILED })
 }

@@ -15,7 +15,9 @@ use crate::Machine;
 use crate::model::schedule::{holders, whole_name};
 
 /// Exit code when the remote command's status is unknown, as in ssh(1).
-const EXIT_UNKNOWN: u8 = 255;
+pub(super) const EXIT_UNKNOWN: u8 = 255;
+/// A longer line of standard error is printed in parts.
+const LINE_BYTES_MAX: usize = 1 << 20;
 /// A shorter prefix of a machine-id, such as `db`, may be meant as the name of a unit.
 const UNAMBIGUOUS_DIGITS: usize = 8;
 
@@ -68,7 +70,17 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     if words.first().is_some_and(|word| word == "--") {
         words.remove(0);
     }
-    match run_there(machine, &words, stdin, output) {
+    let code = run_there(machine, &words, stdin, output);
+    exit_status(machine, code, output)
+}
+
+/// Converts the result of a remote command to this process's exit status.
+pub(super) fn exit_status(
+    machine: &Machine,
+    code: anyhow::Result<i32>,
+    output: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    match code {
         Ok(code) => Ok(u8::try_from(code).unwrap_or(EXIT_FAILED)),
         Err(error) if error.is::<Lost>() => {
             report_failure(&machine.target.name, &error, output);
@@ -80,7 +92,7 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
 
 /// Connects to the machines that `name` may refer to. A listed machine is found without the scheduler, so that it is
 /// reachable while the cluster is down.
-fn reach(
+pub(super) fn reach(
     options: &MachineOptions,
     name: &str,
     may_be_unit: bool,
@@ -137,6 +149,16 @@ fn run_there(
              forward it",
         );
     }
+    stream(machine, &command, forwards_input, output)
+}
+
+/// Runs a command line without a terminal, and passes its output on; returns its exit code.
+pub(super) fn stream(
+    machine: &Machine,
+    command: &str,
+    forwards_input: bool,
+    output: &mut dyn Console,
+) -> anyhow::Result<i32> {
     // Buffer for an incomplete line of standard error.
     let mut begun: Vec<u8> = Vec::new();
     let mut sink = |from: Stream, bytes: &[u8]| {
@@ -147,13 +169,16 @@ fn run_there(
         if let Some(end) = begun.iter().rposition(|byte| *byte == b'\n') {
             output.verbatim_note(&String::from_utf8_lossy(&begun[..end]));
             begun.drain(..=end);
+        } else if begun.len() > LINE_BYTES_MAX {
+            output.verbatim_note(&String::from_utf8_lossy(&begun));
+            begun.clear();
         }
         Ok(())
     };
     let code = if forwards_input {
-        machine.connection.follow_with_input(&command, std::io::stdin().as_fd(), &mut sink)
+        machine.connection.follow_with_input(command, std::io::stdin().as_fd(), &mut sink)
     } else {
-        machine.connection.follow(&command, &mut sink)
+        machine.connection.follow(command, &mut sink)
     };
     if !begun.is_empty() {
         output.verbatim_note(&String::from_utf8_lossy(&begun));

@@ -307,6 +307,36 @@ fn unreadable_journal_does_not_hide_the_other_journals() {
 }
 
 #[test]
+fn journals_of_instances_are_merged_by_time_despite_an_unreachable_machine() {
+    let mut site = Site::new();
+    for (machine, times) in site.machines.iter_mut().zip(["1 4", "2 3 5", "6"]) {
+        let entry = r#"{"__REALTIME_TIMESTAMP":"%s","UNIT":"web@1.service","MESSAGE":"%s"}\n"#;
+        let script = format!("#!/bin/sh\nfor time in {times}; do printf '{entry}' $time $time; done\n");
+        machine.put("journalctl", &script, 0o755);
+        machine.power_off();
+        machine.power_on();
+    }
+    assert_eq!(site.run_ok(&["journal", "web@", "-n", "4", "-o", "cat"]), "3\n4\n5\n6\n");
+    site.machines[2].power_off();
+    let (code, stdout, stderr) = site.fleet(&["journal", "web@", "--since", "@0.000002", "-o", "cat"]);
+    assert_eq!((code, stdout.as_str()), (1, "2\n3\n4\n5\n"), "{stderr}");
+}
+
+#[test]
+fn exec_passes_exact_arguments_to_the_container_of_the_unit() {
+    let site = Site::new();
+    for machine in &site.machines {
+        let script = "#!/bin/sh\n[ $1 = inspect ] && exec echo true\nprintf '%s|' \"$@\"\nexit 7\n";
+        machine.put("opt/podman", script, 0o755);
+    }
+    site.run_ok(&["start", &site.unit("db.service", "[Service]\nExecStart=/opt/podman run --name %p app\n")]);
+    let (code, stdout, stderr) = site.fleet(&["exec", "db", "cli", "-i", "$a b", "--", "--user"]);
+    assert_eq!((code, stdout.as_str()), (7, "exec|--interactive|--|db|cli|-i|$a b|--|--user|"), "{stderr}");
+    let (code, _, stderr) = site.fleet(&["exec", "-it", "db", "sh"]);
+    assert!(code == 2 && stderr.contains("Docker's -i and -t"), "{stderr}");
+}
+
+#[test]
 fn corediscover_units_are_listed_but_read_only() {
     let site = Site::new();
     let text = "[Service]\nExecStart=/bin/sleep 7\n";

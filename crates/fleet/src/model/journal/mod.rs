@@ -1,0 +1,6 @@
+//! The pure parts of `fleet journal`: journalctl's arguments and output, and the values of `--since`.
+
+pub(crate) mod entries;
+pub(crate) mod filters;
+pub(crate) mod since;
+pub(crate) mod tail;
