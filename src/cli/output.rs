@@ -6,12 +6,14 @@
 use std::borrow::Cow;
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use std::process::ExitCode;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
+use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_host::console::Console;
+use corediscover_host::console::{Console, ProgressBar};
 use corediscover_host::hint;
 use corediscover_template::daemon::EXIT_FLAGS;
+use indicatif::{MultiProgress, ProgressFinish, ProgressStyle};
 
 use super::table::visible;
 use super::{EXIT_FAILED, EXIT_USAGE};
@@ -21,6 +23,31 @@ use super::{EXIT_FAILED, EXIT_USAGE};
 const EXIT_BROKEN_PIPE: u8 = 141;
 
 static STDOUT_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
+
+/// The progress bars on stderr, once a command has shown one.
+static BARS: OnceLock<MultiProgress> = OnceLock::new();
+const BAR_TEMPLATE: &str = "{spinner} {prefix:16} [{wide_bar}] {bytes:>11} of {total_bytes:11} {elapsed:>3}";
+/// A bar is also redrawn while no data flows, to show that the command still runs.
+const BAR_INTERVAL: Duration = Duration::from_millis(200);
+
+fn show_bar(label: String, total_bytes: u64) -> indicatif::ProgressBar {
+    let style = ProgressStyle::with_template(BAR_TEMPLATE).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let bar = indicatif::ProgressBar::new(total_bytes)
+        .with_style(style.progress_chars("=> ").tick_chars(r"-\|/ "))
+        .with_prefix(label)
+        .with_finish(ProgressFinish::AndClear);
+    let bar = BARS.get_or_init(MultiProgress::new).add(bar);
+    bar.enable_steady_tick(BAR_INTERVAL);
+    bar
+}
+
+/// Removes the progress bars while `print` runs, and draws them again below its output.
+fn above_bars<T>(print: impl FnOnce() -> T) -> T {
+    match BARS.get() {
+        Some(bars) => bars.suspend(print),
+        None => print(),
+    }
+}
 
 /// Prepares a name for a listing on stdout. On a terminal, its line breaks and invisible characters are escaped,
 /// so that it cannot pass for another entry.
@@ -103,7 +130,7 @@ impl Output {
     #[allow(clippy::unused_self, reason = "the output is a value so that tests and commands share one")]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         let mut stdout = std::io::stdout().lock();
-        match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+        match above_bars(|| stdout.write_all(bytes).and_then(|()| stdout.flush())) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(StdoutClosed.into()),
             written => written.context("cannot write to standard output"),
         }
@@ -121,7 +148,7 @@ impl Output {
     /// Like [`Output::note`], but never escapes. It is for the output of a command that the user chose to run.
     #[allow(clippy::unused_self, reason = "the output is a value so that tests and commands share one")]
     pub(super) fn verbatim_note(&mut self, text: &str) {
-        drop(writeln!(std::io::stderr(), "{text}"));
+        drop(above_bars(|| writeln!(std::io::stderr(), "{text}")));
     }
 
     /// Prints an error with its causes and its hint.
@@ -160,5 +187,20 @@ impl Console for Output {
 
     fn verbatim_note(&mut self, text: &str) {
         Output::verbatim_note(self, text);
+    }
+
+    fn progress_bar(&mut self, label: &str, total_bytes: u64) -> ProgressBar {
+        if !std::io::stderr().is_terminal() {
+            return Box::new(|_| {});
+        }
+        let label = visible(label);
+        // The bar appears with its first chunk, so that queued transfers do not fill the screen.
+        let bar = LazyLock::new(move || show_bar(label, total_bytes));
+        Box::new(move |bytes| {
+            bar.inc(bytes);
+            if bar.position() > total_bytes {
+                bar.set_length(bar.position());
+            }
+        })
     }
 }

@@ -20,6 +20,7 @@ pub mod commands;
 mod customisation;
 mod down;
 mod files;
+mod images;
 pub mod model;
 mod network;
 mod parallel;

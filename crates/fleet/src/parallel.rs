@@ -11,13 +11,23 @@ const THREADS_MAX: usize = 32;
 pub fn on_all<Item: Sync, Out: Send>(
     items: &[Item],
     work: impl Fn(&Item) -> Out + Sync,
+    done: impl FnMut(usize, &Out),
+) -> Vec<Out> {
+    on_all_limited(THREADS_MAX, items, work, done)
+}
+
+/// Like [`on_all`], for at most `threads` items at a time.
+pub(crate) fn on_all_limited<Item: Sync, Out: Send>(
+    threads: usize,
+    items: &[Item],
+    work: impl Fn(&Item) -> Out + Sync,
     mut done: impl FnMut(usize, &Out),
 ) -> Vec<Out> {
     let next = AtomicUsize::new(0);
-    let (sender, results) = mpsc::sync_channel(THREADS_MAX);
+    let (sender, results) = mpsc::sync_channel(threads);
     let mut ordered: Vec<Option<Out>> = items.iter().map(|_| None).collect();
     thread::scope(|scope| {
-        for _ in 0..items.len().min(THREADS_MAX) {
+        for _ in 0..items.len().min(threads) {
             let (sender, next, work) = (sender.clone(), &next, &work);
             scope.spawn(move || {
                 loop {

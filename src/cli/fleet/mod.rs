@@ -7,6 +7,7 @@ mod exec;
 mod fleetctl;
 mod list;
 mod machines;
+mod push;
 mod read;
 mod scheduled;
 mod secure;
@@ -50,6 +51,8 @@ enum Command {
     ListUnits(list::Args),
     /// List all units, including those that were submitted but never started.
     ListUnitFiles(list::Args),
+    /// Send container images to the machines over SSH, without a registry.
+    Push(push::Args),
     /// Store units without starting them.
     Submit(units::SubmitArgs),
     /// Assign units to machines without starting them; needs the scheduler.
@@ -111,6 +114,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::ListMachines(args) => commands::list::machines(&machines, args.into(), output),
         Command::ListUnits(args) => commands::list::units(&machines, args.into(), output),
         Command::ListUnitFiles(args) => commands::list::unit_files(&machines, args.into(), output),
+        Command::Push(args) => push::run(&machines, &args, output),
         Command::Submit(args) => units::submit(&machines, &args, output),
         Command::Load(args) => units::load(&machines, &args, output),
         Command::Start(args) => units::start(&machines, &args, output),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::alarms::{explain_command, log_command};
 use corediscover_catalog::schedule::overview::{Alarm, Overview};
-use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_catalog::schedule::rows::{Presence, SignedUnit};
 use corediscover_scheduler::model::volumes::unprotected;
 
 use super::{Check, Finding};
@@ -21,7 +21,32 @@ pub fn judge(overview: &Overview) -> Check {
             Finding::error(message, cause, fix)
         }
     };
-    Check::of(NAME, overview.alarms.iter().map(finding).collect())
+    let images = overview.pushed.keys().filter_map(|reference| scarce_image(overview, reference));
+    Check::of(NAME, overview.alarms.iter().map(finding).chain(images).collect())
+}
+
+/// The warning for a pushed image whose units have no machine to move to.
+fn scarce_image(overview: &Overview, reference: &str) -> Option<Finding> {
+    let working = overview.machines.iter().filter(|(_, machine)| machine.presence == Presence::Online);
+    let (holders, others): (Vec<_>, Vec<_>) = working.map(|(node, _)| node).partition(|node| {
+        overview.inventories.get(*node).is_some_and(|inventory| inventory.images.contains(reference))
+    });
+    match holders.as_slice() {
+        [] => Some(Finding::warning(
+            format!("no working machine has the pushed image {reference}"),
+            "a pushed image is never pulled, so its units cannot be placed",
+            format!(
+                "corediscover fleet push {} # on your workstation; add --forget if it is no longer needed",
+                quote(reference)
+            ),
+        )),
+        [node] if !others.is_empty() => Some(Finding::warning(
+            format!("only {node} has the pushed image {reference}"),
+            "if that machine fails, the image's units cannot start elsewhere",
+            "corediscover fleet push # on your workstation, with all machines listed",
+        )),
+        _ => None,
+    }
 }
 
 /// Like [`judge`], with fixes for the machine `own`, whose journal has only the logs of its own units.
@@ -64,6 +89,21 @@ mod tests {
     use serde_json::json;
 
     use super::{Overview, judge_on, log_command};
+
+    #[test]
+    fn pushed_image_needs_two_working_machines_unless_there_is_only_one() {
+        let fixes = |second: &str| -> Vec<String> {
+            let state = json!({
+                "Machines": {"a": {}, "b": {"Presence": second}},
+                "Inventories": {"a": {"Images": ["both:1"]}, "b": {"Images": ["both:1", "one:1"]}},
+                "Pushed": {"both:1": {}, "one:1": {}},
+            });
+            let findings = judge_on(&serde_json::from_value(state).unwrap(), "a").findings;
+            findings.iter().map(|finding| finding.fix.split(" #").next().unwrap().to_owned()).collect()
+        };
+        assert_eq!(fixes("online"), ["corediscover fleet push"]);
+        assert_eq!(fixes("dead"), ["corediscover fleet push one:1"]);
+    }
 
     #[test]
     fn journal_is_suggested_only_on_the_machine_of_the_unit() {

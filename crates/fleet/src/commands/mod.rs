@@ -17,6 +17,7 @@ pub mod list;
 mod locate;
 pub mod machines;
 mod overview;
+pub mod push;
 pub mod read;
 mod relay;
 pub mod scheduled;

@@ -8,6 +8,7 @@ pub mod examination;
 pub mod failed_units;
 pub mod formation;
 pub(crate) mod journal;
+pub(crate) mod image;
 pub mod networks;
 pub mod overview;
 pub mod placement;

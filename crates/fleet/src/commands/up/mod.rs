@@ -34,6 +34,7 @@ use super::connected::Fleet;
 use super::exposure;
 use super::formed::{print_members, until_formed, until_units_have_tokens, until_units_run};
 use super::machines::MachineOptions;
+use super::push::supply_new_machines;
 use super::scheduled::setup;
 use crate::Machine;
 use crate::model::formation::{
@@ -150,7 +151,9 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     // The network comes first, because the scheduler's units may use it.
     network.apply(&mut fleet, &facts, protection.mode == SecurityMode::On, wait, output);
     if let Some(signers) = signers {
+        let added: Vec<_> = all.into_iter().filter(|at| !fleet.machines[*at].survey.has_scheduler).collect();
         setup::start(&mut fleet, &facts, &signers, &unchanged(&done, &federation, &network), wait, output)?;
+        supply_new_machines(&mut fleet, &added, output);
     }
     print_members(&fleet, &machines.command_for(&options.hosts, &["status"]), output)?;
     federation.report(&fleet, output);

@@ -1,0 +1,163 @@
+//! Brings one image to the machines that lack it. A machine's failure does not affect the other machines.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use anyhow::Context as _;
+use corediscover_base::size;
+use corediscover_host::console::Console;
+use corediscover_host::hint::causes;
+use corediscover_scheduler::operations::report::report_failure;
+
+use crate::images::{Archive, Engine, Lookup};
+use crate::model::image::Image;
+use crate::parallel::on_all_limited;
+use crate::{Machine, on_all};
+
+/// All uploads share the workstation's link, so more of them would only make each one slower.
+const UPLOADS_MAX: usize = 8;
+
+/// The state of one image's transfer.
+pub(super) struct Delivery<'a> {
+    pub(super) reference: &'a str,
+    pub(super) image: Image,
+    /// The machines that have the image.
+    pub(super) holders: Vec<&'a Machine>,
+    /// The image's ids on these machines.
+    pub(super) ids: BTreeSet<String>,
+    /// Whether the reference led to other content on any machine.
+    pub(super) replaces: bool,
+    /// Whether the scheduler had recorded other content.
+    pub(super) replaces_record: bool,
+    /// The names of the machines that failed.
+    pub(super) failed: Vec<String>,
+    pending: Vec<(&'a Machine, Vec<Engine<'a>>)>,
+}
+
+/// The state of a machine before the upload.
+#[derive(Default)]
+struct Preparation<'a> {
+    ids: Vec<String>,
+    lacking: Vec<Engine<'a>>,
+    replaces: bool,
+    warnings: Vec<anyhow::Error>,
+}
+
+/// Covers both engines, because a unit may use either. Content that is there under another name only gets a tag.
+fn prepare<'a>(machine: &'a Machine, reference: &str, image: &Image) -> anyhow::Result<Preparation<'a>> {
+    let Lookup { engines, errors } = Lookup::on(machine, reference)?;
+    let mut state = Preparation { warnings: errors, ..Preparation::default() };
+    for (engine, found) in engines {
+        match found {
+            Some(found) if found.has_content_of(image) => state.ids.push(found.id),
+            other => {
+                state.replaces |= other.is_some();
+                match engine.tag(&image.id, reference, image)? {
+                    Some(id) => state.ids.push(id),
+                    None => state.lacking.push(engine),
+                }
+            }
+        }
+    }
+    Ok(state)
+}
+
+impl<'a> Delivery<'a> {
+    /// Finds the machines that need an upload, and reports the others.
+    pub(super) fn prepare(
+        reference: &'a str,
+        image: Image,
+        machines: impl Iterator<Item = &'a Machine>,
+        output: &mut dyn Console,
+    ) -> Self {
+        let (fitting, others): (Vec<_>, Vec<_>) =
+            machines.partition(|machine| image.runs_on(&machine.survey.architecture));
+        for Machine { target, survey, .. } in others {
+            output.note(&format!(
+                "{}: skipped, because {reference} is for {} and the machine is {}",
+                target.name, image.platform, survey.architecture
+            ));
+        }
+        let states = on_all(&fitting, |machine| prepare(machine, reference, &image), |_, _| {});
+        let (holders, ids, failed, pending) = Default::default();
+        let mut delivery =
+            Self { reference, image, holders, ids, replaces: false, replaces_record: false, failed, pending };
+        for (machine, state) in fitting.into_iter().zip(states) {
+            match state {
+                Ok(state) => delivery.add(machine, state, output),
+                Err(error) => {
+                    report_failure(&machine.target.name, &error, output);
+                    delivery.failed.push(machine.target.name.clone());
+                }
+            }
+        }
+        delivery
+    }
+
+    fn add(&mut self, machine: &'a Machine, state: Preparation<'a>, output: &mut dyn Console) {
+        let name = &machine.target.name;
+        for error in &state.warnings {
+            output.note(&format!("warning: {name}: skipping one of its engines: {}", causes(error)));
+        }
+        if !state.lacking.is_empty() {
+            self.pending.push((machine, state.lacking));
+        } else if state.ids.is_empty() {
+            output.note(&format!("{name}: skipped, because it has neither Docker nor Podman"));
+        } else {
+            output.note(&format!("{name}: already has {}", self.reference));
+            self.holders.push(machine);
+        }
+        self.replaces |= state.replaces;
+        self.ids.extend(state.ids);
+    }
+
+    /// Saves the image, unless no machine needs it, and uploads it. After an error, another source can be tried.
+    pub(super) fn send_from(&mut self, source: Engine<'_>, output: &mut dyn Console) -> anyhow::Result<()> {
+        if !self.pending.is_empty() {
+            let label = format!("saving {}", self.reference);
+            let archive = source.save(self.reference, &output.progress_bar(&label, self.image.bytes))?;
+            self.upload(&archive, output);
+        }
+        Ok(())
+    }
+
+    fn upload(&mut self, archive: &Archive, output: &mut dyn Console) {
+        let (reference, image) = (self.reference, &self.image);
+        let mut uploads = Vec::new();
+        for (machine, engines) in self.pending.drain(..) {
+            let bar = output.progress_bar(&machine.target.name, archive.bytes * engines.len() as u64);
+            uploads.push((machine, engines, Mutex::new(Some(bar))));
+        }
+        let results = on_all_limited(
+            UPLOADS_MAX,
+            &uploads,
+            |(_, engines, bar)| {
+                // The upload takes its bar, so that the bar disappears when this upload ends.
+                let bar = bar.lock().ok().and_then(|mut bar| bar.take()).unwrap_or_else(|| Box::new(|_| {}));
+                // If `docker` is an alias for Podman, the first upload serves both engines.
+                let load = |engine: &Engine<'_>| match engine.id_of(reference, image)? {
+                    Some(id) => Ok(id),
+                    None => engine.load(archive, reference, image, &bar),
+                };
+                let ids: anyhow::Result<Vec<String>> = engines.iter().map(load).collect();
+                ids.with_context(|| format!("cannot push {reference}"))
+            },
+            |number, result| {
+                let name = &uploads[number].0.target.name;
+                match result {
+                    Ok(_) => output
+                        .note(&format!("{name}: received {reference} ({})", size::format(archive.bytes))),
+                    Err(error) => report_failure(name, error, output),
+                }
+            },
+        );
+        for ((machine, ..), result) in uploads.into_iter().zip(results) {
+            if let Ok(ids) = result {
+                self.holders.push(machine);
+                self.ids.extend(ids);
+            } else {
+                self.failed.push(machine.target.name.clone());
+            }
+        }
+    }
+}
