@@ -56,7 +56,7 @@ enum Command {
     /// Store units without starting them.
     Submit(units::SubmitArgs),
     /// Assign units to machines without starting them; needs the scheduler.
-    Load(units::StartArgs),
+    Load(units::LoadArgs),
     /// Start units from files, submitted units or template instances.
     Start(units::StartArgs),
     /// Stop units now and keep them from starting at boot.

@@ -28,7 +28,7 @@ pub(super) struct SubmitArgs {
 
 /// Arguments of `load` and `start`.
 #[derive(clap::Args)]
-pub(super) struct StartArgs {
+pub(super) struct LoadArgs {
     /// Unit files, names of submitted units, or instances of templates.
     #[arg(required = true, value_name = "FILE|UNIT")]
     units: Vec<String>,
@@ -38,6 +38,16 @@ pub(super) struct StartArgs {
     replace: bool,
     #[command(flatten)]
     wait: WaitArgs,
+}
+
+/// Arguments of `start`.
+#[derive(clap::Args)]
+pub(super) struct StartArgs {
+    #[command(flatten)]
+    load: LoadArgs,
+    /// Stop the old copy before the new one starts, even if the unit has `StartFirst=true`.
+    #[arg(long, requires = "replace")]
+    stop_first: bool,
 }
 
 /// Arguments of the commands for existing units.
@@ -83,14 +93,15 @@ pub(super) fn submit(
     units::submit(machines, &args.units, args.replace, output)
 }
 
-pub(super) fn load(machines: &MachineOptions, args: &StartArgs, output: &mut Output) -> anyhow::Result<u8> {
+pub(super) fn load(machines: &MachineOptions, args: &LoadArgs, output: &mut Output) -> anyhow::Result<u8> {
     let requested = read_startable(&args.units, Phase::Loaded)?;
     units::load(machines, requested, args.replace, args.wait.duration()?, output)
 }
 
 pub(super) fn start(machines: &MachineOptions, args: &StartArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let StartArgs { load: args, stop_first } = args;
     let requested = read_startable(&args.units, Phase::Launched)?;
-    units::start(machines, requested, args.replace, args.wait.duration()?, output)
+    units::start(machines, requested, args.replace, *stop_first, args.wait.duration()?, output)
 }
 
 pub(super) fn control(

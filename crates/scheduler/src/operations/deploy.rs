@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_base::unit_file::template_of;
+use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{CopyView, MachineView, Overview};
@@ -27,6 +28,8 @@ const CLOCK_SKEW_MAX: u64 = 7 * 24 * 3_600_000;
 pub struct Options {
     pub desired: Phase,
     pub replace: bool,
+    /// Stop the old copy first, even if the unit has `StartFirst=true`.
+    pub stop_first: bool,
     /// `None` for `--no-block`.
     pub wait: Option<Duration>,
 }
@@ -45,6 +48,8 @@ pub(super) struct Update {
     pub(super) next: Submission,
     /// The previous text with an even higher version; `None` if machines refuse that text.
     pub(super) fallback: Option<Submission>,
+    /// The attachments to send together with `next`; `None` if it has none, or if the cluster already has them.
+    pub(super) attachments: Option<Arc<Attachments>>,
 }
 
 /// Versions are the time in milliseconds, so they also increase after a unit was destroyed. The table is not
@@ -179,7 +184,7 @@ impl Deployment<'_> {
                     hold,
                     ..next.clone()
                 });
-                self.updates.push(Update { next: Submission { hold, ..next }, fallback });
+                self.updates.push(Update { next: Submission { hold, ..next }, fallback, attachments: None });
             }
             Some(stored) if stored.text != next.unit.text || has_copy(|copy| copy.held) => {
                 return Err(fault(

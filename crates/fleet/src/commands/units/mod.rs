@@ -27,7 +27,7 @@ pub fn submit(
         .map(|unit| read_unit(unit, replace && template_of(&whole_name(unit)).is_none()))
         .collect::<anyhow::Result<Vec<_>>>()?;
     note_warnings(&requested, output);
-    let options = Options { desired: Phase::Inactive, replace, wait: None };
+    let options = Options { desired: Phase::Inactive, replace, stop_first: false, wait: None };
     let mut backend = Backend::open(machines, output)?;
     match backend.mode() {
         Mode::Scheduler(cluster) => deploy::run(&cluster, &machines.key_files(), requested, &options, output),
@@ -42,7 +42,7 @@ pub fn load(
     wait: Option<Duration>,
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    let options = Options { desired: Phase::Loaded, replace, wait };
+    let options = Options { desired: Phase::Loaded, replace, stop_first: false, wait };
     note_warnings(&requested, output);
     deploy::run(
         &Backend::open(machines, output)?.cluster()?,
@@ -57,10 +57,11 @@ pub fn start(
     machines: &MachineOptions,
     requested: Vec<RequestedUnit>,
     replace: bool,
+    stop_first: bool,
     wait: Option<Duration>,
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    let options = Options { desired: Phase::Launched, replace, wait };
+    let options = Options { desired: Phase::Launched, replace, stop_first, wait };
     note_warnings(&requested, output);
     let mut backend = Backend::open(machines, output)?;
     super::exposure::note_units(&mut backend, &requested, output)?;
