@@ -4,6 +4,7 @@
 //! heartbeats ([`liveness`]) and assigns units to them ([`planner`]). Each machine's [`executor`] receives its
 //! assignments in the response to its heartbeat.
 
+pub mod attach;
 pub mod companions;
 pub mod executor;
 pub mod forecast;

@@ -11,10 +11,8 @@ use corediscover_catalog::schedule::rows::{Presence, SignedUnit};
 use corediscover_host::hint::{causes, fault};
 use serde::de::DeserializeOwned;
 
+use super::batches;
 use super::transport::{Request, Transport};
-
-/// Half of the agent's default limit for a request.
-const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The time for all executors to send a heartbeat. Those of earlier releases never report an inventory.
@@ -82,15 +80,8 @@ impl<'a> Cluster<'a> {
 
     /// Applies the changes in order, in one atomic request unless they are too large for that.
     pub fn change(&self, changes: Vec<Change>) -> anyhow::Result<()> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        let mut changes = changes.into_iter().peekable();
-        while let Some(change) = changes.next() {
-            bytes += serde_json::to_vec(&change)?.len();
-            batch.push(change);
-            if bytes >= REQUEST_BYTES_MAX || changes.peek().is_none() {
-                self.send::<bool>(&Request::Changes(std::mem::take(&mut batch)))?;
-                bytes = 0;
-            }
+        for batch in batches::split(changes)? {
+            self.send::<bool>(&Request::Changes(batch))?;
         }
         Ok(())
     }

@@ -1,10 +1,12 @@
 //! `fleet submit`, `load` and `start` with the scheduler: signs unit files and writes them to the cluster's table.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_base::unit_file::template_of;
+use corediscover_base::unit_name::is_template;
 use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::messages::Health;
@@ -18,8 +20,11 @@ use corediscover_host::hint::{WithHint as _, fault};
 use super::cluster::{Cluster, check_adopted};
 use super::progress::{finish_with, qualified, result_line};
 use super::report::report_failure;
+use super::sealing::{Sealer, warn_if_open};
 use super::signers::{self, KeyFiles};
 use super::{pins, rollout};
+use crate::model::attach::declarations::{depends_on_instance, has_declarations};
+use crate::model::attach::seal::{digest_of, is_equal_without_digest};
 use crate::signing::signing_keys;
 
 /// How far a version in the table may be ahead of this machine's clock, in milliseconds.
@@ -35,12 +40,24 @@ pub struct Options {
 }
 
 /// A unit that the user named.
+#[derive(Default)]
 pub struct RequestedUnit {
     pub name: String,
     /// The file's content, if the argument was a file.
     pub file: Option<String>,
     /// Whether that file is the unit's template.
     pub is_from_template: bool,
+    /// The path of that file; `None` for generated content.
+    pub path: Option<PathBuf>,
+    /// The files and logins that belong to `file`. The deployment chooses their salt.
+    pub attachments: Option<Arc<Attachments>>,
+}
+
+impl RequestedUnit {
+    /// The name of the unit or template that `file` defines.
+    pub fn file_name(&self) -> String {
+        template_of(&self.name).filter(|_| self.is_from_template).unwrap_or_else(|| self.name.clone())
+    }
 }
 
 /// The replacement of a running unit.
@@ -48,7 +65,7 @@ pub(super) struct Update {
     pub(super) next: Submission,
     /// The previous text with an even higher version; `None` if machines refuse that text.
     pub(super) fallback: Option<Submission>,
-    /// The attachments to send together with `next`; `None` if it has none, or if the cluster already has them.
+    /// The attachments to send together with `next`; `None` if it has none, or takes them from a stored unit.
     pub(super) attachments: Option<Arc<Attachments>>,
 }
 
@@ -64,6 +81,7 @@ struct Deployment<'a> {
     options: &'a Options,
     overview: Overview,
     stored: BTreeMap<String, SignedUnit>,
+    sealer: Sealer,
     updates: Vec<Update>,
     /// Applied together, after the updates have succeeded.
     submissions: BTreeMap<String, Submission>,
@@ -85,6 +103,7 @@ pub fn run(
     let (overview, stored) = (cluster.overview()?, cluster.files(&Vec::from_iter(seen))?);
     let mut deployment = Deployment {
         options,
+        sealer: if overview.extended { Sealer::new(cluster, &stored)? } else { Sealer::default() },
         overview,
         stored,
         updates: Vec::new(),
@@ -93,7 +112,7 @@ pub fn run(
         ignored: BTreeMap::new(),
     };
     let mut is_valid = true;
-    for unit in &units {
+    for unit in &mut units {
         if let Err(error) = deployment.add(unit, output) {
             report_failure(&unit.name, &error, output);
             is_valid = false;
@@ -103,6 +122,7 @@ pub fn run(
         output.note("nothing was changed");
         return Ok(EXIT_FAILED);
     }
+    deployment.prepare_cluster(cluster, output)?;
     let Deployment { overview, stored, mut updates, mut submissions, mut changes, ignored, .. } = deployment;
     let file = |RequestedUnit { name, .. }: &RequestedUnit| {
         let update = updates.iter().map(|update| &update.next).find(|next| next.unit.name == *name);
@@ -141,7 +161,10 @@ pub fn run(
 }
 
 impl Deployment<'_> {
-    fn add(&mut self, requested: &RequestedUnit, output: &mut dyn Console) -> anyhow::Result<()> {
+    fn add(&mut self, requested: &mut RequestedUnit, output: &mut dyn Console) -> anyhow::Result<()> {
+        if let Some(text) = &mut requested.file {
+            *text = self.sealer.seal(&requested.name, text, requested.attachments.as_deref())?;
+        }
         let name = &requested.name;
         check_adopted(&self.overview, name)?;
         let (view, stored) = (self.overview.units.get(name), self.stored.get(name));
@@ -152,10 +175,15 @@ impl Deployment<'_> {
             view.is_some_and(|view| view.current().all(|(_, copy)| copy.state.health == Health::Failed));
         let restarts = has_failed && current.min(self.options.desired) == Phase::Launched;
         if self.differs(requested) && !self.options.replace {
-            output.note(&difference_warning(name, requested.is_from_template));
+            let detail = self.attachment_difference(requested).unwrap_or_default();
+            output.note(&(difference_warning(name, requested.is_from_template) + &detail));
             self.ignored.insert(name.clone(), stored.is_some() && current == desired && !restarts);
         }
-        let Some(unit) = self.new_version(requested)? else {
+        let unit = self.new_version(requested)?;
+        if let Some(used) = unit.as_ref().or(stored) {
+            check_sealed(used, desired)?;
+        }
+        let Some(unit) = unit else {
             if restarts {
                 self.changes.push(Change::Restart { name: name.clone() });
             }
@@ -184,7 +212,8 @@ impl Deployment<'_> {
                     hold,
                     ..next.clone()
                 });
-                self.updates.push(Update { next: Submission { hold, ..next }, fallback, attachments: None });
+                let attachments = self.sealer.attachments(&next.unit.text);
+                self.updates.push(Update { next: Submission { hold, ..next }, fallback, attachments });
             }
             Some(stored) if stored.text != next.unit.text || has_copy(|copy| copy.held) => {
                 return Err(fault(
@@ -194,7 +223,21 @@ impl Deployment<'_> {
             }
             _ => drop(self.submissions.insert(name.clone(), next)),
         }
-        self.update_template(requested);
+        self.update_template(requested)
+    }
+
+    /// Raises the protocol if a new version needs that, and adds the submissions' attachments to the changes.
+    fn prepare_cluster(&mut self, cluster: &Cluster<'_>, output: &mut dyn Console) -> anyhow::Result<()> {
+        let all = || self.updates.iter().map(|update| &update.next).chain(self.submissions.values());
+        let mut rules = all().filter_map(|next| Requirements::read(&next.unit.name, &next.unit.text).ok());
+        if !self.overview.extended && rules.any(|rules| rules.is_extended()) {
+            self.overview = cluster.extended_overview()?;
+        }
+        let attachments = |next: &Submission| self.sealer.attachments(&next.unit.text);
+        if all().any(|next| attachments(next).is_some()) {
+            warn_if_open(cluster, output);
+        }
+        self.changes.extend(self.submissions.values().filter_map(attachments).map(Change::Attach));
         Ok(())
     }
 
@@ -247,7 +290,24 @@ impl Deployment<'_> {
     /// Whether the local file differs from the one in the cluster.
     fn differs(&self, requested: &RequestedUnit) -> bool {
         let known = self.stored.get(&requested.name).or_else(|| self.template(requested));
-        known.zip(requested.file.as_ref()).is_some_and(|(known, file)| known.text != *file)
+        known.zip(requested.file.as_ref()).is_some_and(|(known, file)| {
+            if is_template(&known.name) && depends_on_instance(file) {
+                !is_equal_without_digest(&known.text, file)
+            } else {
+                known.text != *file
+            }
+        })
+    }
+
+    /// Explains a difference that the unit file does not show. The digest does not reveal which attachment changed.
+    fn attachment_difference(&self, requested: &RequestedUnit) -> Option<String> {
+        let known = self.stored.get(&requested.name).or_else(|| self.template(requested))?;
+        let Attachments { files, logins, .. } = requested.attachments.as_deref()?;
+        let mut names: Vec<&str> = files.keys().filter_map(|name| name.split('/').next()).collect();
+        names.dedup();
+        names.extend(logins.keys().map(String::as_str));
+        is_equal_without_digest(&known.text, requested.file.as_ref()?)
+            .then(|| format!(" Only its attachments differ ({}).", names.join(" or ")))
     }
 
     /// The version to sign, or `None` if the stored one stays.
@@ -277,15 +337,16 @@ impl Deployment<'_> {
     }
 
     /// Replaces a submitted template together with its instances, so that later instances get the same text.
-    fn update_template(&mut self, requested: &RequestedUnit) {
+    fn update_template(&mut self, requested: &RequestedUnit) -> anyhow::Result<()> {
         let stored = template_of(&requested.name).and_then(|name| self.stored.get(&name));
         if let (Some(stored), Some(text), true) =
             (stored, &requested.file, requested.is_from_template && self.options.replace)
         {
             let (name, replaces) = (stored.name.clone(), Some(stored.version));
+            let shared = requested.attachments.as_deref().filter(|_| !depends_on_instance(text));
             let unit = SignedUnit {
                 name: name.clone(),
-                text: text.clone(),
+                text: self.sealer.seal(&name, text, shared)?,
                 version: next_version(replaces),
                 ..SignedUnit::default()
             };
@@ -295,7 +356,33 @@ impl Deployment<'_> {
                 Submission { unit: Arc::new(unit), desired, replaces, ..Submission::default() },
             );
         }
+        Ok(())
     }
+}
+
+/// Fails if a unit could reach a machine without the attachments that it declares.
+fn check_sealed(SignedUnit { name, text, .. }: &SignedUnit, desired: Phase) -> anyhow::Result<()> {
+    let is_missing = has_declarations(text) && digest_of(text).is_none();
+    if !is_missing || (is_template(name) && desired == Phase::Inactive) {
+        return Ok(());
+    }
+    parse_unit(name, text).hint("correct the unit's file")?;
+    Err(match (depends_on_instance(text), template_of(name)) {
+        (true, Some(template)) => fault(
+            format!("the attachments of {template} depend on the instance, so they need its local file"),
+            format!(
+                "run the command in the directory of {template}, with --replace if that file has changed"
+            ),
+        ),
+        (true, None) if is_template(name) => fault(
+            "a template cannot be loaded if its attachments depend on the instance",
+            "remove %i, %n and %N from AttachFile= and AttachLogin=",
+        ),
+        _ => fault(
+            "it was submitted without its attachments",
+            "give the path of its local file, and add --replace",
+        ),
+    })
 }
 
 /// The warning that fleet prints about a changed file, with the name of the file that was read.

@@ -3,6 +3,8 @@
 //! The operations block, reach the cluster through a [`transport::Transport`], and report to a console. They take
 //! full unit names such as `web.service`. A returned `u8` is the command's exit status.
 
+pub mod attach;
+mod batches;
 pub mod cluster;
 pub mod control;
 pub mod deploy;
@@ -13,6 +15,7 @@ pub mod progress;
 pub mod removal;
 pub mod report;
 mod rollout;
+mod sealing;
 pub mod signers;
 pub mod transport;
 pub mod unpin;

@@ -1,5 +1,6 @@
 //! The requests of the scheduler's API, and the means of delivering them.
 
+use corediscover_catalog::acl::SECURITY_PATH;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::{CHANGES_PATH, PREVIOUS_PATH, SALTS_PATH, STATE_PATH, UNITS_PATH};
 use corediscover_client::{Client, ClientError, Reply};
@@ -14,6 +15,7 @@ pub enum Request {
     Changes(Vec<Change>),
     Previous(Vec<String>),
     Salts(Vec<String>),
+    Security,
 }
 
 /// Delivers requests to an agent of the cluster.
@@ -63,6 +65,7 @@ impl Transport for AgentTransport {
                 Request::Units(names) => client.get(UNITS_PATH, &by_name(names)).await,
                 Request::Previous(names) => client.get(PREVIOUS_PATH, &by_name(names)).await,
                 Request::Salts(names) => client.get(SALTS_PATH, &by_name(names)).await,
+                Request::Security => client.get(SECURITY_PATH, &[]).await,
                 Request::Changes(changes) => {
                     client.put(CHANGES_PATH, &[], serde_json::to_vec(changes)?).await
                 }

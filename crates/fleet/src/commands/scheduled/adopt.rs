@@ -7,10 +7,12 @@ use anyhow::Context as _;
 use corediscover_base::unit_file::hash;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_catalog::schedule::validation::parse_unit;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_scheduler::model::attach::declarations::first_key;
 use corediscover_scheduler::operations::cluster::{Cluster, find_node};
 use corediscover_scheduler::operations::deploy::{RequestedUnit, next_version};
 use corediscover_scheduler::operations::pins::before_submission;
@@ -47,6 +49,7 @@ pub fn run(
             .push(submission.with_context(|| format!("nothing was changed: cannot adopt {}", unit.name))?);
     }
     let files: Vec<&SignedUnit> = submissions.iter().map(|submission| &*submission.unit).collect();
+    check_extended_rules(&cluster, &submissions)?;
     before_submission(&cluster, &overview, &files, output)?;
     sign(&machines.key_files(), &overview, submissions.iter_mut(), output)?;
     cluster
@@ -58,6 +61,26 @@ pub fn run(
         }
     }
     finish(&cluster, &names, "adopt", wait, output)
+}
+
+/// Raises the protocol for the units that need it, and fails if such a unit could not stay on its machine.
+fn check_extended_rules(cluster: &Cluster<'_>, submissions: &[Submission]) -> anyhow::Result<()> {
+    for Submission { unit, adopt, .. } in submissions {
+        if !Requirements::read(&unit.name, &unit.text)?.is_extended() {
+            continue;
+        }
+        let inventories = cluster.extended_overview()?.inventories;
+        if let Some(node) = adopt.iter().find(|node| !inventories.contains_key(*node)) {
+            return Err(fault(
+                format!(
+                    "cannot adopt {}: the executor on {node} is stopped, or too old for its rules",
+                    unit.name
+                ),
+                "start or upgrade it with `corediscover fleet up --binary FILE`",
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn copies<'a>(fleet: &'a Fleet, name: &str) -> impl Iterator<Item = (&'a Machine, &'a UnitRecord)> {
@@ -83,6 +106,12 @@ fn submission(
     // Signing the text from a machine would let that machine run anything on the others.
     let save = format!("save it with `corediscover fleet --no-scheduler cat {name} >{name}`, and review it");
     let text = unit.file.clone().context("its file is needed for the signature").hint(&save)?;
+    if let Some(key) = first_key(&text) {
+        return Err(fault(
+            format!("its file has {key}=, and a unit cannot receive attachments without a restart"),
+            "adopt it without that line, then add the line and run `corediscover fleet start --replace FILE`",
+        ));
+    }
     let rules = parse_unit(name, &text)
         .hint("correct it with `corediscover fleet --no-scheduler start --replace FILE`")?
         .rules;

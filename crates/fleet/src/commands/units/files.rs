@@ -50,7 +50,7 @@ pub(crate) fn read_unit(unit: &str, must_be_file: bool) -> anyhow::Result<Reques
         if must_be_file || unit.contains('/') {
             return Err(fault(format!("there is no file {unit}"), "give the path of a unit file"));
         }
-        return Ok(RequestedUnit { name, file: None, is_from_template: false });
+        return Ok(RequestedUnit { name, ..RequestedUnit::default() });
     };
     let read = || -> anyhow::Result<String> {
         if std::fs::metadata(&file)?.len() > UNIT_BYTES_MAX {
@@ -64,7 +64,13 @@ pub(crate) fn read_unit(unit: &str, must_be_file: bool) -> anyhow::Result<Reques
     let text = read()
         .with_context(|| format!("cannot read {}", file.display()))
         .hint("a unit file must be a text file")?;
-    Ok(RequestedUnit { name, file: Some(text), is_from_template: file != path })
+    Ok(RequestedUnit {
+        name,
+        file: Some(text),
+        is_from_template: file != path,
+        path: Some(file),
+        attachments: None,
+    })
 }
 
 /// Reads the units of `load` and `start`, which cannot be templates.
@@ -99,9 +105,7 @@ pub fn read_startable(units: &[String], desired: Phase) -> anyhow::Result<Vec<Re
 pub(super) fn note_warnings(units: &[RequestedUnit], output: &mut dyn Console) {
     let mut files = BTreeMap::new();
     for unit in units {
-        let name =
-            template_of(&unit.name).filter(|_| unit.is_from_template).unwrap_or_else(|| unit.name.clone());
-        files.insert(name, unit.file.as_deref().unwrap_or_default());
+        files.insert(unit.file_name(), unit.file.as_deref().unwrap_or_default());
     }
     for (name, text) in files {
         for warning in warnings(text) {

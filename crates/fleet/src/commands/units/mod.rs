@@ -8,6 +8,8 @@ use std::time::Duration;
 use corediscover_base::unit_file::template_of;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::Console;
+use corediscover_scheduler::operations::attach::Workstation;
+use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::control::{self, Operation};
 use corediscover_scheduler::operations::deploy::{self, Options, RequestedUnit};
 
@@ -30,7 +32,7 @@ pub fn submit(
     let options = Options { desired: Phase::Inactive, replace, stop_first: false, wait: None };
     let mut backend = Backend::open(machines, output)?;
     match backend.mode() {
-        Mode::Scheduler(cluster) => deploy::run(&cluster, &machines.key_files(), requested, &options, output),
+        Mode::Scheduler(cluster) => schedule(&cluster, machines, requested, &options, output),
         Mode::Ssh(fleet) => over_ssh::submit(fleet, requested, replace, output),
     }
 }
@@ -44,13 +46,7 @@ pub fn load(
 ) -> anyhow::Result<u8> {
     let options = Options { desired: Phase::Loaded, replace, stop_first: false, wait };
     note_warnings(&requested, output);
-    deploy::run(
-        &Backend::open(machines, output)?.cluster()?,
-        &machines.key_files(),
-        requested,
-        &options,
-        output,
-    )
+    schedule(&Backend::open(machines, output)?.cluster()?, machines, requested, &options, output)
 }
 
 pub fn start(
@@ -66,9 +62,20 @@ pub fn start(
     let mut backend = Backend::open(machines, output)?;
     super::exposure::note_units(&mut backend, &requested, output)?;
     match backend.mode() {
-        Mode::Scheduler(cluster) => deploy::run(&cluster, &machines.key_files(), requested, &options, output),
+        Mode::Scheduler(cluster) => schedule(&cluster, machines, requested, &options, output),
         Mode::Ssh(fleet) => over_ssh::start(fleet, requested, &options, output),
     }
+}
+
+fn schedule(
+    cluster: &Cluster<'_>,
+    machines: &MachineOptions,
+    mut requested: Vec<RequestedUnit>,
+    options: &Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    Workstation::from_environment().attach(cluster, &mut requested, options.replace, output)?;
+    deploy::run(cluster, &machines.key_files(), requested, options, output)
 }
 
 pub fn control(

@@ -7,6 +7,7 @@ use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
 use corediscover_provision::model::lint::{Finding, Language, Rule, lint};
 use corediscover_scheduler::fleetctl::tables::{self, View};
+use corediscover_scheduler::model::attach::declarations::first_key;
 use corediscover_scheduler::operations::control::Operation;
 use corediscover_scheduler::operations::deploy::{Options, RequestedUnit, difference_warning};
 use corediscover_scheduler::operations::report::report_failure;
@@ -58,9 +59,14 @@ pub(super) fn start(
         ));
     }
     for unit in &wanted {
-        if unit.asks.exclusive {
+        let ignored = [
+            ("Exclusive", unit.asks.exclusive),
+            ("ReserveMemory", unit.asks.memory.is_some()),
+            ("StartFirst", unit.asks.start_first),
+        ];
+        for (key, _) in ignored.into_iter().filter(|(_, is_set)| *is_set) {
             output.note(&format!(
-                "WARNING: {}: Exclusive= has no effect without `corediscover fleet up --scheduler`",
+                "WARNING: {}: {key}= has no effect without `corediscover fleet up --scheduler`",
                 unit.name
             ));
         }
@@ -124,7 +130,7 @@ fn wanted(
 ) -> (Vec<UnitToPlace>, bool) {
     let mut wanted = Vec::new();
     let mut all_ok = true;
-    for RequestedUnit { name, file, is_from_template } in requested {
+    for RequestedUnit { name, file, is_from_template, .. } in requested {
         let mut there = text_of(known, &name);
         if let (Some(text), Some(file)) = (&there, &file)
             && text != file
@@ -146,6 +152,12 @@ fn wanted(
             all_ok = false;
             continue;
         };
+        if let Some(key) = first_key(&text) {
+            let advice = "turn it on with `corediscover fleet up --scheduler`, and do not use --no-scheduler";
+            report_failure(&name, &fault(format!("{key}= needs the scheduler"), advice), output);
+            all_ok = false;
+            continue;
+        }
         match Requirements::read(&name, &text) {
             Ok(asks) => {
                 for key in &asks.unknown {

@@ -1,0 +1,8 @@
+//! The parts of a unit's text that concern its attached files and registry logins.
+
+pub mod declarations;
+mod environment;
+pub mod seal;
+#[cfg(test)]
+mod tests;
+pub mod usage;

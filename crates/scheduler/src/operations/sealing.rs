@@ -1,0 +1,91 @@
+//! Chooses the salts of attachments, so that unchanged files give a unit its stored text again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use corediscover_base::secret::Secret;
+use corediscover_base::unit_file::template_of;
+use corediscover_catalog::acl::{Level, SecurityStatus};
+use corediscover_catalog::schedule::attachments::Attachments;
+use corediscover_catalog::schedule::overview::NAMES_MAX;
+use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_host::console::Console;
+use corediscover_host::hint::causes;
+
+use super::cluster::Cluster;
+use super::transport::Request;
+use crate::model::attach::seal::{digest_of, seal, unseal};
+
+/// Seals the units of one command.
+#[derive(Default)]
+pub(super) struct Sealer {
+    /// The digests of the stored units, by name.
+    stored: BTreeMap<String, String>,
+    /// The salts by [`family`] and digest. Other units share no digest, which would reveal that their files are equal.
+    salts: BTreeMap<String, BTreeMap<String, Secret>>,
+    /// The attachments of the sealed texts, by digest.
+    sealed: BTreeMap<String, Arc<Attachments>>,
+}
+
+/// The name that a template and its instances have in common.
+fn family(name: &str) -> String {
+    template_of(name).unwrap_or_else(|| name.to_owned())
+}
+
+impl Sealer {
+    pub(super) fn new(cluster: &Cluster<'_>, units: &BTreeMap<String, SignedUnit>) -> anyhow::Result<Self> {
+        let stored = units.iter().filter_map(|(name, unit)| Some((name.clone(), digest_of(&unit.text)?)));
+        let mut sealer = Self { stored: stored.collect(), ..Self::default() };
+        for names in sealer.stored.keys().cloned().collect::<Vec<_>>().chunks(NAMES_MAX) {
+            for (name, salt) in cluster.send::<BTreeMap<String, Secret>>(&Request::Salts(names.to_vec()))? {
+                let entry = sealer.stored.get(&name).map(|digest| (digest.clone(), salt));
+                sealer.salts.entry(family(&name)).or_default().extend(entry);
+            }
+        }
+        Ok(sealer)
+    }
+
+    /// The text to sign. A salt is reused only for the same content, so an old salt reveals nothing about new secrets.
+    pub(super) fn seal(
+        &mut self,
+        name: &str,
+        text: &str,
+        attachments: Option<&Attachments>,
+    ) -> anyhow::Result<String> {
+        let Some(attachments) = attachments else { return Ok(unseal(text)) };
+        let with_salt = |salt| Attachments { salt, ..attachments.clone() };
+        let salts = self.salts.entry(family(name)).or_default();
+        let preferred = [self.stored.get(name), self.stored.get(&family(name))];
+        let preferred = preferred.into_iter().filter_map(|digest| salts.get_key_value(digest?));
+        let unchanged = preferred.chain(salts.iter()).find_map(|(digest, salt)| {
+            Some(with_salt(salt.clone())).filter(|salted| salted.digest() == *digest)
+        });
+        let salted =
+            unchanged.unwrap_or_else(|| with_salt(format!("{:032x}", rand::random::<u128>()).into()));
+        salted.check().map_err(anyhow::Error::msg)?;
+        let digest = salted.digest();
+        salts.insert(digest.clone(), salted.salt.clone());
+        self.sealed.insert(digest.clone(), Arc::new(salted));
+        Ok(seal(text, &digest))
+    }
+
+    /// The attachments of a text that this command has sealed.
+    pub(super) fn attachments(&self, text: &str) -> Option<Arc<Attachments>> {
+        self.sealed.get(&digest_of(text)?).cloned()
+    }
+}
+
+/// Warns unless the cluster denies requests without a token.
+pub(super) fn warn_if_open(cluster: &Cluster<'_>, output: &mut dyn Console) {
+    let risk = "anyone with API access could obtain the attached files and logins";
+    match cluster.send::<SecurityStatus>(&Request::Security) {
+        Ok(status) if status.default_policy == Level::Deny => {}
+        Ok(_) => output.note(&format!(
+            "WARNING: the cluster is not in secure mode, so {risk}. Run `corediscover fleet secure`"
+        )),
+        Err(error) => output.note(&format!(
+            "WARNING: cannot check for secure mode, without which {risk}: {}",
+            causes(&error)
+        )),
+    }
+}
