@@ -18,6 +18,7 @@ mod access;
 pub mod cluster_key;
 pub mod commands;
 mod customisation;
+pub mod data;
 mod down;
 mod files;
 mod images;
