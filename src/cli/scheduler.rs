@@ -41,6 +41,9 @@ enum Command {
     /// Stop the exclusive units. systemd runs this when the executor exits.
     #[command(hide = true)]
     StopExclusive,
+    /// Execute the step of `fleet move` that standard input requests.
+    #[command(hide = true)]
+    Data,
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -63,6 +66,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::StopExclusive => {
             block_on(corediscover_scheduler::stop_exclusive_units()).map(|()| EXIT_SUCCESS)
         }
+        Command::Data => corediscover_fleet::data::serve().map(|()| EXIT_SUCCESS),
         Command::Request(connection) => {
             let request: Request =
                 serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;

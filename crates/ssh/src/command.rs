@@ -85,7 +85,7 @@ impl Connection {
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let mut channel = self.start(&command_line(words))?;
-        self.pump(&mut channel, Input::of(input), limit, sink)
+        self.pump(&mut channel, Input::of(input), limit, &|| false, sink)
     }
 
     /// Runs a command line in the remote user's shell and streams its output to `sink`.
@@ -98,7 +98,7 @@ impl Connection {
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let mut channel = self.start(command)?;
-        self.pump(&mut channel, Input::of(&[]), None, sink)
+        self.pump(&mut channel, Input::of(&[]), None, &|| false, sink)
     }
 
     /// Like [`Connection::follow`], and streams `input` to the command's standard input.
@@ -111,8 +111,24 @@ impl Connection {
         input: BorrowedFd<'_>,
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
+        self.follow_until(command, &[], input, &|| false, sink)
+    }
+
+    /// Like [`Connection::follow_with_input`], but sends `header` before `input`, and checks `is_cancelled` about
+    /// once a second even if the command is silent. Cancelling closes the command's input and outputs.
+    ///
+    /// # Errors
+    /// As for [`Connection::follow_with_input`], and if the command is cancelled.
+    pub fn follow_until(
+        &self,
+        command: &str,
+        header: &[u8],
+        input: BorrowedFd<'_>,
+        is_cancelled: &dyn Fn() -> bool,
+        sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<i32> {
         let mut channel = self.start(command)?;
-        self.pump(&mut channel, Input::streamed(input), None, sink)
+        self.pump(&mut channel, Input::streamed(header, input), None, is_cancelled, sink)
     }
 
     /// Opens a channel for a program or a shell.
@@ -148,6 +164,7 @@ impl Connection {
         channel: &mut Channel,
         mut input: Input<'_>,
         limit: Option<Duration>,
+        is_cancelled: &dyn Fn() -> bool,
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let begun = Instant::now();
@@ -169,6 +186,9 @@ impl Connection {
             let is_sending = input.is_pending() && directions(&self.session).contains(PollFlags::OUT);
             if channel.eof() && !moved && !is_sending && !still_runs(channel) {
                 break;
+            }
+            if !is_sending && is_cancelled() {
+                bail!("the command was interrupted");
             }
             if let Some(limit) = limit.filter(|limit| begun.elapsed() >= *limit) {
                 return Err(fault(

@@ -26,8 +26,9 @@ impl<'a> Input<'a> {
         Self { bytes: bytes.into(), sent: 0, source: None, is_closed: false }
     }
 
-    pub(super) fn streamed(source: BorrowedFd<'a>) -> Self {
-        Self { source: Some(source), ..Self::of(&[]) }
+    /// Sends `header`, and then everything from `source`.
+    pub(super) fn streamed(header: &'a [u8], source: BorrowedFd<'a>) -> Self {
+        Self { source: Some(source), ..Self::of(header) }
     }
 
     /// The descriptor to wait for. It is read only when all earlier bytes are sent, which bounds the memory.

@@ -1,41 +1,28 @@
 //! Copies volumes and directories from one machine to another, for `fleet move`.
+//!
+//! The workstation (`copy`, `remote`) sends each step as a `request` to `corediscover scheduler data`, which runs as
+//! root on a machine (`server`). The source is only read. The target's own data is renamed, but never deleted.
+//!
+//! 1. Both machines report `facts` about the stores, and `checks` compares them.
+//! 2. An `archive` of each store streams through the workstation into a `staging` directory.
+//! 3. Each machine computes a digest of its `tree`. If the digests match, the staged copy is marked as verified.
+//! 4. `activation` renames the verified copies into place.
 
-use anyhow::{Result, bail};
-use corediscover_scheduler::model::unit_data::Store;
+mod activation;
+mod archive;
+mod checks;
+mod copy;
+mod engine;
+mod facts;
+mod location;
+mod remote;
+mod request;
+mod server;
+mod staging;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod users;
 
-use crate::Machine;
-
-/// One attempt to copy `stores`.
-pub(crate) struct DataCopy<'a> {
-    pub(crate) source: &'a Machine,
-    pub(crate) target: &'a Machine,
-    pub(crate) stores: &'a [Store],
-    /// Up to 64 letters, digits and hyphens.
-    pub(crate) id: &'a str,
-}
-
-impl DataCopy<'_> {
-    pub(crate) fn check(&self) -> Result<u64> {
-        bail!("copying data is not supported")
-    }
-
-    pub(crate) fn users(&self) -> Result<Vec<String>> {
-        bail!("copying data is not supported")
-    }
-
-    pub(crate) fn stage(&self, _: &(dyn Fn(u64) + Sync), _: &(dyn Fn() -> bool + Sync)) -> Result<()> {
-        bail!("copying data is not supported")
-    }
-
-    pub(crate) fn activate(&self) -> Result<Vec<String>> {
-        bail!("copying data is not supported")
-    }
-
-    pub(crate) fn discard(_: &Machine, _: &[Store]) -> Result<()> {
-        Ok(())
-    }
-
-    pub(crate) fn removal_commands(_: &[Store]) -> Vec<String> {
-        Vec::new()
-    }
-}
+pub(crate) use self::copy::DataCopy;
+pub use self::server::serve;
