@@ -196,7 +196,10 @@ impl Connection {
                     "the machine may be busy or have a broken disk; use --timeout 1m to wait longer",
                 ));
             }
-            if !moved {
+            // Reading one stream can queue data of the other, which the socket then no longer signals.
+            let has_queued =
+                channel.read_window().available > 0 && !directions(&self.session).contains(PollFlags::OUT);
+            if !moved && !has_queued {
                 wait(&self.session, &self.transport.socket, input.awaited())?;
             }
         }
