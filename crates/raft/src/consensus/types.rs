@@ -17,8 +17,15 @@ use super::state_machine::StateMachine;
 pub type NodeId = u64;
 
 /// An encoded [`corediscover_catalog::state::Command`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proposal(pub(super) Bytes);
+
+/// Omits the bytes, because commands contain secrets and openraft can log its entries.
+impl fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
