@@ -2,11 +2,10 @@
 
 use anyhow::Context as _;
 use corediscover_base::count::counted;
-use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::{CHANGES_PATH, Schedule};
 use corediscover_client::{Client, Reply};
 use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
-use corediscover_scheduler::model::restore::UnitRestore;
+use corediscover_scheduler::model::restore::{UnitRestore, changes_for};
 
 use crate::cli::table::visible;
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output};
@@ -43,7 +42,7 @@ pub(super) async fn submit(
     for submission in plan.submissions {
         let name = visible(&submission.unit.name);
         let place: String = submission.adopt.iter().map(|node| format!(" for {}", visible(node))).collect();
-        let body = serde_json::to_vec(&[Change::Put(Box::new(submission))])?;
+        let body = serde_json::to_vec(&changes_for(saved, submission))?;
         let reply = client.put(CHANGES_PATH, &[], body).await.and_then(Reply::accepted);
         reply.with_context(|| format!("cannot restore the unit {name}")).hint(
             "repeat the command with -only-units; after a restore, use a token that the snapshot contains",

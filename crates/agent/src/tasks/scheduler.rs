@@ -10,10 +10,11 @@ use std::time::Duration;
 use corediscover_agent_core::handle::{Consensus as _, NoLeader, OrderError, ProposeError, Replica, Topic};
 use corediscover_agent_core::telemetry::SCHEDULER_MOVES;
 use corediscover_catalog::limits::bound_report;
+use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::messages::{Heartbeat, Plan};
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::{
-    Decision, FENCE, HEARTBEAT_TIMEOUT, SILENCE_MAX, Schedule, ScheduleCommand,
+    Decision, EXTENDED_PROTOCOL, FENCE, HEARTBEAT_TIMEOUT, SILENCE_MAX, Schedule, ScheduleCommand,
 };
 use corediscover_catalog::state::tables::reboot_lock::RebootLock;
 use corediscover_catalog::state::{Catalog, Command, Listed as _, TableCommand};
@@ -204,6 +205,13 @@ impl Scheduler {
     async fn plan(&self, context: &Context, settled: &mut Option<([u64; 2], Assessment)>) {
         let Some((catalog, assessment)) = self.assess().await else { return };
         let table = catalog.table::<Schedule>();
+        // Without this entry, an upgraded cluster would store no inventories until an operator's next change.
+        if !table.extended && catalog.protocol() >= EXTENDED_PROTOCOL {
+            match self.write(ScheduleCommand::Change(vec![Change::Extend])).await {
+                Ok(()) => return,
+                Err(error) => tracing::warn!(%error, "cannot upgrade the scheduler's table, retrying"),
+            }
+        }
         let inputs = ([catalog.table_index::<Schedule>(), catalog.nodes_index()], assessment);
         if settled.as_ref() == Some(&inputs) {
             return;

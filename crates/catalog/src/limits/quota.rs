@@ -1,7 +1,13 @@
 //! Limits on the number of rows in a table. The leader checks them, because only it sees all concurrent writes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use corediscover_base::size;
+
 use crate::login::RULES_MAX;
+use crate::schedule::attachments::{Attachments, TOTAL_BYTES_MAX};
 use crate::schedule::change::Change;
+use crate::schedule::inventory::IMAGES_MAX;
 use crate::schedule::{Schedule, ScheduleCommand, UNITS_MAX};
 use crate::state::tables::acl::{AclAuthMethodCommand, AclAuthMethods, AclTokens, Token};
 use crate::state::tables::datacenters::{DATACENTERS_MAX, Datacenters, DatacentersCommand};
@@ -12,6 +18,8 @@ use crate::state::{Catalog, Command, TableCommand};
 const TOKENS_PER_JWT_MAX: usize = 1024;
 /// Maximum number of unexpired tokens of an auth method.
 const TOKENS_PER_METHOD_MAX: usize = 65_536;
+/// The memory that an attached file needs in addition to its name and content.
+const FILE_OVERHEAD_BYTES: usize = 128;
 
 /// The rows that a command may add to a table of limited size.
 #[derive(Debug, Clone)]
@@ -19,13 +27,37 @@ const TOKENS_PER_METHOD_MAX: usize = 65_536;
 pub enum Addition {
     Units(usize),
     PreparedQuery(Box<PreparedQuery>),
-    BindingRule { auth_method: String },
+    BindingRule {
+        auth_method: String,
+    },
     Login(Box<Token>),
     Datacenter(String),
+    /// The sizes of attachments, by digest. Each byte counts as a row.
+    Attachments(BTreeMap<String, usize>),
+    PushedImages(BTreeSet<String>),
 }
 
 impl Addition {
-    /// Returns `None` if no limit on rows applies to the command.
+    /// Every kind of row that the command adds. The order is fixed, so that reservations cannot deadlock.
+    pub fn all(command: &Command) -> Vec<Self> {
+        let changes = match command {
+            Command::Authorized(_, command) | Command::Guarded(_, command) => return Self::all(command),
+            Command::Table(TableCommand::Schedule(ScheduleCommand::Change(changes))) => changes,
+            _ => return Vec::from_iter(Self::of(command)),
+        };
+        let (mut sizes, mut references) = (BTreeMap::new(), BTreeSet::new());
+        for change in changes {
+            if let Change::Attach(attachments) = change {
+                sizes.insert(attachments.digest(), stored_bytes(attachments));
+            } else if let Change::SetImage { reference, image: Some(_) } = change {
+                references.insert(reference.clone());
+            }
+        }
+        let others = [Self::Attachments(sizes), Self::PushedImages(references)];
+        Self::of(command).into_iter().chain(others).filter(|addition| addition.rows() > 0).collect()
+    }
+
+    /// Like [`Addition::all`], but without attachments and pushed images.
     pub fn of(command: &Command) -> Option<Self> {
         let command = match command {
             Command::Authorized(_, command) | Command::Guarded(_, command) => return Self::of(command),
@@ -56,7 +88,12 @@ impl Addition {
     }
 
     pub fn rows(&self) -> usize {
-        if let Self::Units(count) = self { *count } else { 1 }
+        match self {
+            Self::Units(count) => *count,
+            Self::Attachments(sizes) => sizes.values().sum(),
+            Self::PushedImages(references) => references.len(),
+            _ => 1,
+        }
     }
 
     /// Checks that the rows fit, even if `pending` other rows of the same kind are added first.
@@ -91,9 +128,45 @@ impl Addition {
                 }
                 Ok(())
             }
+            Self::Attachments(sizes) => check_attachments(catalog.table(), sizes, pending),
+            Self::PushedImages(references) => check_images(catalog.table(), references, pending),
             Self::Units(_) | Self::BindingRule { .. } => Ok(()),
         }
     }
+}
+
+fn stored_bytes(attachments: &Attachments) -> usize {
+    attachments.bytes() + attachments.files.len() * FILE_OVERHEAD_BYTES
+}
+
+/// Attachments that the table already has need no room, so that a full cluster accepts them again.
+fn check_attachments(
+    table: &Schedule,
+    sizes: &BTreeMap<String, usize>,
+    pending: usize,
+) -> Result<(), String> {
+    let new = sizes.iter().filter(|(digest, _)| !table.attachments.contains_key(*digest));
+    let added: usize = new.map(|(_, bytes)| bytes).sum();
+    let stored = table.attachments.values().map(|attachments| stored_bytes(attachments));
+    if added > 0 && stored.sum::<usize>() + pending + added > TOTAL_BYTES_MAX {
+        return Err(format!(
+            "a cluster is limited to {} of attached files, including those of earlier versions; destroy unused \
+             units, and put large files into images",
+            size::format(TOTAL_BYTES_MAX as u64)
+        ));
+    }
+    Ok(())
+}
+
+fn check_images(table: &Schedule, references: &BTreeSet<String>, pending: usize) -> Result<(), String> {
+    let added = references.iter().filter(|reference| !table.pushed.contains_key(*reference)).count();
+    if added > 0 && table.pushed.len() + pending + added > IMAGES_MAX {
+        return Err(format!(
+            "a cluster is limited to {IMAGES_MAX} pushed images; remove unused ones with \
+             `corediscover fleet push --forget IMAGE`"
+        ));
+    }
+    Ok(())
 }
 
 fn check_login(

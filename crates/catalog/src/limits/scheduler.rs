@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use corediscover_base::unit_file::resolve_specifiers;
 
 use super::LimitError;
-use crate::schedule::change::Change;
+use crate::schedule::change::{Change, REFERENCE_BYTES_MAX};
 use crate::schedule::detail::{short_line, truncate};
+use crate::schedule::inventory::{IMAGES_MAX, Inventory};
 use crate::schedule::messages::Report;
 use crate::schedule::rows::SignedUnit;
+use crate::schedule::transfers::TransferChange;
 use crate::schedule::validation::check_name;
-use crate::schedule::{UNIT_BYTES_MAX, UNITS_MAX};
+use crate::schedule::{UNIT_BYTES_MAX, UNITS_MAX, UNITS_PER_MACHINE_MAX};
 
 /// Maximum size of a unit after `%n` and the other specifiers are replaced.
 const EXPANDED_BYTES_MAX: usize = 2 * UNIT_BYTES_MAX;
@@ -25,6 +27,8 @@ const NAME_BYTES_MAX: usize = 256;
 const NAMES_MAX: usize = 1024;
 /// Enough for a full metadata file together with the agent's `node_meta`.
 const METADATA_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a transfer, which every overview contains.
+const TRANSFER_BYTES_MAX: usize = 64 << 10;
 
 fn check(what: &'static str, found: usize, limit: usize, fix: &'static str) -> Result<(), LimitError> {
     if found > limit { Err(LimitError::Request { what, found, limit, fix }) } else { Ok(()) }
@@ -53,6 +57,11 @@ pub fn prepare_changes(changes: &mut [Change]) -> Result<(), String> {
     }
     for change in changes {
         change.prepare()?;
+        if let Change::Transfer(TransferChange::Begin { transfer, .. }) = change {
+            let bytes = serde_json::to_vec(transfer).map_err(|error| error.to_string())?.len();
+            check("the size in bytes of the names in a move", bytes, TRANSFER_BYTES_MAX, "move less at once")
+                .map_err(|error| error.to_string())?;
+        }
         let Change::Put(submission) = change else { continue };
         let bytes = serde_json::to_vec(&submission.parsed).map_err(|error| error.to_string())?.len();
         check(
@@ -79,6 +88,7 @@ pub fn bound_report(report: &mut Report) -> Result<(), LimitError> {
     report.problem = report.problem.take().map(short_line);
     bound_names(&mut report.signers);
     bound_names(&mut report.unmanaged);
+    bound_inventory(&mut report.inventory);
     for (name, state) in &mut report.units {
         check("the length of a name in Report.Units", name.len(), NAME_BYTES_MAX, FIX)?;
         for word in [&mut state.hash, &mut state.load, &mut state.active, &mut state.sub] {
@@ -88,6 +98,17 @@ pub fn bound_report(report: &mut Report) -> Result<(), LimitError> {
         bound_names(&mut state.services);
     }
     Ok(())
+}
+
+fn bound_inventory(Inventory { abilities, images, failed_pulls, .. }: &mut Inventory) {
+    bound_names(abilities);
+    let short = std::mem::take(images).into_iter().filter(|image| image.len() <= REFERENCE_BYTES_MAX);
+    *images = short.take(IMAGES_MAX).collect();
+    let named = std::mem::take(failed_pulls).into_iter().filter(|(name, _)| name.len() <= NAME_BYTES_MAX);
+    *failed_pulls = named.take(UNITS_PER_MACHINE_MAX).collect();
+    for text in failed_pulls.values_mut().flat_map(|pull| [&mut pull.image, &mut pull.error]) {
+        *text = short_line(std::mem::take(text));
+    }
 }
 
 fn bound_names(names: &mut BTreeSet<String>) {

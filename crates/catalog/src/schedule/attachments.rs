@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use corediscover_base::secret::Secret;
 use corediscover_base::size;
+use corediscover_base::unit_file::unit_options;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Schedule;
@@ -171,6 +172,28 @@ pub fn check_file_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Refuses a unit that names attachments but has no valid digest, because it would start without its files.
+pub(super) fn check_digest(text: &str, digest: Option<&str>) -> Result<(), String> {
+    if let Some(digest) = digest {
+        if digest.len() == 64 && digest.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+            return Ok(());
+        }
+        return Err(format!(
+            "{DIGEST_KEY}= is invalid: remove the line, which `corediscover fleet` adds itself"
+        ));
+    }
+    for option in unit_options(text) {
+        if option.section == "X-Fleet" && [FILE_KEY, LOGIN_KEY].contains(&option.key.as_str()) {
+            return Err(format!(
+                "the unit has {}=, but nothing is attached: submit its file with `corediscover fleet` of release \
+                 0.4 or later",
+                option.key
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl Schedule {
     /// The attachments of a unit's current version, if the unit is assigned to this machine.
     pub fn attachments_for(&self, node: &str, name: &str) -> Option<&Arc<Attachments>> {
@@ -182,7 +205,8 @@ impl Schedule {
         self.attachments_of(name)
     }
 
-    pub(super) fn attachments_of(&self, name: &str) -> Option<&Arc<Attachments>> {
+    /// The attachments of a unit's current version.
+    pub fn attachments_of(&self, name: &str) -> Option<&Arc<Attachments>> {
         self.attachments.get(self.units.get(name)?.parsed.rules.attachments.as_ref()?)
     }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
 
-use super::attachments::Attachments;
-use super::inventory::PushedImage;
+use super::attachments::{Attachments, check_digest};
+use super::inventory::{PushedImage, normalize_reference};
 use super::rows::{Drain, ParsedUnit, Phase, Placement, SignedUnit, Slot, Unit};
 use super::transfers::TransferChange;
 use super::validation::parse_unit;
@@ -18,6 +18,11 @@ use super::{Schedule, UNITS_MAX};
 const SIGNATURE_BYTES_MAX: usize = 6 << 10;
 /// Below 10 s, machines that fail together could be declared dead one after the other.
 const GRACE_SECONDS: RangeInclusive<u64> = 10..=86_400;
+/// Enough for the longest name and tag that Docker accepts, together with a digest.
+pub(crate) const REFERENCE_BYTES_MAX: usize = 512;
+const IMAGE_IDS_MAX: usize = 16;
+/// The length of the id of an image or a transfer.
+const ID_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
@@ -135,6 +140,11 @@ impl Change {
             Self::Put(submission) => {
                 let SignedUnit { name, text, signature, origin, .. } = &*submission.unit;
                 submission.parsed = parse_unit(name, text).map_err(|error| format!("{name}: {error}"))?;
+                // A template whose attachments depend on the instance has none of its own.
+                if !is_template(name) || submission.desired != Phase::Inactive {
+                    check_digest(text, submission.parsed.rules.attachments.as_deref())
+                        .map_err(|error| format!("{name}: {error}"))?;
+                }
                 let earlier = origin.as_ref().map_or(0, |origin| origin.name.len() + origin.signature.len());
                 if signature.len().max(earlier) > SIGNATURE_BYTES_MAX {
                     return Err(format!("{name}: a signature is limited to {SIGNATURE_BYTES_MAX} bytes"));
@@ -143,12 +153,53 @@ impl Change {
             }
             Self::SetState { name, desired } => check_state(name, *desired),
             Self::Attach(attachments) => attachments.check(),
+            Self::SetImage { reference, image } => {
+                if !reference.is_empty() {
+                    *reference = normalize_reference(reference);
+                }
+                check_word("the name of an image", reference, REFERENCE_BYTES_MAX)?;
+                image.as_ref().map_or(Ok(()), |image| check_image_ids(reference, &image.ids))
+            }
+            Self::Transfer(change) => check_transfer(change),
             Self::Grace { seconds } if !GRACE_SECONDS.contains(seconds) => {
                 Err("the grace period must be between 10s and 24h".to_owned())
             }
             _ => Ok(()),
         }
     }
+}
+
+/// Checks a value that becomes an argument of commands on the machines.
+fn check_word(what: &str, word: &str, limit: usize) -> Result<(), String> {
+    let is_plain = word.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '[')
+        && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.:@-[]".contains(&byte));
+    if !is_plain || word.len() > limit {
+        return Err(format!(
+            "{what} must begin with a letter or digit, and is limited to {limit} letters, digits and /_.:@-[]"
+        ));
+    }
+    Ok(())
+}
+
+fn check_image_ids(reference: &str, ids: &BTreeSet<String>) -> Result<(), String> {
+    if !(1..=IMAGE_IDS_MAX).contains(&ids.len()) {
+        return Err(format!("{reference}: a pushed image needs 1 to {IMAGE_IDS_MAX} ids"));
+    }
+    ids.iter().try_for_each(|id| check_word("the id of an image", id, ID_BYTES_MAX))
+}
+
+fn check_transfer(change: &TransferChange) -> Result<(), String> {
+    let (TransferChange::Begin { id, .. } | TransferChange::Commit { id } | TransferChange::Cancel { id }) =
+        change;
+    let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if !is_plain || !(1..=ID_BYTES_MAX).contains(&id.len()) {
+        return Err(format!("the id of a move needs 1 to {ID_BYTES_MAX} letters, digits and dashes"));
+    }
+    let TransferChange::Begin { transfer, .. } = change else { return Ok(()) };
+    if transfer.units.is_empty() || transfer.from == transfer.to {
+        return Err("a move needs at least one unit, and two different machines".to_owned());
+    }
+    Ok(())
 }
 
 /// Checks that a table with `count` units has room for the new ones.

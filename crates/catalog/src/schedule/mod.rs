@@ -31,6 +31,7 @@ pub mod validation;
 
 use std::time::Duration;
 
+pub use self::queries::ImageCache;
 pub(crate) use self::table::PROTOCOL;
 pub use self::table::{Decision, EXTENDED_PROTOCOL, Schedule, ScheduleCommand, is_outage};
 

@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corediscover_base::secret::Secret;
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::Schedule;
 use super::attachments::Attachments;
+use super::change::REFERENCE_BYTES_MAX;
 use super::images::images;
-use super::inventory::{WantedImages, normalize_reference};
+use super::inventory::{IMAGES_MAX, PushedImage, WantedImages, normalize_reference};
 use super::overview::Overview;
 use super::rows::SignedUnit;
+use super::{EXTENDED_PROTOCOL, PROTOCOL, Schedule};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -30,6 +32,16 @@ pub enum ScheduleQuery {
         unit: String,
     },
     Images,
+}
+
+impl ScheduleQuery {
+    /// The protocol version that a server needs to decode the query.
+    pub fn protocol(&self) -> u32 {
+        match self {
+            Self::Overview | Self::Units(_) | Self::Count => PROTOCOL,
+            Self::Previous(_) | Self::Salts(_) | Self::Attachments { .. } | Self::Images => EXTENDED_PROTOCOL,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,11 +80,42 @@ impl Schedule {
         }
     }
 
+    /// Parses all units. Pushed images take precedence at the limit, because placement depends on them.
     fn wanted_images(&self) -> WantedImages {
-        let used = self.units.iter().filter_map(|(name, unit)| images(name, &unit.signed.text)).flatten();
-        let mut wanted: WantedImages =
-            used.map(|image| (normalize_reference(&image.reference), None)).collect();
-        wanted.extend(self.pushed.iter().map(|(reference, image)| (reference.clone(), Some(image.clone()))));
+        let pushed = self.pushed.iter().map(|(reference, image)| (reference.clone(), Some(image.clone())));
+        let mut wanted: WantedImages = pushed.take(IMAGES_MAX).collect();
+        for image in self.units.iter().filter_map(|(name, unit)| images(name, &unit.signed.text)).flatten() {
+            if wanted.len() == IMAGES_MAX {
+                break;
+            }
+            let reference = normalize_reference(&image.reference);
+            if reference.len() <= REFERENCE_BYTES_MAX {
+                wanted.entry(reference).or_default();
+            }
+        }
         wanted
+    }
+}
+
+/// The last result of [`ScheduleQuery::Images`], which every machine requests after each change of the table.
+#[derive(Default)]
+pub struct ImageCache {
+    units: Vec<Arc<SignedUnit>>,
+    pushed: OrdMap<String, PushedImage>,
+    wanted: WantedImages,
+}
+
+impl ImageCache {
+    /// Parses the units again only if a unit file or a pushed image has changed.
+    pub fn get(&mut self, table: &Schedule) -> WantedImages {
+        let units = || table.units.values().map(|unit| &unit.signed);
+        if !units().eq(&self.units) || table.pushed != self.pushed {
+            *self = Self {
+                units: units().cloned().collect(),
+                pushed: table.pushed.clone(),
+                wanted: table.wanted_images(),
+            };
+        }
+        self.wanted.clone()
     }
 }

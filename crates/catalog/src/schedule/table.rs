@@ -175,6 +175,8 @@ impl Schedule {
         saved.extended |= self.extended;
         saved.pushed.extend(self.pushed.clone());
         saved.pins.extend(self.pins.clone());
+        // A saved move may have completed since. Continuing it would replace the target's data with an older copy.
+        saved.transfers.clear();
         saved.skip_lost_epochs();
         saved
     }

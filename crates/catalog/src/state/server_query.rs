@@ -105,7 +105,9 @@ impl ServerQuery {
     /// If the result can take long to compute, returns a cheap query with the same index, on which to wait.
     pub fn cheap_substitute(&self) -> Option<Self> {
         match self {
-            Self::Schedule(ScheduleQuery::Overview) => Some(Self::Schedule(ScheduleQuery::Count)),
+            Self::Schedule(ScheduleQuery::Overview | ScheduleQuery::Images) => {
+                Some(Self::Schedule(ScheduleQuery::Count))
+            }
             Self::Authorized(tokens, query) => {
                 query.cheap_substitute().map(|query| Self::Authorized(tokens.clone(), Box::new(query)))
             }

@@ -1,33 +1,61 @@
-//! Restricts the routes that change this machine's peer in the container network to the machine's administrator.
+//! Restricts this machine's network peer and its units' attachments to the machine's administrator.
 
 use corediscover_agent_core::acl::Peer;
 use corediscover_base::secret::Secret;
+use corediscover_catalog::acl::{Access, Resource};
 
 use crate::api::Api;
 use crate::message::error::HttpError;
 use crate::message::request::Request;
 
+const UNKNOWN_USER: &str = "Permission denied: the agent cannot identify the user of this connection; load the \
+    kernel module tcp_diag, or secure the cluster with `corediscover fleet secure`";
+
 /// Requires a caller on this machine. Unless its own token has proved its permission, the caller must also be root or
 /// the agent's user.
 pub(crate) fn require(api: &Api, request: &Request) -> Result<(), HttpError> {
-    let has_token = !["", Secret::ANONYMOUS].contains(&request.caller.secret().expose());
-    let is_authenticated = has_token && api.agent.acl.denies_by_default();
-    check(request.peer.as_deref().copied(), is_authenticated, rustix::process::geteuid().as_raw())
+    check(
+        request.peer.as_deref().copied(),
+        is_authenticated(api, request),
+        rustix::process::geteuid().as_raw(),
+    )
+}
+
+/// Requires root on this machine. The agent's user is refused, because an HTTP check would publish the response.
+/// If the kernel cannot name the user, a token that could also save a snapshot is sufficient on loopback.
+pub(crate) fn require_executor(api: &Api, request: &Request) -> Result<(), HttpError> {
+    let is_manager = is_authenticated(api, request) && request.caller.allows(Resource::Acl, Access::Write);
+    check_executor(request.peer.as_deref().copied(), is_manager)
+}
+
+fn is_authenticated(api: &Api, request: &Request) -> bool {
+    !["", Secret::ANONYMOUS].contains(&request.caller.secret().expose()) && api.agent.acl.denies_by_default()
+}
+
+fn is_loopback(peer: Option<Peer>) -> bool {
+    matches!(peer, Some(Peer::Tcp { client, .. }) if client.ip().to_canonical().is_loopback())
+}
+
+fn check_executor(peer: Option<Peer>, is_manager: bool) -> Result<(), HttpError> {
+    match peer.and_then(Peer::local_user) {
+        Some(0) => Ok(()),
+        None if is_loopback(peer) && is_manager => Ok(()),
+        None if is_loopback(peer) => Err(HttpError::Forbidden(UNKNOWN_USER)),
+        _ => Err(HttpError::Forbidden(
+            "Permission denied: only root on the agent's machine can read attachments; run the executor there, and \
+             in the agent's network namespace",
+        )),
+    }
 }
 
 fn check(peer: Option<Peer>, is_authenticated: bool, agent_uid: u32) -> Result<(), HttpError> {
-    let is_loopback =
-        matches!(peer, Some(Peer::Tcp { client, .. }) if client.ip().to_canonical().is_loopback());
     let refusal = match peer.and_then(Peer::local_user) {
         Some(uid) if is_authenticated || uid == 0 || uid == agent_uid => return Ok(()),
         Some(_) => {
             "Permission denied: only root can change this machine's network peer; run the command with sudo"
         }
-        None if is_loopback && is_authenticated => return Ok(()),
-        None if is_loopback => {
-            "Permission denied: the agent cannot identify the user of this connection; load the kernel module \
-             tcp_diag, or secure the cluster with `corediscover fleet secure`"
-        }
+        None if is_loopback(peer) && is_authenticated => return Ok(()),
+        None if is_loopback(peer) => UNKNOWN_USER,
         None => {
             "Permission denied: only a machine itself can change its network peer; send the request to 127.0.0.1 \
              on that machine, outside of any container"
@@ -38,7 +66,23 @@ fn check(peer: Option<Peer>, is_authenticated: bool, agent_uid: u32) -> Result<(
 
 #[cfg(test)]
 mod tests {
-    use super::{Peer, check};
+    use super::{Peer, check, check_executor};
+
+    #[test]
+    fn no_token_gives_attachments_to_another_user_or_a_remote_caller() {
+        let from = |ip: [u8; 4]| Some(Peer::Tcp { client: (ip, 4000).into(), listener: None });
+        for (peer, expected) in [
+            (Some(Peer::Unix { uid: Some(0) }), [true, true]),
+            (Some(Peer::Unix { uid: Some(990) }), [false, false]),
+            (from([127, 0, 0, 1]), [false, true]),
+            (from([192, 0, 2, 1]), [false, false]),
+            (Some(Peer::Agent), [false, false]),
+            (Some(Peer::OtherDatacenter), [false, false]),
+            (None, [false, false]),
+        ] {
+            assert_eq!([false, true].map(|token| check_executor(peer, token).is_ok()), expected, "{peer:?}");
+        }
+    }
 
     #[test]
     fn token_replaces_the_user_check_but_never_admits_a_remote_caller() {

@@ -16,9 +16,9 @@ use corediscover_catalog::state::{CatalogError, Command, ServerQuery, ServerRows
 use corediscover_gossip::MemberStatus;
 use corediscover_host::runtime::compute;
 use hyper::StatusCode;
-use serde::de::DeserializeOwned;
 
 use crate::api::Api;
+use crate::authorization::local_caller;
 use crate::message::error::HttpError;
 use crate::message::request::Request;
 use crate::message::response::{ApiResponse, ReadMeta};
@@ -32,16 +32,49 @@ pub(crate) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, H
 
 /// Returns the signed files of the units in `?name=`.
 pub(crate) async fn units(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    respond(api, request, ScheduleQuery::Units(names(request)?)).await
+}
+
+pub(crate) async fn previous(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    respond(api, request, ScheduleQuery::Previous(names(request)?)).await
+}
+
+pub(crate) async fn salts(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    respond(api, request, ScheduleQuery::Salts(names(request)?)).await
+}
+
+/// The read is always consistent, so that a machine gets nothing after the unit has been taken from it.
+pub(crate) async fn attachments(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let [unit] = request.query.all("name").collect::<Vec<_>>()[..] else {
+        return Err(HttpError::invalid("Select one unit with ?name="));
+    };
+    local_caller::require_executor(api, request)?;
+    let query =
+        ScheduleQuery::Attachments { node: api.agent.identity.node_name.clone(), unit: unit.to_owned() };
+    match read(api, query, ReadMode::Consistent, None).await?.0 {
+        ScheduleRows::Attachments(attachments) => ApiResponse::value(&attachments),
+        _ => Err(unexpected()),
+    }
+}
+
+pub(crate) async fn images(api: &Api, _request: &Request) -> Result<ApiResponse, HttpError> {
+    match read(api, ScheduleQuery::Images, ReadMode::Default, None).await?.0 {
+        ScheduleRows::Images(images) => ApiResponse::value(&images),
+        _ => Err(unexpected()),
+    }
+}
+
+fn names(request: &Request) -> Result<BTreeSet<String>, HttpError> {
     let names: BTreeSet<String> = request.query.all("name").map(str::to_owned).collect();
     if !(1..=NAMES_MAX).contains(&names.len()) {
         return Err(HttpError::Invalid(format!("Select 1 to {NAMES_MAX} units by repeating ?name=")));
     }
-    respond(api, request, ScheduleQuery::Units(names)).await
+    Ok(names)
 }
 
 pub(crate) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
-    let mut changes: Vec<Change> = body(request)?;
+    let mut changes = decode_changes(&request.body)?;
     compute(true, || prepare_changes(&mut changes)).await.map_err(HttpError::Invalid)?;
     if changes.iter().any(Change::loads_template)
         && let Some(node) = outdated_member(api)
@@ -60,7 +93,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, 
 /// Forwards a heartbeat under this agent's name, so that a caller cannot speak for another machine.
 pub(crate) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     let identity = &api.agent.identity;
-    let mut heartbeat: Box<Heartbeat> = body(request)?;
+    let mut heartbeat: Box<Heartbeat> = serde_json::from_slice(&request.body).map_err(decode_failed)?;
     let report = &mut heartbeat.report;
     if report.machine_id.is_empty() {
         return Err(HttpError::invalid("Missing Report.MachineID"));
@@ -75,7 +108,7 @@ pub(crate) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiRespons
     if report.has_logs() && outdated_member(api).is_some() {
         report.remove_logs();
     }
-    if !is_supported(api) {
+    if !supports(api, Schedule::PROTOCOL) {
         // An empty change raises the protocol version, or names the servers that prevent it.
         propose(api, ScheduleCommand::Change(Vec::new())).await?;
     }
@@ -90,13 +123,23 @@ pub(crate) async fn leave(api: &Api, _request: &Request) -> Result<ApiResponse, 
     propose(api, ScheduleCommand::Leave { node: api.agent.identity.node_name.clone() }).await
 }
 
-fn body<T: DeserializeOwned>(request: &Request) -> Result<T, HttpError> {
-    serde_json::from_slice(&request.body)
-        .map_err(|error| HttpError::Invalid(format!("Request decode failed: {error}")))
+fn decode_failed(reason: impl std::fmt::Display) -> HttpError {
+    HttpError::Invalid(format!("Request decode failed: {reason}"))
 }
 
-fn is_supported(api: &Api) -> bool {
-    api.agent.replica.load().protocol() >= Schedule::PROTOCOL
+/// The decoder's errors quote unexpected values, so a request with attachments gets only the position.
+fn decode_changes(body: &[u8]) -> Result<Vec<Change>, HttpError> {
+    serde_json::from_slice(body).map_err(|error| {
+        if error.is_data() && String::from_utf8_lossy(body).contains(r#""Attach""#) {
+            let (line, column) = (error.line(), error.column());
+            return decode_failed(format!("unknown field or invalid value at line {line} column {column}"));
+        }
+        decode_failed(error)
+    })
+}
+
+fn supports(api: &Api, protocol: u32) -> bool {
+    api.agent.replica.load().protocol() >= protocol
 }
 
 /// The name of a member whose protocol version is below [`LOGS_AND_TEMPLATES`].
@@ -135,6 +178,7 @@ async fn respond(api: &Api, request: &Request, query: ScheduleQuery) -> Result<A
             compute(true, || ApiResponse::value(&overview)).await
         }
         ScheduleRows::Units(units) => ApiResponse::value(&units),
+        ScheduleRows::Salts(salts) => ApiResponse::value(&salts),
         ScheduleRows::Count(count) => ApiResponse::value(&count),
         _ => Err(unexpected()),
     };
@@ -147,19 +191,19 @@ async fn read(
     mode: ReadMode,
     blocking: Option<Blocking>,
 ) -> Result<(ScheduleRows, ReadMeta), HttpError> {
-    // Older servers cannot decode the query, and a cluster with such servers has no units.
-    if !is_supported(api) {
+    // Older servers cannot decode the query, and a cluster with such servers has no rows for it.
+    if !supports(api, query.protocol()) {
         let freshness = api.agent.consensus.barrier(mode).await?;
         if let Some(blocking) = blocking {
             let raised = async {
-                while !is_supported(api) {
+                while !supports(api, query.protocol()) {
                     let next = api.agent.replica.load().index() + 1;
                     api.agent.replica.wait_applied(next).await;
                 }
             };
             tokio::time::timeout(blocking.wait, raised).await.unwrap_or_default();
         }
-        if !is_supported(api) {
+        if !supports(api, query.protocol()) {
             return Ok((
                 Schedule::default().query(&query),
                 ReadMeta { index: 1, freshness, consistency: None },

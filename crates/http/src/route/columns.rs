@@ -146,6 +146,8 @@ pub(crate) enum Owner {
 pub(crate) enum BodyKind {
     /// `Limits::body_bytes` applies.
     General,
+    /// Twice `Limits::body_bytes` applies, so that a unit fits together with its attachments in Base64.
+    Units,
     /// `Limits::value_bytes` applies. As in Consul, a denied read has no index headers.
     KvValue,
     /// The larger of `Limits::txn_bytes` and `Limits::value_bytes` applies.

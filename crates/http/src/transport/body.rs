@@ -51,6 +51,7 @@ impl Api {
             }
             BodyKind::KvValue => (limits.value_bytes, LimitKind::Setting("kv_max_value_size")),
             BodyKind::Snapshot => (limits.snapshot_bytes, LimitKind::Snapshot),
+            BodyKind::Units => (limits.body_bytes.saturating_mul(2), LimitKind::General),
             BodyKind::General => (limits.body_bytes, LimitKind::General),
         };
         let is_unpermitted = !may_send_large_body(route, caller) && limit > SMALL_BODY_BYTES_MAX;

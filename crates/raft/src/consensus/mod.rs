@@ -30,6 +30,7 @@ mod recorded;
 mod run;
 #[cfg(any(test, feature = "testing"))]
 mod runtime;
+mod schedule_reads;
 mod service;
 #[cfg(any(test, feature = "testing"))]
 mod simulated;

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
-use corediscover_catalog::state::Catalog;
+use corediscover_catalog::schedule::overview::ScheduleQuery;
+use corediscover_catalog::state::{Catalog, ServerRows};
 use corediscover_host::runtime::compute;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, LinearizerOption, ReadPolicy};
 use tokio::time::Instant;
 
+use super::schedule_reads::schedule_query;
 use super::state::{Leader, Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::write::{HOLD, wait_for_change};
@@ -182,7 +184,12 @@ impl ServerState {
                 }
             }
         };
-        if substitute.is_some() {
+        if schedule_query(&read.query) == Some(&ScheduleQuery::Images) {
+            // The substitute has checked the tokens, and its refusal must remain.
+            if let ServerRows::Schedule(rows) = &mut response.rows {
+                *rows = Box::pin(self.wanted_images()).await;
+            }
+        } else if substitute.is_some() {
             let catalog = self.replica.snapshot();
             response = Box::pin(compute(true, || catalog.server_query(&read.query))).await;
         }

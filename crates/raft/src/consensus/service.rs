@@ -97,7 +97,11 @@ impl Service {
                     state.read_index_here(query.mode).await.map(|index| ReadIndex { index, discovery: 0 });
                 encode(&response)
             }
-            Method::Read => encode(&state.read(decode::<ServerRead>(&body)?).await),
+            Method::Read => {
+                let read: ServerRead = decode(&body)?;
+                state.admit_read(peer, &read.query)?;
+                encode(&state.read(read).await)
+            }
             Method::KvRead => {
                 let query: KvReadQuestion = decode(&body)?;
                 let response: KvReadAnswer = state.read(query.into()).await.map(|(found, freshness)| {

@@ -102,6 +102,7 @@ impl Server {
                 reads_consistent,
                 autopilot: Mutex::default(),
                 quotas: Quotas::default(),
+                images: tokio::sync::Mutex::default(),
                 votes_from,
                 store,
                 space: log.space(),

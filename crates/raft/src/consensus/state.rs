@@ -7,6 +7,7 @@ use anyhow::bail;
 use corediscover_agent_core::codec::RemoteError;
 use corediscover_agent_core::handle::{AutopilotHandle, Replica};
 use corediscover_base::names::ClusterId;
+use corediscover_catalog::schedule::ImageCache;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
 use parking_lot::Mutex;
@@ -66,6 +67,7 @@ pub(super) struct ServerState {
     /// Before this time the server neither votes nor asks for votes (see `start.rs`).
     pub(super) votes_from: Instant,
     pub(super) quotas: Quotas,
+    pub(super) images: tokio::sync::Mutex<ImageCache>,
     pub(super) store: SnapshotStore,
     pub(super) space: watch::Receiver<Space>,
     /// The data directory, for the full-disk message.

@@ -40,7 +40,7 @@ pub(super) struct Write {
     pub(super) holder: Holder,
     protocol: u32,
     kind: WriteKind,
-    addition: Option<Arc<Addition>>,
+    additions: Vec<Arc<Addition>>,
 }
 
 impl Write {
@@ -59,8 +59,8 @@ impl Write {
 
     fn of(command: &Command, bytes: Bytes) -> Self {
         let kind = WriteKind::of(command);
-        let addition = Addition::of(command).map(Arc::new);
-        Self { bytes, holder: command.holder(), protocol: command.protocol(), kind, addition }
+        let additions = Addition::all(command).into_iter().map(Arc::new).collect();
+        Self { bytes, holder: command.holder(), protocol: command.protocol(), kind, additions }
     }
 }
 
@@ -128,14 +128,12 @@ impl ServerState {
         if write.protocol > self.replica.load().protocol() {
             self.raise_protocol(write.protocol).await?;
         }
-        let _reservation = match &write.addition {
-            Some(addition) => Some(
-                Box::pin(tokio::time::timeout(HOLD, self.reserve(addition)))
-                    .await
-                    .map_err(|_| NoLeader)??,
-            ),
-            None => None,
-        };
+        let mut reservations = Vec::new();
+        let deadline = Instant::now() + HOLD;
+        for addition in &write.additions {
+            let reserving = Box::pin(tokio::time::timeout_at(deadline, self.reserve(addition)));
+            reservations.push(reserving.await.map_err(|_| NoLeader)??);
+        }
         self.write_as_leader(write).await
     }
 

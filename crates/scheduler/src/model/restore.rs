@@ -51,7 +51,7 @@ impl UnitRestore {
             }
         }
         plan.sort_by_dependencies();
-        while plan.skip_causes_of_moves(current) {}
+        while plan.skip_causes_of_moves(current, saved) {}
         plan
     }
 
@@ -73,13 +73,14 @@ impl UnitRestore {
 
     /// Runs the planner on a copy of the table, and skips the units that would move, or else those that would displace
     /// another unit. Returns whether any was skipped.
-    fn skip_causes_of_moves(&mut self, current: &Schedule) -> bool {
+    fn skip_causes_of_moves(&mut self, current: &Schedule, saved: &Schedule) -> bool {
         if self.submissions.is_empty() {
             return false;
         }
         let mut trial = current.clone();
         self.skip(|new| {
-            trial.change(&Change::Put(Box::new(new.clone()))).err().map(|error| error.to_string())
+            let result = changes_for(saved, new.clone()).iter().try_for_each(|change| trial.change(change));
+            result.err().map(|error| error.to_string())
         });
         let (mut moves, anyway) = (moves(&trial), moves(current));
         moves.retain(|name, _| !anyway.contains_key(name));
@@ -103,6 +104,12 @@ impl UnitRestore {
         });
         self.submissions.len() < count
     }
+}
+
+/// The changes that submit a saved unit together with its attachments. They must be sent in one request.
+pub fn changes_for(saved: &Schedule, submission: Submission) -> Vec<Change> {
+    let attach = saved.attachments_of(&submission.unit.name).cloned().map(Change::Attach);
+    attach.into_iter().chain([Change::Put(Box::new(submission))]).collect()
 }
 
 /// The units that the leader would take from a machine, each with that machine.
@@ -131,6 +138,12 @@ fn submission(current: &Schedule, saved: &Schedule, unit: &Unit) -> Result<Submi
     }
     if current.placements.contains_key(name) {
         return Err("its earlier copy has not stopped yet; try again later with -only-units".to_owned());
+    }
+    if let Some((_, transfer)) = saved.transfer_of(name) {
+        return Err(format!(
+            "it was moving from {} to {}; submit it from its file, for the machine with its data",
+            transfer.from, transfer.to
+        ));
     }
     let placement = saved.placements.get(name).cloned().unwrap_or_default();
     // During a move, the data is still on the old machine.

@@ -160,14 +160,34 @@ routes! {
         permission: OperatorWrite, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: General, headers: Indexed, log: Path;
 
+    /// Returns the previous versions of units.
+    GET "/v1/scheduler/previous" => scheduler::previous.await,
+        permission: OperatorWrite, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: Waits, forward: OnRequest, body: General, headers: Indexed, log: Path;
+
+    /// Returns the salts of units' attachments.
+    GET "/v1/scheduler/salts" => scheduler::salts.await,
+        permission: OperatorWrite, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: Waits, forward: OnRequest, body: General, headers: Indexed, log: Path;
+
     /// Applies changes to the scheduler's units.
     PUT "/v1/scheduler/changes" => scheduler::change.await,
         permission: OperatorWrite, acls: Optional, recheck: InLog, audit: NoRows,
-        new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
+        new_member: Waits, forward: OnRequest, body: Units, headers: Plain, log: Path;
 
     /// Sends the heartbeat of this machine's executor.
     PUT "/v1/agent/scheduler" => scheduler::heartbeat.await,
         permission: AgentWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
+        new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
+
+    /// Returns a unit's attached files and logins to this machine's executor.
+    GET "/v1/agent/scheduler/attachments" => scheduler::attachments.await,
+        permission: AgentWrite, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
+
+    /// Returns the images on which this machine's executor reports.
+    GET "/v1/agent/scheduler/images" => scheduler::images.await,
+        permission: AgentWrite, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
 
     /// Removes this machine from the scheduler.
