@@ -4,8 +4,9 @@ use std::fs;
 
 use corediscover_http::routes;
 
-/// These routes change the cluster's members or its mode, so a benchmark cannot repeat them.
+/// These routes need root, or change the cluster's members or its mode, so a benchmark cannot repeat them.
 const NOT_REPEATABLE: &[&str] = &[
+    "GET agent/scheduler/attachments",
     "PUT acl/bootstrap",
     "PUT agent/join/*",
     "PUT agent/force-leave/*",

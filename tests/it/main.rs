@@ -13,6 +13,7 @@ mod acl_policy;
 mod acl_races;
 mod acl_revocation;
 mod architecture;
+mod attachments;
 mod bad_input;
 mod benchmarks;
 mod bootstrap;

@@ -38,7 +38,13 @@ pub(crate) fn features_work_throughout_upgrade_and_rollback() {
     for (leader, stage) in [(0, "new-leader"), (1, "old-leader")] {
         transfer_leadership(&cluster, leader, &operator.root);
         operator.use_features(&cluster, stage);
-        operator.assert_pins_are_refused(&cluster.machines[0]);
+        for change in ["EnablePins", "Extend"] {
+            operator.assert_is_refused(&cluster.machines[0], change);
+        }
+        // An old server could not decode this query, so the agent responds itself.
+        let images =
+            call(&cluster.machines[0], &operator.root, "GET", "/v1/agent/scheduler/images", &Value::Null);
+        assert_eq!(images, json!({}));
     }
     let stages: [(&[usize], Release, &str); 4] = [
         (&[2, 1], Release::New, "old-client"),
@@ -56,7 +62,7 @@ pub(crate) fn features_work_throughout_upgrade_and_rollback() {
     for number in [0, 1, 2] {
         exchange(&mut cluster, &load, number, Release::New);
     }
-    call(&cluster.machines[0], &operator.root, "PUT", CHANGES, &json!(["EnablePins"]));
+    call(&cluster.machines[0], &operator.root, "PUT", CHANGES, &json!(["EnablePins", "Extend"]));
     operator.use_features(&cluster, "switched");
     assert_data_is_refused(&mut cluster, &load, 1);
     let acknowledged = load.end();
@@ -133,10 +139,10 @@ impl Operator {
         }
     }
 
-    fn assert_pins_are_refused(&self, machine: &Machine) {
+    fn assert_is_refused(&self, machine: &Machine, change: &str) {
         let path = format!("{CHANGES}?token={}", self.root);
-        eventually(TIMEOUT, "pins are refused because of an old server", || {
-            let (status, _, body) = machine.request("PUT", &path, br#"["EnablePins"]"#)?;
+        eventually(TIMEOUT, &format!("{change} is refused because of an old server"), || {
+            let (status, _, body) = machine.request("PUT", &path, json!([change]).to_string().as_bytes())?;
             let body = String::from_utf8_lossy(&body);
             assert!(status >= 500, "{status}: {body}");
             body.contains("an earlier version").then_some(())

@@ -61,6 +61,9 @@ pub(super) const UNITS: DataSet = DataSet {
     others: &[
         linear("GET scheduler/state", "web@$last"),
         flat("GET scheduler/units?name=web@$last.service", "ExecStart"),
+        flat("GET scheduler/previous?name=web@$last.service", "[]"),
+        flat("GET scheduler/salts?name=web@$last.service", "{}"),
+        linear("GET agent/scheduler/images", "{}"),
         flat(RESTART_UNIT, "true"),
         flat(HEARTBEAT, "Epoch"),
         flat("DELETE agent/scheduler", "").before(&[HEARTBEAT]),

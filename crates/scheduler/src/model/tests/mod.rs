@@ -1,5 +1,6 @@
 //! Tests of the scheduler's logic, with the real catalog and machines that follow their plans at once.
 
+mod attachment_limits;
 mod execution;
 mod failures;
 mod fleet_syntax;
@@ -10,6 +11,7 @@ mod pinning;
 mod placement;
 mod recorded;
 mod resubmission;
+mod stored_attachments;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,11 +41,16 @@ struct Cluster {
 impl Cluster {
     /// Each entry is a node name, which is also the machine-id, optionally followed by metadata.
     fn of(machines: &[&str]) -> Self {
-        let mut cluster = Self::default();
-        cluster.catalog.apply(1, &Command::Protocol { number: protocol::CURRENT });
+        let mut cluster = Self::with_protocol(protocol::CURRENT);
         for machine in machines {
             cluster.join(machine);
         }
+        cluster
+    }
+
+    fn with_protocol(number: u32) -> Self {
+        let mut cluster = Self::default();
+        cluster.catalog.apply(1, &Command::Protocol { number });
         cluster
     }
 

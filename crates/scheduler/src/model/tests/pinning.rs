@@ -154,7 +154,7 @@ fn log_and_snapshot_keep_the_format_of_protocol_9() {
     let commands: Vec<Command> = rmp_serde::from_slice(log).unwrap();
     assert_eq!(rmp_serde::to_vec_named(&commands).unwrap(), log);
     assert_eq!(commands.iter().map(Command::protocol).collect::<Vec<_>>(), [9, 6, 6, 9, 9, 9, 9, 9]);
-    let mut cluster = Cluster::of(&[]);
+    let mut cluster = Cluster::with_protocol(9);
     for command in commands {
         cluster.catalog.apply(cluster.catalog.index() + 1, &command).result.unwrap();
     }
