@@ -119,11 +119,11 @@ fn values(options: &[UnitOption], name: &str, key: &str) -> Vec<String> {
     all.rsplit(String::is_empty).next().unwrap_or_default().to_vec()
 }
 
-/// Whether the unit starts one of the operator's services, which may log in to a registry or build an image.
-fn starts_other_service(options: &[UnitOption]) -> bool {
+/// Whether the unit names one of the operator's services in these keys. It may log in to a registry or build an image.
+fn names_other_service(options: &[UnitOption], keys: &str) -> bool {
     options
         .iter()
-        .filter(|option| option.section == "Unit" && is_in("BindsTo Requires Wants", &option.key))
+        .filter(|option| option.section == "Unit" && is_in(keys, &option.key))
         .flat_map(|option| option.value.split_whitespace())
         .filter_map(|unit| unit.strip_suffix(".service"))
         .any(|stem| !is_in("containerd docker podman", stem) && !stem.starts_with("corediscover-"))
@@ -140,7 +140,7 @@ pub fn images(name: &str, text: &str) -> Option<Vec<Image>> {
         .filter_map(|pair| pair.split_once('='))
         .any(|(key, _)| is_in(ENGINE_VARIABLES, &key.to_uppercase()));
     if configures_engine
-        || starts_other_service(&options)
+        || names_other_service(&options, "BindsTo Requires Wants")
         || all("User").last().is_some_and(|user| user != "root")
     {
         return None;
@@ -167,6 +167,30 @@ pub fn images(name: &str, text: &str) -> Option<Vec<Image>> {
     Some(found)
 }
 
+/// Whether a start is certain to fail if root cannot pull the unit's [`images`] beforehand. `read` returns the content
+/// of an environment file.
+pub fn needs_images_to_start(name: &str, text: &str, read: impl Fn(&str) -> Option<String>) -> bool {
+    let options = unit_options(text);
+    let all = |key: &str| values(&options, name, key);
+    // The executor's own condition for an exclusive unit holds whenever the executor starts the unit.
+    let may_be_skipped = options.iter().any(|option| {
+        option.key.contains("Condition")
+            && option.section != "X-Fleet"
+            && !option.value.starts_with("/run/corediscover-")
+    });
+    let has_optional_container = all("ExecStartPre").iter().any(|line| {
+        line.starts_with('-') && Call::parse(&simple_command(line)).is_some_and(|call| call.verb == "run")
+    });
+    let configures_engine =
+        all("EnvironmentFile").iter().filter_map(|path| read(path.trim_start_matches('-'))).any(|file| {
+            let mut keys =
+                file.lines().filter_map(|line| Some(line.split_once('=')?.0.trim().to_uppercase()));
+            // Some distributions set `PATH` in /etc/environment, which many units read.
+            keys.any(|key| key != "PATH" && is_in(ENGINE_VARIABLES, &key))
+        });
+    !(may_be_skipped || has_optional_container || configures_engine || names_other_service(&options, "After"))
+}
+
 /// Whether the main command is `docker run -d`, although systemd expects it to keep running.
 pub fn detaches(name: &str, options: &[UnitOption]) -> bool {
     let last = |key: &str| values(options, name, key).pop().unwrap_or_default();
@@ -179,7 +203,22 @@ pub fn detaches(name: &str, options: &[UnitOption]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{detaches, images, unit_options};
+    use super::{detaches, images, needs_images_to_start, unit_options};
+
+    #[test]
+    fn unit_that_might_work_after_a_failed_pull_does_not_need_its_images() {
+        for (lines, wanted) in [
+            ("ExecStartPre=-docker pull web\nEnvironmentFile=/PORT\n[Unit]\nAfter=docker.service", true),
+            ("EnvironmentFile=-/DOCKER_HOST", false),
+            ("ExecStartPre=-docker run optional", false),
+            ("[Unit]\nConditionHost=other", false),
+            ("[Unit]\nAfter=login.service", false),
+        ] {
+            let text = format!("[Service]\nExecStart=docker run web\n{lines}");
+            let read = |path: &str| Some(format!("{}=1", &path[1..]));
+            assert_eq!(needs_images_to_start("web.service", &text, read), wanted, "{lines}");
+        }
+    }
 
     #[test]
     fn image_is_found_only_if_the_executor_can_obtain_it_as_the_unit_would() {

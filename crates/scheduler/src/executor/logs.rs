@@ -10,6 +10,7 @@ use corediscover_catalog::schedule::messages::{Health, UnitState};
 use tokio::time::timeout;
 
 use super::jobs::{Jobs, query};
+use crate::model::executor::ATTACHMENTS_FAILED;
 
 /// Only the latest failures keep their logs, because a report over the size limit would end the machine's lease.
 const LOGS_MAX: usize = 16;
@@ -47,7 +48,8 @@ impl Logs {
         let failures: Vec<Failure> = states
             .iter()
             .filter(|(_, state)| {
-                state.health == Health::Failed && detail::cause(&state.detail) != PULL_FAILED
+                state.health == Health::Failed
+                    && ![PULL_FAILED, ATTACHMENTS_FAILED].contains(&detail::cause(&state.detail))
             })
             .map(|(unit, state)| Failure {
                 unit: unit.clone(),

@@ -1,13 +1,15 @@
 //! One step of the executor: checks the plan, observes systemd and the agent, and applies the resulting actions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
+use corediscover_catalog::schedule::inventory::{ATTACHMENTS, IMAGES, Inventory};
 use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
+use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use corediscover_client::Client;
@@ -17,14 +19,18 @@ use corediscover_host::machine_id;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::attachments::Fetcher;
+use super::file_store::Digests;
 use super::heartbeats::Contact;
+use super::image_list::ImageList;
+use super::images::Puller;
 use super::jobs::Jobs;
 use super::logs::Logs;
 use super::observer::Observer;
 use super::trust::{Trust, read_signers};
 use super::unit_files::{self, UnitFiles};
-use super::{ErrorLog, images, kill, local_services, markers, systemd};
-use crate::model::executor::{Executor, Fence, ImageRequest, Inputs, Installed, Observed};
+use super::{ErrorLog, kill, local_services, logins, markers, memory, systemd};
+use crate::model::executor::{Availability, Executor, Fence, ImageRequest, Inputs, Installed, Observed};
 
 /// Every heartbeat contains the metadata.
 const METADATA_BYTES_MAX: usize = 8 << 10;
@@ -35,6 +41,7 @@ struct CheckedPlan {
     signers: Vec<Signer>,
     assignments: BTreeMap<String, Assignment>,
     refusals: BTreeMap<String, String>,
+    attachments: Digests,
 }
 
 pub(super) struct Machine<'a> {
@@ -48,6 +55,9 @@ pub(super) struct Machine<'a> {
     fence: Fence,
     observer: Observer,
     images: Jobs<ImageRequest, ()>,
+    preparations: Jobs<ImageRequest, Availability>,
+    image_list: &'a Arc<ImageList>,
+    fetcher: Fetcher,
     logs: Logs,
     /// The records in the file.
     saved: Vec<Installed>,
@@ -62,24 +72,33 @@ impl<'a> Machine<'a> {
     pub(super) fn open(
         client: &'a Client,
         deadline: &'a watch::Sender<Option<Instant>>,
+        image_list: &'a Arc<ImageList>,
     ) -> anyhow::Result<Self> {
         let saved = unit_files::read_records()?;
         let machine_id = machine_id::read(Path::new(machine_id::MACHINE_ID_FILE))?.to_string();
+        let inventory = Inventory {
+            abilities: [ATTACHMENTS, IMAGES].map(str::to_owned).into(),
+            memory: memory::read(),
+            ..Inventory::default()
+        };
         Ok(Self {
             client,
             deadline,
             began: Instant::now(),
             trust: Trust::open(Path::new(STATE_DIRECTORY))?,
             files: UnitFiles::open()?,
-            executor: Executor::resume(saved.clone()),
+            executor: Executor::resume(saved.clone()).with_preparation(),
             fence: Fence::default(),
             observer: Observer::default(),
             images: Jobs::default(),
+            preparations: Jobs::default(),
+            image_list,
+            fetcher: Fetcher::open(),
             logs: Logs::default(),
             saved,
             checked: None,
             // Reporting no metadata because of a damaged file would make units move.
-            report: Report { machine_id, metadata: read_metadata()?, ..Report::default() },
+            report: Report { machine_id, metadata: read_metadata()?, inventory, ..Report::default() },
             read_errors: ErrorLog::default(),
             write_errors: ErrorLog::default(),
             marker_errors: ErrorLog::default(),
@@ -87,7 +106,17 @@ impl<'a> Machine<'a> {
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.executor.is_busy() && self.report.problem.is_none()
+        let is_checking =
+            self.executor.preparations(self.began.elapsed()).iter().any(|request| !request.must_pull);
+        (self.executor.is_busy() || self.fetcher.is_busy || is_checking) && self.report.problem.is_none()
+    }
+
+    pub(super) fn set_images(&mut self, images: &BTreeSet<String>) {
+        let known = &mut self.report.inventory.images;
+        if known != images {
+            self.executor.images_appeared(&(images - known));
+            known.clone_from(images);
+        }
     }
 
     /// No error keeps the later parts of a step from running, so that units can always be stopped.
@@ -113,21 +142,34 @@ impl<'a> Machine<'a> {
         {
             return Ok(());
         }
+        let is_first = self.checked.is_none();
         let known = self.checked.take().map(|last| last.refusals).unwrap_or_default();
         self.trust.join(&plan.cluster)?;
         let assignments: BTreeMap<String, Assignment> =
             plan.units.iter().map(|one| (one.unit.name.clone(), one.clone())).collect();
-        let mut refusals = BTreeMap::new();
+        let (mut refusals, mut attachments) = (BTreeMap::new(), Digests::new());
         for (name, assignment) in &assignments {
+            if is_first && self.trust.has_accepted(name) {
+                self.executor.assume_has_run(name);
+            }
             if let Err(reason) = self.trust.accept(&assignment.unit, signers) {
                 if known.get(name) != Some(&reason) {
                     tracing::warn!("refusing {name:?}: {reason}");
                 }
                 refusals.insert(name.clone(), reason);
+            } else if let Ok(Requirements { attachments: Some(digest), .. }) =
+                Requirements::read(name, &assignment.unit.text)
+            {
+                attachments.insert(name.clone(), digest);
             }
         }
-        self.checked =
-            Some(CheckedPlan { plan: plan.clone(), signers: signers.to_vec(), assignments, refusals });
+        self.checked = Some(CheckedPlan {
+            plan: plan.clone(),
+            signers: signers.to_vec(),
+            assignments,
+            refusals,
+            attachments,
+        });
         Ok(())
     }
 
@@ -157,10 +199,37 @@ impl<'a> Machine<'a> {
         self.observer.observe(names, &changing).await
     }
 
-    async fn apply(&mut self, read_lease_end: impl Fn() -> Option<Instant>) -> anyhow::Result<()> {
+    fn finish_image_jobs(&mut self) {
         for (request, result) in self.images.take_finished() {
             self.executor.finish_request(&request, result, self.began.elapsed());
         }
+        for (request, result) in self.preparations.take_finished() {
+            self.executor.finish_preparation(
+                &request,
+                result.unwrap_or(Availability::Unknown),
+                self.began.elapsed(),
+            );
+        }
+    }
+
+    fn start_image_jobs(&mut self) {
+        let puller = |request: &ImageRequest| {
+            let assignment = self.checked.as_ref().and_then(|checked| checked.assignments.get(&request.unit));
+            let environment = assignment.map(|next| logins::environment(&next.unit)).unwrap_or_default();
+            Puller { list: self.image_list.clone(), environment }
+        };
+        self.images.run_only(self.executor.image_requests(), |request| puller(&request).obtain(request));
+        let due = self.executor.preparations(self.began.elapsed());
+        self.preparations.run_only(due, |request| puller(&request).prepare(request));
+    }
+
+    async fn apply(&mut self, read_lease_end: impl Fn() -> Option<Instant>) -> anyhow::Result<()> {
+        self.finish_image_jobs();
+        let refusals = self.refusals();
+        let mut attachments =
+            self.checked.as_ref().map(|checked| checked.attachments.clone()).unwrap_or_default();
+        attachments.retain(|name, _| !refusals.contains_key(name));
+        self.fetcher.receive(&mut self.executor, &attachments);
         let names = Vec::from_iter(self.executor.units_to_observe());
         let services =
             if names.is_empty() { Ok(Vec::new()) } else { local_services::read(self.client).await };
@@ -171,7 +240,7 @@ impl<'a> Machine<'a> {
             systemd: &observed,
             now: self.began.elapsed(),
             assignments: self.checked.as_ref().map(|checked| &checked.assignments),
-            refusals: &self.refusals(),
+            refusals: &refusals,
             has_lease: lease_end.is_some_and(|end| Instant::now() < end),
             services: services.as_deref(),
         };
@@ -198,6 +267,7 @@ impl<'a> Machine<'a> {
         self.deadline.send_replace(
             lease_end.filter(|_| !actions.leased.is_empty()).into_iter().chain(next_kill).min(),
         );
+        self.fetcher.sync(self.client, &executor, &attachments);
         self.files.sync(&executor.installed().cloned().collect::<Vec<_>>()).await?;
         if !start.is_empty() {
             tracing::info!("starting {}", start.join(" "));
@@ -216,15 +286,15 @@ impl<'a> Machine<'a> {
             unit_files::save_records(&records)?;
             self.saved = records;
         }
-        self.images.run_only(executor.image_requests(), images::obtain);
         let mut states = executor.states(&inputs);
         self.logs.attach(&mut states, &self.report.units);
         self.report.units = states;
         self.report.epoch = self.checked.as_ref().map_or(0, |checked| checked.plan.epoch);
+        self.report.inventory.failed_pulls = executor.failed_pulls();
         self.executor = executor;
+        self.start_image_jobs();
         let withdrawn =
-            local_services::withdraw(self.client, inputs.services.unwrap_or_default(), &actions.withdrawn)
-                .await;
+            local_services::withdraw(self.client, &services.unwrap_or_default(), &actions.withdrawn).await;
         self.write_errors.check("cannot change the maintenance mode of services", withdrawn);
         stopped
     }

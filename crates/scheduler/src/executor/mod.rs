@@ -3,14 +3,20 @@
 //! The executor trusts neither its agent nor the leader with the content of a unit: `trust.rs` checks each one
 //! against files that only root can change. The decisions are in this crate's `model`.
 
+mod attachments;
+mod file_store;
 mod heartbeats;
+mod image_list;
 mod images;
+mod inventory;
 mod jobs;
 mod kill;
 mod local_services;
+mod logins;
 mod logs;
 mod machine;
 mod markers;
+mod memory;
 mod observer;
 mod systemd;
 #[cfg(test)]
@@ -18,11 +24,13 @@ mod tests;
 mod trust;
 mod unit_files;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_catalog::schedule::attachments::DIRECTORY;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{HEARTBEAT_INTERVAL, SIGNERS_FILE};
@@ -33,6 +41,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::heartbeats::Contact;
+use self::image_list::ImageList;
 use self::machine::Machine;
 use self::unit_files::UnitFiles;
 use crate::model::volumes;
@@ -55,24 +64,32 @@ pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<In
         )?;
     }
     let deadline = watch::Sender::new(None);
-    let mut machine = Machine::open(client, &deadline)?;
+    let image_list = ImageList::new(client);
+    let mut machine = Machine::open(client, &deadline, &image_list)?;
     let reports = watch::Sender::new(None);
     let (contact, mut contacts) = watch::channel(Contact::default());
+    let (found, mut images) = watch::channel(BTreeSet::new());
+    let inventory = inventory::follow(&image_list, contacts.clone(), found);
     let steps = async {
         let mut log = ErrorLog::default();
         loop {
             let contact = contacts.borrow_and_update().clone();
+            machine.set_images(&images.borrow_and_update());
             let report = machine.step(&contact, &contacts).await;
             log.record("this machine accepts no units", report.problem.clone());
             reports.send_if_modified(|last| last.replace(report.clone()) != Some(report));
             let interval = if machine.is_busy() { BUSY_INTERVAL } else { HEARTBEAT_INTERVAL };
-            // Only a new plan ends the delay early.
-            drop(timeout(interval, contacts.changed()).await);
+            // Only a new plan or a change of the machine's images ends the delay early.
+            tokio::select! {
+                _ = timeout(interval, contacts.changed()) => {}
+                _ = images.changed() => {}
+            }
         }
     };
     notify(sd_notify::NotifyState::Ready);
     Ok(tokio::select! {
         never = steps => never,
+        never = inventory => never,
         never = heartbeats::send(client, reports.subscribe(), contact) => never,
         never = feed_watchdog(deadline.subscribe()) => never,
     })
@@ -116,6 +133,7 @@ pub async fn remove_units() -> anyhow::Result<Vec<String>> {
     systemd::stop_and_wait(&names).await?;
     files.sync(&[]).await?;
     unit_files::save_records(&[])?;
+    file_store::remove_all(Path::new(DIRECTORY)).await?;
     Ok(names)
 }
 

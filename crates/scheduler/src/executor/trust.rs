@@ -75,6 +75,10 @@ impl Trust {
         Ok(())
     }
 
+    pub(super) fn has_accepted(&self, name: &str) -> bool {
+        self.saved.versions.contains_key(name)
+    }
+
     pub(super) fn is_saved(&self, unit: &SignedUnit) -> bool {
         self.saved.versions.get(&unit.name) == Some(&unit.version)
     }

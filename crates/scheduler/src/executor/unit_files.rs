@@ -18,7 +18,7 @@ use corediscover_host::unit_files::FOLDERS;
 use corediscover_host::versioned::Format;
 use corediscover_provision::model::scheduler::SCHEDULER;
 
-use super::{create_directory, systemd};
+use super::{create_directory, logins, systemd};
 use crate::model::executor::Installed;
 use crate::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
@@ -115,7 +115,8 @@ impl UnitFiles {
 fn install(assignment: &Assignment) -> anyhow::Result<()> {
     let SignedUnit { name, text, version, .. } = &*assignment.unit;
     create_directory(&drop_ins(name))?;
-    write_atomic(&drop_ins(name).join(DROP_IN), drop_in(assignment).as_bytes(), MODE_PUBLIC)?;
+    let settings = drop_in(assignment) + &login_settings(&assignment.unit);
+    write_atomic(&drop_ins(name).join(DROP_IN), settings.as_bytes(), MODE_PUBLIC)?;
     write_atomic(&drop_ins(name).join(LAST_DROP_IN), b"[Unit]\nRefuseManualStop=no\n", MODE_PUBLIC)?;
     write_atomic(&Path::new(DIRECTORY).join(name), text.as_bytes(), MODE_PUBLIC)?;
     tracing::info!(version, "installed {name}");
@@ -130,6 +131,19 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
 
 pub(super) fn is_exclusive(unit: &SignedUnit) -> bool {
     Requirements::read(&unit.name, &unit.text).is_ok_and(|rules| rules.exclusive)
+}
+
+/// Only root can read the attached logins, so a service of another user keeps that user's configuration.
+fn login_settings(unit: &SignedUnit) -> String {
+    let variables = logins::environment(unit);
+    let user = unit_options(&unit.text)
+        .into_iter()
+        .rfind(|option| option.section == "Service" && option.key == "User");
+    let is_root = user.is_none_or(|user| ["", "0", "root"].contains(&user.value.as_str()));
+    if variables.is_empty() || !is_root || unit.name.rsplit('.').next() != Some("service") {
+        return String::new();
+    }
+    format!("\n[Service]\nEnvironment={}\n", variables.join("\nEnvironment="))
 }
 
 fn drop_in(Assignment { unit, token, .. }: &Assignment) -> String {

@@ -84,6 +84,17 @@ impl Entry {
             return (Health::Failed, failure.cause.clone());
         }
         let is_launched = self.installed.assignment.desired == Phase::Launched;
+        if let Some(preparation) = &self.preparation {
+            if let Some(failure) = &preparation.failure {
+                return (Health::Failed, with_log(PULL_FAILED, &failure.error));
+            }
+            if preparation.request.must_pull {
+                return pending(PULLING);
+            }
+        }
+        if let Some(other) = self.waits_for.as_ref().filter(|_| is_launched) {
+            return pending(&format!("it waits for {other}"));
+        }
         if self.is_changing || (is_launched && !self.installed.started) {
             return pending("it has not started yet");
         }
@@ -163,6 +174,7 @@ impl Executor {
                 entry.state(inputs.systemd.get(name).cloned().unwrap_or_default(), inputs),
             );
         }
+        self.report_shortages(inputs, &mut states);
         for (name, assignment) in inputs.assignments.into_iter().flatten() {
             let Some(reason) = inputs.refusals.get(name) else { continue };
             let state: &mut UnitState = states.entry(name.clone()).or_default();

@@ -6,8 +6,12 @@
 
 mod fence;
 mod health;
+mod preparation;
 mod pulls;
 mod runs;
+mod supplies;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +19,7 @@ use std::time::Duration;
 use corediscover_base::unit_file::{hash, resolve_specifiers, unit_options, words};
 use corediscover_base::unit_name::is_template;
 pub use corediscover_catalog::schedule::images::{Image, detaches, images};
+use corediscover_catalog::schedule::inventory::FailedPull;
 use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::Phase;
@@ -25,9 +30,13 @@ use histories::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 pub use self::fence::Fence;
+pub(crate) use self::preparation::Availability;
+use self::preparation::Preparation;
 pub use self::pulls::ImageRequest;
 use self::pulls::Pull;
 use self::runs::Runs;
+use self::supplies::Dependencies;
+pub(crate) use self::supplies::{ATTACHMENTS_FAILED, Shortage};
 
 /// The time for proxies to notice a withdrawn service and to finish short requests.
 const WITHDRAWAL: Duration = Duration::from_secs(2);
@@ -123,6 +132,13 @@ struct Entry {
     pull: Option<Pull>,
     /// The images that this version may still be pulling.
     awaited: Option<ImageRequest>,
+    /// The unfinished or failed check of the images, for which the first start waits.
+    preparation: Option<Preparation>,
+    /// The result with which that check has ended.
+    availability: Option<Availability>,
+    dependencies: Dependencies,
+    /// A dependency that lacks its attachments or images.
+    waits_for: Option<String>,
     start_error: Option<(String, Duration)>,
     /// Whether the last step changed the unit, so that the observed state is outdated.
     is_changing: bool,
@@ -148,6 +164,10 @@ impl Entry {
             runs: Runs::default(),
             pull: None,
             awaited: None,
+            preparation: None,
+            availability: installed.started.then_some(Availability::Unknown),
+            dependencies: Dependencies::of(name, &options),
+            waits_for: None,
             start_error: None,
             is_changing: true,
             is_starting: false,
@@ -196,6 +216,13 @@ impl Entry {
 #[derive(Debug, Clone, Default)]
 pub struct Executor {
     entries: BTreeMap<String, Entry>,
+    shortages: BTreeMap<String, Shortage>,
+    /// Whether images are checked before a first start.
+    prepares: bool,
+    /// The units that may have run since they were assigned to this machine.
+    have_run: BTreeSet<String>,
+    /// Each with the last time at which its unit was assigned to this machine.
+    failed_pulls: BTreeMap<String, (FailedPull, Duration)>,
 }
 
 impl Executor {
@@ -206,7 +233,8 @@ impl Executor {
             entry.installed.started &= !entry.rules.exclusive;
             (entry.installed.assignment.unit.name.clone(), entry)
         };
-        Self { entries: records.into_iter().map(entry).collect() }
+        let entries: BTreeMap<String, Entry> = records.into_iter().map(entry).collect();
+        Self { have_run: entries.keys().cloned().collect(), entries, ..Self::default() }
     }
 
     /// The units whose files must exist.
@@ -284,18 +312,27 @@ impl Executor {
                 // A held version may keep running, but never starts again.
                 if is_refused || (next.held && entry.installed.started) {
                     (next.unit, next.restarts) = (current.unit.clone(), current.restarts);
+                    self.shortages.remove(name);
                 }
                 if entry.stage.is_none() && !entry.must_stop_for(next) {
                     entry.installed.assignment = next.clone();
                     return true;
                 }
-                entry.pull = entry.pull_before(next, observed, pull);
-                if entry.pull.is_some() {
+                // The pull comes second, because it may need an attached login.
+                let must_wait = if self.shortages.contains_key(name) {
+                    entry.may_stay_until(next)
+                } else {
+                    entry.pull = entry.pull_before(next, observed, pull);
+                    entry.pull.is_some()
+                };
+                if must_wait {
                     return true;
                 }
             }
             if entry.wind_down(name, observed, inputs, &mut actions) {
-                let Some(assignment) = next else { return false };
+                let Some(assignment) = next.filter(|_| !self.shortages.contains_key(name)) else {
+                    return false;
+                };
                 *entry = Entry::new(Installed { assignment, ..Installed::default() });
             }
             true
@@ -303,15 +340,21 @@ impl Executor {
         for (name, assignment) in
             inputs.assignments.into_iter().flatten().filter(|(name, _)| !inputs.refusals.contains_key(*name))
         {
+            // Once systemd has a unit, a timer or a dependency could start it without its files.
+            if self.shortages.contains_key(name) {
+                continue;
+            }
             let install = || Entry::new(Installed { assignment: assignment.clone(), ..Installed::default() });
             self.entries.entry(name.clone()).or_insert_with(install);
         }
+        self.update_preparations(inputs);
         self.start_units(inputs, &mut actions);
         actions
     }
 
     /// A unit starts at least one step after its installation, so that it is on record before it runs.
     fn start_units(&mut self, inputs: &Inputs<'_>, actions: &mut Actions) {
+        let held_back = self.hold_back();
         let stopping: Vec<_> = self.entries.iter().filter(|(_, entry)| entry.stage.is_some()).collect();
         let may_start = |(name, entry): &(&String, &Entry)| {
             let blocks = |(other, theirs): &(&String, &Entry)| {
@@ -324,6 +367,7 @@ impl Executor {
             inputs.assignments.is_some()
                 && entry.installed.assignment.desired == Phase::Launched
                 && !entry.is_changing
+                && !held_back.contains(*name)
                 && !inputs.refusals.contains_key(*name)
                 && (!entry.rules.exclusive || actions.leased.contains(*name))
                 && entry.start_error.as_ref().is_none_or(|(_, at)| inputs.now >= *at + START_RETRY)
@@ -335,7 +379,12 @@ impl Executor {
             if actions.start.contains(name) {
                 (entry.installed.started, entry.start_error, entry.is_changing) = (true, None, true);
                 (entry.is_starting, entry.installed.is_first_attempt) = (true, true);
-                entry.awaited = ImageRequest::after_start(&entry.installed.assignment);
+                // The image can be removed before a later start.
+                let is_present =
+                    entry.availability.replace(Availability::Unknown) == Some(Availability::Present);
+                entry.awaited =
+                    ImageRequest::after_start(&entry.installed.assignment).filter(|_| !is_present);
+                self.have_run.extend(self.prepares.then(|| name.clone()));
             } else if entry.bound_to.iter().any(|other| actions.start.contains(other))
                 && inputs.systemd.get(name).is_some_and(Observed::is_down)
             {

@@ -21,7 +21,7 @@ pub struct ImageRequest {
 }
 
 impl ImageRequest {
-    fn new(Assignment { unit, restarts, .. }: &Assignment, must_pull: bool) -> Option<Self> {
+    pub(super) fn new(Assignment { unit, restarts, .. }: &Assignment, must_pull: bool) -> Option<Self> {
         let images = images(&unit.name, &unit.text).filter(|images| !images.is_empty())?;
         Some(Self { unit: unit.name.clone(), images, must_pull, version: unit.version, restarts: *restarts })
     }
@@ -39,6 +39,12 @@ pub(super) struct Pull {
 }
 
 impl Entry {
+    /// Such an update cannot wait: the leader already relies on the new rule, which the running version would not obey.
+    pub(super) fn becomes_exclusive(&self, next: &Assignment) -> bool {
+        !self.rules.exclusive
+            && Requirements::read(&next.unit.name, &next.unit.text).is_ok_and(|rules| rules.exclusive)
+    }
+
     /// The unfinished or failed pull for which the change to `next` has to wait.
     pub(super) fn pull_before(
         &self,
@@ -52,12 +58,7 @@ impl Entry {
             && next.desired == Phase::Launched
             && next.token == current.token
             && next.unit.text != current.unit.text;
-        // The leader already relies on the new rule, which the running version would not obey.
-        let becomes_exclusive = || {
-            !self.rules.exclusive
-                && Requirements::read(&next.unit.name, &next.unit.text).is_ok_and(|rules| rules.exclusive)
-        };
-        if !is_update || becomes_exclusive() {
+        if !is_update || self.becomes_exclusive(next) {
             return None;
         }
         let request = ImageRequest::new(next, true)?;
