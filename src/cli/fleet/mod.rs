@@ -9,6 +9,7 @@ mod list;
 mod machines;
 mod push;
 mod read;
+mod rollback;
 mod scheduled;
 mod secure;
 pub(super) mod spelling;
@@ -59,6 +60,8 @@ enum Command {
     Load(units::LoadArgs),
     /// Start units from files, submitted units or template instances.
     Start(units::StartArgs),
+    /// Return units to their previous versions; needs the scheduler.
+    Rollback(rollback::Args),
     /// Stop units now and keep them from starting at boot.
     Stop(units::NamesArgs),
     /// Restart units.
@@ -118,6 +121,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Submit(args) => units::submit(&machines, &args, output),
         Command::Load(args) => units::load(&machines, &args, output),
         Command::Start(args) => units::start(&machines, &args, output),
+        Command::Rollback(args) => rollback::run(&machines, &args, output),
         Command::Stop(args) => units::control(&machines, &args, Operation::Stop, output),
         Command::Restart(args) => units::control(&machines, &args, Operation::Restart, output),
         Command::Destroy(args) => units::control(&machines, &args, Operation::Destroy, output),

@@ -11,7 +11,8 @@ use corediscover_base::unit_file::template_of;
 use super::messages::Health;
 use super::overview::{Alarm, Overview, UnitView};
 use super::pins::PinView;
-use super::rows::{Drain, Phase, Presence};
+use super::rows::{Drain, Phase, Presence, Role};
+use super::transfers::Transfer;
 
 /// The length of a hash in `fleet list-unit-files`.
 const HASH_CHARS: usize = 7;
@@ -104,8 +105,25 @@ fn of_machines(overview: &Overview, alarms: &mut Vec<Alarm>) {
     }
 }
 
+fn of_transfer(name: &str, Transfer { from, to, .. }: &Transfer) -> Alarm {
+    let command = fleet("move", name);
+    alarm(
+        format!("{name} is being moved to {to}"),
+        &format!(
+            "it stays stopped while its data is copied from {from}. If the move was interrupted, run `{command} {}` \
+             on your workstation to finish it",
+            quote(to)
+        ),
+        format!("{command} --cancel # only to abandon the move, and keep the unit on {from}"),
+    )
+}
+
 fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
     for (name, unit) in &overview.units {
+        if let Some(transfer) = overview.transfer_of(name) {
+            alarms.push(of_transfer(name, transfer));
+            continue;
+        }
         let pin = overview.pins.get(name).filter(|_| unit.desired > Phase::Inactive);
         if let Some(PinView { node, problem: Some(problem) }) =
             pin.filter(|_| unit.current().next().is_none())
@@ -128,6 +146,9 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
                 |node| overview.machines.get(node).is_some_and(|machine| machine.drain != Drain::Off);
             let fix = match pin {
                 Some(pin) if is_drained(&pin.node) => fleet("undrain", &pin.node),
+                _ if reasons.contains("(fleet push)") => {
+                    explain_command(name) + " # send the image with `fleet push` from your workstation"
+                }
                 _ if reasons.contains("(MachineOf)") => {
                     fleet("cat", name) + " # start the units in its MachineOf= on a machine that it can use"
                 }
@@ -144,7 +165,7 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
             };
             alarms.push(alarm(format!("{name} is not running"), cause, explain_command(name)));
         }
-        if unit.current().any(|(_, copy)| copy.held) {
+        if unit.copies.values().any(|copy| copy.held && copy.role != Role::Released) {
             let cause = format!(
                 "its rolling update is in progress or was interrupted. To finish it, {}",
                 replace_advice(&[name.as_str()])

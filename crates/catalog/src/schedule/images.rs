@@ -112,6 +112,20 @@ impl<'a> Call<'a> {
     }
 }
 
+/// The images that the unit's containers name literally, regardless of how the unit obtains them.
+pub fn named_references(name: &str, text: &str) -> Vec<String> {
+    let options = unit_options(text);
+    let all = |key: &str| values(&options, name, key);
+    let settings = if all("EnvironmentFile").is_empty() { all("Environment") } else { Vec::new() };
+    let environment: Vec<String> = settings.iter().flat_map(|line| command_words(line)).collect();
+    let reference = |line: String| {
+        let words = simple_command(&line);
+        let call = Call::parse(&words).filter(|call| is_in("run create", call.verb))?;
+        Some(Call { options: Vec::new(), ..call }.image(&environment)?.reference)
+    };
+    ["ExecCondition", "ExecStartPre", "ExecStart"].into_iter().flat_map(all).filter_map(reference).collect()
+}
+
 /// The values of an option in `[Service]` after the last empty one, which resets it.
 fn values(options: &[UnitOption], name: &str, key: &str) -> Vec<String> {
     let found = options.iter().filter(|option| option.section == "Service" && option.key == key);

@@ -10,6 +10,7 @@ pub mod attachments;
 pub mod board;
 pub mod change;
 pub mod detail;
+mod handover;
 pub mod history;
 pub mod images;
 pub mod inventory;

@@ -113,6 +113,13 @@ pub struct Alarm {
     pub fix: String,
 }
 
+impl Overview {
+    /// The transfer that keeps a unit stopped.
+    pub fn transfer_of(&self, name: &str) -> Option<&Transfer> {
+        self.transfers.values().find(|transfer| transfer.units.contains_key(name))
+    }
+}
+
 impl UnitView {
     /// The copies that are neither moving away nor stopping.
     pub fn current(&self) -> impl Iterator<Item = (&String, &CopyView)> {
@@ -141,8 +148,12 @@ impl Schedule {
         for (name, view) in
             units.iter_mut().filter(|(_, view)| view.desired > Phase::Inactive && !self.unplanned)
         {
+            if let Some((_, Transfer { from, to, .. })) = self.transfer_of(name) {
+                view.excluded = Some([(from.clone(), format!("the unit is being moved to {to}"))].into());
+                continue;
+            }
             let rules = &self.units[name].parsed.rules;
-            let is_placed = view.current().any(|(node, _)| board.pressure(rules, node).is_none());
+            let is_placed = view.current().any(|(node, _)| board.pressure(name, rules, node).is_none());
             let is_moving = (rules.exclusive || board.is_pinned(name))
                 && view.copies.values().any(|copy| copy.role == Role::Released);
             if is_placed || is_moving {

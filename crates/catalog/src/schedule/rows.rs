@@ -102,6 +102,7 @@ pub struct Unit {
     /// The number of restarts that operators have requested.
     pub restarts: u64,
     /// The nodes that keep their installed version for now, during the rolling update of a global unit.
+    /// With `StartFirst=true`, such a copy runs until its successor on another machine is ready.
     pub held: BTreeSet<String>,
 }
 

@@ -202,6 +202,7 @@ impl Schedule {
             }
         }
         for (name, placement) in &decision.placements {
+            self.release_holds(name, placement.as_deref());
             match placement {
                 Some(placement) => self.placements.insert(name.clone(), placement.clone()),
                 None => self.placements.remove(name),

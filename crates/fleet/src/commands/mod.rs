@@ -20,6 +20,7 @@ mod overview;
 pub mod push;
 pub mod read;
 mod relay;
+pub mod rollback;
 pub mod scheduled;
 pub mod secure;
 pub mod ssh;

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use corediscover_catalog::schedule::Schedule;
-use corediscover_catalog::schedule::change::ChangeError;
+use corediscover_catalog::schedule::board::Board;
+use corediscover_catalog::schedule::change::{Change, ChangeError};
 use corediscover_catalog::schedule::messages::{Health, Report, UnitState};
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_catalog::schedule::pins::{Marker, Markers, Pin};
@@ -73,10 +74,7 @@ impl Forecast {
         let mut table = settled_table(overview, files);
         let before = table.overview();
         for &file in replacements {
-            let unit = Arc::make_mut(table.units.entry(file.name.clone()).or_default());
-            unit.desired = unit.desired.max(desired);
-            unit.parsed.rules = Requirements::read(&file.name, &file.text).unwrap_or_default();
-            unit.signed = Arc::new(file.clone());
+            replace(&mut table, file, desired);
             settle(&mut table, overview);
         }
         Self::compare(overview, files, &before, &table)
@@ -91,9 +89,17 @@ impl Forecast {
     ) -> Result<Self, ChangeError> {
         let mut table = settled_table(overview, files);
         let before = table.overview();
-        table.unpin(name, to)?;
+        table.change(&Change::Unpin { name: name.to_owned(), to: to.map(str::to_owned) })?;
+        // The planner assumes that a pinned unit already has its reservation, which is not true of a new machine.
+        let shortage = to
+            .filter(|node| overview.pins.get(name).is_none_or(|pin| pin.node != *node))
+            .and_then(|node| Some((node, Board::new(&table).missing_memory(&[name], node)?)));
         settle(&mut table, overview);
-        Ok(Self::compare(overview, files, &before, &table))
+        let mut forecast = Self::compare(overview, files, &before, &table);
+        if let Some((node, shortage)) = shortage {
+            forecast.unplaced.insert(name.to_owned(), format!("no machine can run it: {node}: {shortage}"));
+        }
+        Ok(forecast)
     }
 
     fn compare(
@@ -126,8 +132,17 @@ impl Forecast {
     }
 }
 
+/// Gives a unit, which may be new, this file and at least the state `desired`.
+pub(super) fn replace(table: &mut Schedule, file: &SignedUnit, desired: Phase) {
+    let unit = Arc::make_mut(table.units.entry(file.name.clone()).or_default());
+    unit.desired = unit.desired.max(desired);
+    unit.parsed.rules = Requirements::read(&file.name, &file.text).unwrap_or_default();
+    unit.signed = Arc::new(file.clone());
+    unit.held.clear();
+}
+
 /// The table after the moves that are already due, which a forecast must not attribute to a change.
-fn settled_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>) -> Schedule {
+pub(super) fn settled_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>) -> Schedule {
     let mut table = drained_table(overview, files, &[]);
     table.uses_pins = true;
     settle(&mut table, overview);
@@ -135,29 +150,39 @@ fn settled_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>) -> S
 }
 
 /// Runs the planner until no unit moves any more.
-fn settle(table: &mut Schedule, overview: &Overview) {
+pub(super) fn settle(table: &mut Schedule, overview: &Overview) {
+    for _ in 0..table.units.len() * DECISIONS_PER_UNIT {
+        if !step(table, overview) {
+            break;
+        }
+    }
+}
+
+/// Applies one decision, and returns whether it has changed a placement.
+pub(super) fn step(table: &mut Schedule, overview: &Overview) -> bool {
     let dead = overview.machines.iter().filter(|(_, machine)| machine.presence == Presence::Dead);
     let assessment =
         Assessment { fenced: dead.map(|(node, _)| node.clone()).collect(), ..Assessment::default() };
-    for _ in 0..table.units.len() * DECISIONS_PER_UNIT {
-        for node in overview.machines.keys() {
-            follow_plan(table, node);
-        }
-        let decision = decide(table, &assessment, |_| true, 0).unwrap_or_default();
-        for (name, pin) in decision.pins {
-            table.set_pin(&name, pin);
-        }
-        let changes = decision.placements;
-        if changes.is_empty() {
-            break;
-        }
-        table.placements.extend(changes.into_iter().map(|(name, row)| (name, row.unwrap_or_default())));
+    for node in overview.machines.keys() {
+        follow_plan(table, node);
     }
+    let decision = decide(table, &assessment, |_| true, 0).unwrap_or_default();
+    for (name, pin) in decision.pins {
+        table.set_pin(&name, pin);
+    }
+    let has_changed = !decision.placements.is_empty();
+    for (name, row) in decision.placements {
+        table.release_holds(&name, row.as_deref());
+        table.placements.insert(name, row.unwrap_or_default());
+    }
+    has_changed
 }
 
 /// Rebuilds the parts of the table that the planner reads. The API of every release provides them.
 fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, nodes: &[String]) -> Schedule {
-    let mut table = Schedule::default();
+    let mut table = Schedule { extended: overview.extended, ..Schedule::default() };
+    table.pushed.extend(overview.pushed.clone());
+    table.transfers.extend(overview.transfers.clone());
     for (node, view) in &overview.machines {
         // Machines report their markers only after the first pinned unit has been submitted.
         let system =
@@ -169,6 +194,7 @@ fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, node
             metadata: view.metadata.clone(),
             problem: view.problem.clone(),
             markers,
+            inventory: overview.inventories.get(node).cloned().unwrap_or_default(),
             ..Report::default()
         });
         let drain = if nodes.contains(node) { Drain::Move } else { view.drain };
@@ -178,7 +204,9 @@ fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, node
         let Some(file) = files.get(name) else { continue };
         let rules = Requirements::read(name, &file.text).unwrap_or_default();
         let parsed = ParsedUnit { rules, ..ParsedUnit::default() };
-        let unit = Unit { signed: Arc::new(file.clone()), parsed, desired: view.desired, ..Unit::default() };
+        let held = view.copies.iter().filter(|(_, copy)| copy.held).map(|(node, _)| node.clone()).collect();
+        let restarts = view.copies.values().map(|copy| copy.state.restarts).max().unwrap_or_default();
+        let unit = Unit { signed: Arc::new(file.clone()), parsed, desired: view.desired, restarts, held };
         table.units.insert(name.clone(), Arc::new(unit));
         let slots = view
             .copies
@@ -198,7 +226,12 @@ fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, node
 /// Makes the machine report that its assigned units are ready, and that all others have stopped.
 fn follow_plan(table: &mut Schedule, node: &str) {
     let ready = table.plan_for(node).units.into_iter().map(|assignment| {
-        let state = UnitState { token: assignment.token, health: Health::Ready, ..UnitState::default() };
+        let state = UnitState {
+            token: assignment.token,
+            version: assignment.unit.version,
+            health: Health::Ready,
+            ..UnitState::default()
+        };
         (assignment.unit.name.clone(), state)
     });
     if let Some(machine) = table.machines.get_mut(node) {

@@ -10,9 +10,12 @@ pub mod executor;
 pub mod forecast;
 pub mod liveness;
 pub mod planner;
+mod pull_failures;
 pub mod restore;
+pub mod rollback;
 #[cfg(test)]
 mod tests;
 pub mod unit_data;
+pub mod update_check;
 pub mod volumes;
 pub mod warnings;

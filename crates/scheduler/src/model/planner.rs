@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corediscover_catalog::schedule::board::Board;
-use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::{Drain, Move, Phase, Placement, Presence, Role, Slot};
 use corediscover_catalog::schedule::{Decision, Schedule};
 
 use super::liveness::Assessment;
+use super::pull_failures::{self, PullFailures};
+use super::volumes::{is_decided, local_data};
 
 /// The number of moves that are kept for each unit.
 const MOVES_MAX: usize = 5;
+const _: () = assert!(MOVES_MAX >= pull_failures::RETRIES_MAX, "retries are counted in the kept moves");
 /// Each pass resolves one more level of `MachineOf=` and `Replaces=`. Deeper chains continue in the next decision.
 const PASSES_MAX: usize = 8;
 
@@ -54,6 +57,16 @@ pub fn decide(
     decision.pins.extend(table.update_pins());
     let is_empty = decision.machines.is_empty() && decision.placements.is_empty() && decision.pins.is_empty();
     (stored.unplanned || !is_empty).then_some(decision)
+}
+
+/// The unit or one of its followers, if it has a pin, or a local volume without `Pinned=false`.
+pub(super) fn data_holder<'a>(table: &Schedule, board: &Board<'a>, name: &'a str) -> Option<&'a str> {
+    std::iter::once(name).chain(board.followers(name)).find(|name| {
+        let text = &table.units[*name].signed.text;
+        table.pin_of(name).is_some()
+            || board.is_pinned(name)
+            || !(is_decided(text) || local_data(name, text).is_empty())
+    })
 }
 
 struct Planner<'a> {
@@ -110,7 +123,13 @@ impl<'a> Planner<'a> {
         let mut by_need: Vec<&str> = self.wanted.keys().copied().collect();
         by_need.sort_by_cached_key(|name| {
             let rules = self.wanted[name];
-            (table.pin_of(name).is_none(), rules.machine_id.is_none(), rules.metadata.is_empty())
+            let reserves_everywhere = rules.global && rules.memory.is_some();
+            (
+                table.pin_of(name).is_none(),
+                !reserves_everywhere,
+                rules.machine_id.is_none(),
+                rules.metadata.is_empty(),
+            )
         });
         // If two units conflict, the one that changed last has to move, unless only that one is pinned.
         let mut newest_first = by_need.clone();
@@ -192,6 +211,7 @@ impl<'a> Planner<'a> {
 
     /// Takes one step towards a single copy on a machine where it can stay.
     fn settle(&mut self, name: &'a str) {
+        self.retry_pull_elsewhere(name);
         let (rules, placement) = (self.wanted[name], self.placements[name].clone());
         match (placement.node(Role::Current), placement.node(Role::Outgoing)) {
             // The previous copy may still be running.
@@ -204,7 +224,10 @@ impl<'a> Planner<'a> {
             }
             (None, Some(old)) => self.make_current(name, old),
             (Some(node), None) => {
-                let Some(reason) = self.board.pressure(rules, node) else { return };
+                let Some(reason) = self.board.pressure(name, rules, node) else { return };
+                if self.board.is_superseded(name, node) && self.keeps_data(name) {
+                    return;
+                }
                 let Some(next) = self.choose(name).filter(|_| !self.has_rival_in_transit(name)) else {
                     return;
                 };
@@ -217,19 +240,62 @@ impl<'a> Planner<'a> {
                 }
             }
             (Some(new), Some(old)) => {
-                let health = |node: &String| {
-                    Some(self.table.machines[node].state_of(name, &placement.slots[node])?.health)
-                };
-                if health(new) == Some(Health::Ready) || health(old) == Some(Health::Failed) {
+                if self.may_stop_outgoing(name, old) {
                     self.set_role(name, old, Role::Released);
-                } else if self.board.pressure(rules, old).is_none()
-                    || self.board.pressure(rules, new).is_some()
+                } else if self.board.pressure(name, rules, old).is_none()
+                    || self.board.pressure(name, rules, new).is_some()
                 {
                     self.set_role(name, new, Role::Released);
                     self.record_move(name, new, "the move was cancelled".to_owned());
                     self.make_current(name, old);
                 }
             }
+        }
+    }
+
+    fn state(&self, name: &str, role: Role) -> Option<&UnitState> {
+        let placement = self.placements.get(name)?;
+        let node = placement.node(role)?;
+        self.table.machines[node].state_of(name, &placement.slots[node])
+    }
+
+    fn may_stop_outgoing(&self, name: &str, old: &str) -> bool {
+        let has = |name, role, health| self.state(name, role).is_some_and(|state| state.health == health);
+        let is_ready = |name| has(name, Role::Current, Health::Ready);
+        if has(name, Role::Outgoing, Health::Failed) {
+            return true;
+        }
+        if !self.board.is_superseded(name, old) {
+            // In an update, a follower's old copy stays as long as the unit that it follows, in case the update fails.
+            return is_ready(name) && self.table.machines[old].drain != Drain::Off;
+        }
+        let version = self.state(name, Role::Current).map(|state| state.version);
+        let has_arrived = |follower| is_ready(follower) || !has(follower, Role::Outgoing, Health::Ready);
+        is_ready(name)
+            && version == Some(self.table.units[name].signed.version)
+            && self.board.followers(name).into_iter().all(has_arrived)
+    }
+
+    fn keeps_data(&self, name: &'a str) -> bool {
+        data_holder(self.table, &self.board, name).is_some()
+    }
+
+    /// Moves a copy that cannot start without its image. A unit with data stays, because its old copy on a machine
+    /// that has rebooted looks the same as a new one.
+    fn retry_pull_elsewhere(&mut self, name: &'a str) {
+        let placement = self.placements[name].clone();
+        let Some(node) = pull_failures::blocked_node(self.table, name, &placement) else { return };
+        let failures = PullFailures::of(self.table, name, &placement);
+        let is_candidate = |other: &str| {
+            self.board.role(name, other).is_none() && failures.is_worth_trying(&self.board, other)
+        };
+        let Some(next) = self.choose_among(name, is_candidate).filter(|_| !self.keeps_data(name)) else {
+            return;
+        };
+        self.record_move(name, node, pull_failures::move_reason(&self.table.units[name]));
+        self.set_role(name, node, Role::Released);
+        if !placement.exclusive {
+            self.assign(name, next);
         }
     }
 
@@ -241,35 +307,65 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether a follower could run on this machine, next to its peers that are staying where they are.
-    fn suits(&self, follower: &str, node: &str) -> bool {
+    fn suits(&self, follower: &str, leader: &str, node: &str) -> bool {
         let rules = self.wanted[follower];
         let stays_elsewhere = |peer: &String| {
             let home = self.placements.get(peer.as_str()).and_then(|placement| placement.node(Role::Current));
             home.is_some_and(|home| {
-                home != node && self.board.pressure(self.wanted[peer.as_str()], home).is_none()
+                home != node && self.board.pressure(peer, self.wanted[peer.as_str()], home).is_none()
             }) && self.board.role(peer, node).is_none()
         };
-        self.board.exclusion(follower, rules, node).is_none() && !rules.machine_of.iter().any(stays_elsewhere)
+        self.board.exclusion(follower, rules, node).is_none()
+            && !rules.machine_of.iter().filter(|peer| *peer != leader).any(stays_elsewhere)
+    }
+
+    /// Whether the machine has the memory, the images and the executor for the units that follow this one.
+    fn supplies_followers(&self, name: &'a str, node: &str) -> bool {
+        let mut group = self.board.followers(name);
+        group.retain(|other| self.wanted.contains_key(other));
+        group.push(name);
+        group.iter().all(|other| self.board.missing_software(other, node).is_none())
+            && self.board.missing_memory(&group, node).is_none()
+    }
+
+    fn choose(&self, name: &'a str) -> Option<&'a str> {
+        self.choose_among(name, |_| true)
     }
 
     /// The machine with the fewest units among those that fit. As over SSH, ties go to the lowest machine-id.
-    fn choose(&self, name: &str) -> Option<&'a str> {
+    fn choose_among(&self, name: &'a str, is_candidate: impl Fn(&str) -> bool) -> Option<&'a str> {
         let (rules, placement) = (self.wanted[name], &self.placements[name]);
         let followers = self.followers.get(name).map_or(&[][..], Vec::as_slice);
-        let mut machines: Vec<_> = self.table.machines.iter().collect();
+        let fits = |node: &str| is_candidate(node) && self.board.objection(name, rules, node).is_none();
+        // A unit that fits nowhere comes here in every decision, so it must not cause any parsing below.
+        let mut machines: Vec<_> = self.table.machines.iter().skip_while(|(node, _)| !fits(node)).collect();
+        // A unit with data gets no second machine after a failed pull.
+        let prefers_image =
+            machines.iter().any(|(node, _)| self.board.has_images(name, node)) && self.keeps_data(name);
+        let failures = PullFailures::of(self.table, name, placement);
         machines.sort_by_cached_key(|&(node, machine)| {
             // A unit takes the place of those that it replaces once, and avoids them when it moves later.
             let replaces = !rules.replaces.is_empty() && self.board.has_replaced(name, node);
-            (replaces != placement.moves.is_empty(), self.board.load(node), &machine.report.machine_id)
+            (
+                !failures.is_worth_trying(&self.board, node),
+                replaces != placement.moves.is_empty(),
+                prefers_image && !self.board.has_images(name, node),
+                self.board.load(node),
+                &machine.report.machine_id,
+            )
         });
-        let nodes = machines.into_iter().map(|(node, _)| node.as_str());
-        let mut fitting = nodes.filter(|node| self.board.objection(name, rules, node).is_none()).peekable();
+        let mut fitting =
+            machines.into_iter().map(|(node, _)| node.as_str()).filter(|node| fits(node)).peekable();
         // A unit that is running does not leave its followers behind.
         let fallback = fitting.peek().copied().filter(|_| {
             let here = placement.node(Role::Current);
             here.is_none_or(|node| followers.iter().all(|other| self.board.role(other, node).is_none()))
         });
-        fitting.find(|node| followers.iter().all(|follower| self.suits(follower, node))).or(fallback)
+        let suits_all = |node: &&str| {
+            followers.iter().all(|follower| self.suits(follower, name, node))
+                && self.supplies_followers(name, node)
+        };
+        fitting.find(suits_all).or(fallback)
     }
 
     fn placement_mut(&mut self, name: &'a str) -> &mut Placement {

@@ -131,6 +131,7 @@ pub fn run(
     let texts: Vec<&SignedUnit> = units.iter().filter_map(file).collect();
     pins::before_deployment(cluster, &overview, &stored, &texts, options.desired, output)?;
     pins::before_submission(cluster, &overview, &texts, output)?;
+    super::preflight::run(cluster, &overview, &mut updates, submissions.values(), options.stop_first)?;
     // The fallbacks are signed now, so that a rollback needs no passphrase.
     let all =
         updates.iter_mut().flat_map(|update| std::iter::once(&mut update.next).chain(&mut update.fallback));

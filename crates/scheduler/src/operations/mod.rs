@@ -11,11 +11,15 @@ pub mod deploy;
 pub mod drain;
 mod interruption;
 pub mod pins;
+mod preflight;
 pub mod progress;
 pub mod removal;
 pub mod report;
+pub mod rollback;
 mod rollout;
 mod sealing;
 pub mod signers;
 pub mod transport;
 pub mod unpin;
+#[cfg(test)]
+mod update_tests;

@@ -21,7 +21,7 @@ const RULE_ADVICE: &str = "Add Pinned=true to [X-Fleet], or Pinned=false if the 
 const MOVE_ADVICE: &str =
     "To keep it, stop the unit, copy the data, and run `corediscover fleet unpin UNIT --to HOST --force`";
 
-fn rules(unit: &SignedUnit) -> Requirements {
+pub(super) fn rules(unit: &SignedUnit) -> Requirements {
     Requirements::read(&unit.name, &unit.text).unwrap_or_default()
 }
 

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use corediscover_base::duration;
-use corediscover_catalog::schedule::detail::{self, NOT_RUNNING, PULLING, STARTING, STOPPING};
+use corediscover_base::shell::quote;
+use corediscover_catalog::schedule::detail::{self, NOT_RUNNING, PULL_FAILED, PULLING, STARTING, STOPPING};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_catalog::schedule::rows::{Drain, Phase};
+use corediscover_catalog::schedule::rows::{Drain, Phase, Role};
+use corediscover_catalog::schedule::transfers::Transfer;
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
 
@@ -39,7 +41,11 @@ pub(super) fn progress(overview: &Overview, name: &str, only: Option<&str>, need
             Progress::Done
         };
     };
-    if unit.current().next().is_none() {
+    if let Some(transfer) = overview.transfer_of(name) {
+        return Progress::Failed(format!("it is being moved to {}", transfer.to));
+    }
+    // With `StartFirst=true`, a held copy is only current while the new version has no machine.
+    if unit.current().all(|(_, copy)| copy.held && !unit.global && unit.excluded.is_some()) {
         return unit.exclusions().map_or_else(|| waiting("it has no machine yet"), Progress::Failed);
     }
     let any_is_online = unit.current().any(|(node, _)| is_online(overview, node));
@@ -66,7 +72,22 @@ pub(super) fn progress(overview: &Overview, name: &str, only: Option<&str>, need
             Health::Ready => Progress::Done,
         }
     });
-    each.max().unwrap_or(Progress::Done)
+    let has_predecessor = unit.copies.values().any(|copy| copy.held && copy.role == Role::Outgoing);
+    match each.max().unwrap_or(Progress::Done) {
+        Progress::Done if needs_checks && has_predecessor => {
+            waiting("the old copy runs until the unit and its followers have taken over")
+        }
+        other => other,
+    }
+}
+
+pub(super) fn transfer_advice(name: &str, Transfer { from, to, .. }: &Transfer) -> String {
+    let command = format!("corediscover fleet move {}", quote(name));
+    format!(
+        "wait for the move. If it was interrupted, `{command} {}` finishes it, and `{command} --cancel` keeps the unit \
+         on {from}",
+        quote(to)
+    )
 }
 
 /// fleetctl's line for a unit that has reached its state.
@@ -197,7 +218,15 @@ pub(super) fn finish_with(
             Progress::Waiting(reason) => format!("not finished after {} ({reason})", duration::format(wait)),
             Progress::Failed(reason) => detail::expanded(&reason),
         };
-        let advice = if overview.pins.get(name).is_some_and(|pin| pin.problem.is_some()) {
+        let advice = if let Some(transfer) = overview.transfer_of(name) {
+            transfer_advice(name, transfer)
+        } else if reason.contains(PULL_FAILED) {
+            "correct the image's name, add AttachLogin=REGISTRY to [X-Fleet], or send the image with `corediscover \
+             fleet push IMAGE`".to_owned()
+        } else if reason.contains("(fleet push)") {
+            "send the image with `corediscover fleet push IMAGE`; the unit starts as soon as a machine fits"
+                .to_owned()
+        } else if overview.pins.get(name).is_some_and(|pin| pin.problem.is_some()) {
             format!(
                 "the unit waits for its machine. If a machine has its data, run `corediscover fleet unpin {name} --to \
                  HOST`; omit --to if the data is gone for good"

@@ -1,9 +1,11 @@
 //! The rolling update of `fleet start --replace`: one copy at a time, and back again after a failure.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_base::duration;
+use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::detail::{self, NOT_REGISTERED, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
@@ -15,9 +17,12 @@ use corediscover_host::hint::{causes, fault};
 use super::cluster::Cluster;
 use super::deploy::Update;
 use super::interruption::Interruption;
+use super::pins::{all_files, rules};
 use super::progress::{Progress, progress};
 use super::report::report_failure;
+use super::transport::Request;
 use crate::model::executor::images;
+use crate::model::update_check::{UpdateCheck, copy_to_keep};
 
 const INCOMPLETE: &str = "to continue, run the same command again; to go back, run it with the previous file. \
     `corediscover fleet cat UNIT` prints that file for a unit that was not changed";
@@ -29,6 +34,17 @@ pub(super) fn run(
     wait: Duration,
     output: &mut dyn Console,
 ) -> anyhow::Result<bool> {
+    run_with_advice(cluster, updates, wait, INCOMPLETE, output)
+}
+
+/// Like [`run`]. `advice` explains how to continue after an interruption.
+pub(super) fn run_with_advice(
+    cluster: &Cluster<'_>,
+    updates: &[Update],
+    wait: Duration,
+    advice: &str,
+    output: &mut dyn Console,
+) -> anyhow::Result<bool> {
     if updates.is_empty() {
         return Ok(true);
     }
@@ -37,7 +53,7 @@ pub(super) fn run(
     let has_succeeded = match rollout.update_all(updates) {
         Ok(has_succeeded) => has_succeeded,
         Err(error) => {
-            rollout.report_incomplete(updates, &error);
+            rollout.report_incomplete(updates, &error, advice);
             false
         }
     };
@@ -45,10 +61,15 @@ pub(super) fn run(
     Ok(has_succeeded)
 }
 
+/// A global unit is held for another reason: its machines are updated one by one.
+fn starts_first(submission: &Submission) -> bool {
+    submission.hold && rules(&submission.unit).start_first
+}
+
 fn failure_advice(name: &str, cause: &str) -> String {
     if cause.ends_with(PULL_FAILED) {
-        "correct the image's name, or log in to its registry as root on that machine. If the unit obtains the image \
-         in another way, stop the unit before you replace it".to_owned()
+        "correct the image's name, add AttachLogin=REGISTRY, or log in to its registry as root on that machine. \
+         If the unit obtains the image in another way, stop the unit before you replace it".to_owned()
     } else if cause.ends_with(NOT_REGISTERED) {
         "in secure mode, the registrator may have refused the service or its check; `journalctl -u \
          corediscover-registrator` on that machine shows the reason"
@@ -72,13 +93,15 @@ impl Rollout<'_> {
         for (number, update) in updates.iter().enumerate() {
             let (name, text) = (&update.next.unit.name, &update.next.unit.text);
             let label = format!("[{}/{}] {name}", number + 1, updates.len());
-            let remark = if images(name, text).is_none() && !containers(name, text).is_empty() {
+            let remark = if starts_first(&update.next) {
+                " (the new version starts on another machine first)"
+            } else if images(name, text).is_none() && !containers(name, text).is_empty() {
                 " (its image is not pulled first, because the file does not show how root can obtain it)"
             } else {
                 ""
             };
             self.output.note(&format!("{label}: updating{remark}"));
-            if let Some(reason) = self.change_to("new", &update.next, &label)? {
+            if let Some(reason) = self.change_to("new", &update.next, update.attachments.as_ref(), &label)? {
                 let outcome = self.restore(&updates[..=number])?;
                 let cause = detail::cause(&reason);
                 let error =
@@ -90,13 +113,13 @@ impl Rollout<'_> {
         Ok(true)
     }
 
-    fn report_incomplete(&mut self, updates: &[Update], error: &anyhow::Error) {
+    fn report_incomplete(&mut self, updates: &[Update], error: &anyhow::Error, advice: &str) {
         let line = |update: &Update| {
             let name = &update.next.unit.name;
             format!("\n  {name}: {}", self.states.get(name).map_or("was not changed", String::as_str))
         };
         let states: String = updates.iter().map(line).collect();
-        let error = fault(format!("{}{states}", causes(error)), INCOMPLETE);
+        let error = fault(format!("{}{states}", causes(error)), advice);
         report_failure("the update is incomplete", &error, self.output);
     }
 
@@ -105,16 +128,18 @@ impl Rollout<'_> {
         &mut self,
         which: &str,
         submission: &Submission,
+        attachments: Option<&Arc<Attachments>>,
         label: &str,
     ) -> anyhow::Result<Option<String>> {
         anyhow::ensure!(!self.interruption.is_pending(), "the command was interrupted");
         let name = &submission.unit.name;
-        let scope = if submission.hold { " on the machines named above" } else { "" };
+        let scope =
+            if submission.hold && !starts_first(submission) { " on the machines named above" } else { "" };
         self.states.insert(
             name.clone(),
             format!("is changing to the {which} version{scope}, with no rollback if that fails"),
         );
-        let failure = self.install(submission, label)?;
+        let failure = self.install(submission, attachments, label)?;
         if let Some(reason) = &failure {
             self.output.note(&format!(
                 "{label}: failed ({}){}",
@@ -131,7 +156,7 @@ impl Rollout<'_> {
     /// version fails too, because the remaining copies may be the only working ones.
     fn restore(&mut self, updates: &[Update]) -> anyhow::Result<String> {
         let mut unchanged = Vec::new();
-        for update in updates.iter().rev() {
+        for (undone, update) in updates.iter().rev().enumerate() {
             let name = &update.next.unit.name;
             let Some(fallback) = &update.fallback else {
                 return Ok(format!("the previous version of {name} is refused, so it was not restored"));
@@ -142,7 +167,13 @@ impl Rollout<'_> {
             }
             let label = format!("[undo] {name}");
             self.output.note(&format!("{label}: restoring the previous version"));
-            if let Some(reason) = self.change_to("previous", fallback, &label)? {
+            let mut fallback = fallback.clone();
+            if rules(&fallback.unit).start_first {
+                // The failed update still has its old copy, and a version without a hold cancels that copy's move.
+                fallback.hold =
+                    undone > 0 && starts_first(&update.next) && self.can_start_first(&fallback)?;
+            }
+            if let Some(reason) = self.change_to("previous", &fallback, None, &label)? {
                 let reason = detail::cause(&reason);
                 return Ok(format!(
                     "the rollback stopped at {name}, whose previous version fails too ({reason})"
@@ -158,14 +189,43 @@ impl Rollout<'_> {
         ))
     }
 
-    /// Installs one version on all machines that have the unit. Returns the reason if a copy fails.
-    fn install(&mut self, submission: &Submission, label: &str) -> anyhow::Result<Option<String>> {
+    fn can_start_first(&self, submission: &Submission) -> anyhow::Result<bool> {
+        let overview = self.overview()?;
+        let files = all_files(self.cluster, &overview)?;
+        Ok(UpdateCheck::new(&overview, &files).start_first(&submission.unit).is_ok())
+    }
+
+    fn overview(&self) -> anyhow::Result<Overview> {
+        self.cluster.poll_unless(|| self.interruption.is_pending(), self.wait, |_| true)
+    }
+
+    /// Stores a version. This is one request, because the table drops attachments that no unit refers to.
+    fn put(&self, submission: &Submission, attachments: Option<&Arc<Attachments>>) -> anyhow::Result<()> {
         let name = &submission.unit.name;
-        self.cluster.change(vec![Change::Put(Box::new(submission.clone()))])?;
-        if submission.hold {
-            let mut overview =
-                self.cluster.poll_unless(|| self.interruption.is_pending(), self.wait, |_| true)?;
-            let unit = overview.units.remove(name).unwrap_or_default();
+        let mut changes = Vec::from_iter(attachments.cloned().map(Change::Attach));
+        changes.push(Change::Put(Box::new(submission.clone())));
+        if starts_first(submission) {
+            // After an interruption, the unit can already have a second copy, which must not move on.
+            let stored = self.cluster.files(std::slice::from_ref(name))?.remove(name).unwrap_or_default();
+            let view = self.overview()?.units.remove(name).unwrap_or_default();
+            let kept = copy_to_keep(&view, &stored, &submission.unit);
+            let others = view.copies.keys().filter(|node| Some(*node) != kept);
+            changes.extend(others.map(|node| Change::Advance { name: name.clone(), node: node.clone() }));
+        }
+        self.cluster.send::<bool>(&Request::Changes(changes)).map(drop)
+    }
+
+    /// Installs one version on all machines that have the unit. Returns the reason if a copy fails.
+    fn install(
+        &mut self,
+        submission: &Submission,
+        attachments: Option<&Arc<Attachments>>,
+        label: &str,
+    ) -> anyhow::Result<Option<String>> {
+        let name = &submission.unit.name;
+        self.put(submission, attachments)?;
+        if submission.hold && !starts_first(submission) {
+            let unit = self.overview()?.units.remove(name).unwrap_or_default();
             let mut copies: Vec<_> = unit.current().collect();
             // Copies that do not work go first, so that no further one is taken down meanwhile.
             copies.sort_by_key(|(_, copy)| copy.state.health == Health::Ready);

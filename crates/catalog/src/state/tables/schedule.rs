@@ -53,7 +53,11 @@ impl Table for Schedule {
                 };
                 // The epoch stays the same, or frequent reports could keep all decisions from taking effect.
                 // New markers are the exception, because they can change the machine's plan.
-                if std::mem::replace(&mut machine.report, report).markers == machine.report.markers {
+                let earlier = std::mem::replace(&mut machine.report, report);
+                if machine.report.has_new_blocked_start(&earlier) {
+                    // Commands must not report the failure before the leader has looked for another machine.
+                    self.unplanned = true;
+                } else if earlier.markers == machine.report.markers {
                     return applied(true);
                 }
             }

@@ -10,6 +10,7 @@ mod outcomes;
 mod pinning;
 mod placement;
 mod recorded;
+mod resources;
 mod resubmission;
 mod stored_attachments;
 

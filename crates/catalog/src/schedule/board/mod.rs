@@ -1,9 +1,12 @@
 //! Indexes the units by machine, and applies the rules of `[X-Fleet]` to them.
 
+mod resources;
+
 use std::cell::OnceCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::resources::Shortage;
 use super::pins::NO_MARKER;
 use super::requirements::Requirements;
 use super::rivals::Rivals;
@@ -21,6 +24,8 @@ struct Host {
     load: usize,
     /// The units that are pinned to the machine, whether or not they have a copy.
     pinned: Vec<usize>,
+    /// The copies that an update with `StartFirst=true` replaces on another machine.
+    superseded: BTreeSet<usize>,
 }
 
 pub struct Board<'a> {
@@ -34,6 +39,10 @@ pub struct Board<'a> {
     pinned: BTreeSet<&'a str>,
     /// For each unit that a pinned one follows, directly or through others: that follower and its node.
     anchors: BTreeMap<&'a str, (&'a str, &'a str)>,
+    /// For each unit, the units that name it in `MachineOf=`.
+    followers: BTreeMap<&'a str, Vec<&'a str>>,
+    /// The images of each unit in [`Board::units`]. A text is parsed on first use.
+    references: Vec<OnceCell<Vec<String>>>,
 }
 
 impl<'a> Board<'a> {
@@ -52,13 +61,26 @@ impl<'a> Board<'a> {
             rivals: OnceCell::new(),
             pinned: pinned.map(|(name, _)| name.as_str()).collect(),
             anchors: BTreeMap::new(),
+            followers: BTreeMap::new(),
+            references: Vec::new(),
         };
+        board.references.resize_with(board.units.len(), OnceCell::new);
         for (name, placement) in &table.placements {
             for (node, slot) in &placement.slots {
                 board.set(name, node, slot.role);
             }
         }
-        for (number, (name, _)) in board.units.iter().enumerate() {
+        for (number, (name, rules)) in board.units.iter().enumerate() {
+            for peer in &rules.machine_of {
+                board.followers.entry(peer).or_default().push(name);
+            }
+            for node in rules.start_first.then(|| &table.units[*name].held).into_iter().flatten() {
+                if let Some(host) =
+                    board.hosts.get_mut(node.as_str()).filter(|host| host.copies.contains_key(&number))
+                {
+                    host.superseded.insert(number);
+                }
+            }
             if let Some(host) = table.pin_of(name).and_then(|pin| board.hosts.get_mut(pin.node.as_str())) {
                 host.pinned.push(number);
             }
@@ -97,6 +119,8 @@ impl<'a> Board<'a> {
         if role != Role::Released && self.table.units[name].desired > Phase::Inactive {
             host.copies.insert(number, role);
             host.load += weight;
+        } else {
+            host.superseded.remove(&number);
         }
     }
 
@@ -111,6 +135,24 @@ impl<'a> Board<'a> {
 
     pub fn is_pinned(&self, name: &str) -> bool {
         self.pinned.contains(name)
+    }
+
+    /// Whether the copy runs an old version until the new one is ready on another machine.
+    pub fn is_superseded(&self, name: &str, node: &str) -> bool {
+        self.hosts[node].superseded.iter().any(|number| self.units[*number].0 == name)
+    }
+
+    /// The units that follow this one, directly or through others. Each comes after the unit that it follows.
+    pub fn followers(&self, name: &str) -> Vec<&'a str> {
+        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+        let (mut next, mut visited) = (Some(name), 0);
+        while let Some(leader) = next {
+            let direct = self.followers.get(leader).into_iter().flatten().copied();
+            found.extend(direct.filter(|other| *other != name && seen.insert(*other)));
+            next = found.get(visited).copied();
+            visited += 1;
+        }
+        found
     }
 
     /// Whether the unit is tied to its machine, by its own pin or by that of a unit that follows it.
@@ -138,7 +180,10 @@ impl<'a> Board<'a> {
     /// The rule other than `MachineOf=` that excludes the machine.
     pub fn exclusion(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
         let report = &self.table.machines[node].report;
-        if let Some(reason) = rules.objection(&report.machine_id, &report.metadata) {
+        // The new version's choice of machines does not stop the copy that waits for it.
+        if let Some(reason) = rules.objection(&report.machine_id, &report.metadata)
+            && !self.is_superseded(name, node)
+        {
             let is_other = rules.machine_id.as_ref().is_some_and(|id| !report.machine_id.starts_with(id));
             return Some(format!("{reason} ({})", if is_other { "MachineID" } else { "MachineMetadata" }));
         }
@@ -191,9 +236,12 @@ impl<'a> Board<'a> {
     }
 
     /// The reason why a copy should leave this machine if it can.
-    pub fn pressure(&self, rules: &Requirements, node: &str) -> Option<String> {
+    pub fn pressure(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
         if self.table.machines[node].drain != Drain::Off && !rules.global {
             return Some(DRAINED.to_owned());
+        }
+        if self.is_superseded(name, node) {
+            return Some("it runs the previous version (StartFirst)".to_owned());
         }
         let leaving = rules.machine_of.iter().find(|peer| self.role(peer, node) == Some(Role::Outgoing));
         leaving.map(|peer| format!("{peer} is moving away (MachineOf)"))
@@ -226,6 +274,9 @@ impl<'a> Board<'a> {
             return Some(format!("{follower} follows the unit, and is pinned to {home} (MachineOf)"));
         }
         let problem = machine.report.problem.clone();
-        problem.or_else(|| self.pressure(rules, node)).or_else(|| self.violation(name, rules, node))
+        problem
+            .or_else(|| self.pressure(name, rules, node))
+            .or_else(|| self.violation(name, rules, node))
+            .or_else(|| Some(self.shortage(name, node)?.to_string()))
     }
 }

@@ -1,0 +1,18 @@
+//! `fleet rollback`: connects to the cluster, and returns units to their previous versions.
+
+use corediscover_host::console::Console;
+use corediscover_scheduler::operations::rollback::{self, Options};
+
+use super::backend::Backend;
+use super::machines::MachineOptions;
+use super::units::files::whole_names;
+
+pub fn run(
+    machines: &MachineOptions,
+    units: &[String],
+    options: &Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    let mut backend = Backend::open(machines, output)?;
+    rollback::run(&backend.cluster()?, &machines.key_files(), &whole_names(units), options, output)
+}

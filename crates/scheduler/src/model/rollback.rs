@@ -1,0 +1,70 @@
+//! Chooses the versions to which a template and its instances return together.
+
+use std::collections::BTreeMap;
+
+use corediscover_base::unit_file::template_of;
+use corediscover_catalog::schedule::attachments::DIGEST_KEY;
+use corediscover_catalog::schedule::rows::SignedUnit;
+
+/// When the text was first signed, in milliseconds since 1970.
+pub fn signing_time(unit: &SignedUnit) -> u64 {
+    unit.origin.as_ref().map_or(unit.version, |origin| origin.version)
+}
+
+/// The operator's part of the text. Instances of one file can have different digests.
+fn written_lines(unit: &SignedUnit) -> impl Iterator<Item = &str> {
+    unit.text.lines().filter(|line| !line.starts_with(DIGEST_KEY))
+}
+
+/// The files of the units in a rollback, by name.
+#[derive(Default)]
+pub struct Versions {
+    pub current: BTreeMap<String, SignedUnit>,
+    pub previous: BTreeMap<String, SignedUnit>,
+}
+
+impl Versions {
+    /// An instance that was created after the last update has no history, and returns together with its template.
+    pub fn target(&self, unit: &SignedUnit) -> Option<&SignedUnit> {
+        self.previous.get(&unit.name).or_else(|| {
+            let template = self.current.get(&template_of(&unit.name)?)?;
+            self.previous.get(&template.name).filter(|_| template.text == unit.text)
+        })
+    }
+
+    /// Whether the unit has the file to which a newer member of its template returns, as it does after an
+    /// interrupted update or rollback.
+    pub fn is_already_back(&self, unit: &SignedUnit) -> bool {
+        let family = |unit: &SignedUnit| template_of(&unit.name).unwrap_or_else(|| unit.name.clone());
+        let has_same_file = |other: &SignedUnit| written_lines(other).eq(written_lines(unit));
+        let own_family = family(unit);
+        self.current.values().any(|other| {
+            signing_time(other) > signing_time(unit)
+                && family(other) == own_family
+                && self.previous.get(&other.name).is_some_and(|target| {
+                    target.text == unit.text || (has_same_file(target) && !has_same_file(other))
+                })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SignedUnit, Versions};
+
+    #[test]
+    fn repeated_rollback_brings_all_instances_to_the_same_version() {
+        let file = |(instance, version): (&str, u64)| {
+            let name = format!("web@{instance}.service");
+            (name.clone(), SignedUnit { name, text: version.to_string(), version, ..SignedUnit::default() })
+        };
+        let versions = Versions {
+            current: [("", 3), ("back", 2), ("pending", 3), ("added", 3)].map(file).into(),
+            previous: [("", 2), ("back", 1), ("pending", 2)].map(file).into(),
+        };
+        for unit in versions.current.values() {
+            let result = if versions.is_already_back(unit) { unit } else { versions.target(unit).unwrap() };
+            assert_eq!(result.text, "2", "{}", unit.name);
+        }
+    }
+}
