@@ -9,6 +9,7 @@ use crate::cli::Output;
 
 /// Arguments of `down`.
 #[derive(clap::Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each field is a flag")]
 pub(super) struct Args {
     /// Machines to remove, as [user@]host[:port] or by their names in --machines or --vagrant.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
@@ -28,6 +29,9 @@ pub(super) struct Args {
     /// the scheduler's units that cannot move. Pinned units and units with local volumes move without their data.
     #[arg(long)]
     force: bool,
+    /// First move pinned units and units with local volumes to other machines, together with their data.
+    #[arg(long, conflicts_with = "force")]
+    move_data: bool,
     /// corediscover binary to run on machines of its architecture that have no binary with `uninstall`; repeat
     /// it for each architecture. By default this binary is used.
     #[arg(long, value_name = "FILE")]
@@ -45,6 +49,7 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
         snapshot_dir: args.snapshot_dir,
         no_snapshot: args.no_snapshot,
         force: args.force,
+        move_data: args.move_data,
         binary: args.binary,
         wait,
     };

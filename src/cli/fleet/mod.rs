@@ -76,6 +76,8 @@ enum Command {
     Drain(scheduled::DrainArgs),
     /// Let drained machines receive units again.
     Undrain(scheduled::HostArgs),
+    /// Move a unit to another machine, together with its volumes and directories.
+    Move(scheduled::MoveArgs),
     /// Release a pinned unit from its machine; its data is not copied.
     Unpin(scheduled::UnpinArgs),
     /// Show or set how long a machine may be unreachable before its units move.
@@ -129,6 +131,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Command::Adopt(args) => units::adopt(&machines, &args, output),
         Command::Drain(args) => scheduled::drain(&machines, &args, output),
         Command::Undrain(args) => scheduled::undrain(&machines, &args, output),
+        Command::Move(args) => scheduled::move_unit(&machines, args, output),
         Command::Unpin(args) => scheduled::unpin(&machines, args, output),
         Command::Grace(args) => scheduled::grace(&machines, &args, output),
         Command::Signers(command) => scheduled::signers(&machines, command, output),

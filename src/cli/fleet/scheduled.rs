@@ -1,8 +1,9 @@
-//! The flags of `fleet drain`, `undrain`, `grace`, `unpin` and `signers`.
+//! The flags of `fleet drain`, `undrain`, `grace`, `move`, `unpin` and `signers`.
 
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
-use corediscover_fleet::commands::scheduled::{self, signers};
+use corediscover_fleet::commands::scheduled::{self, MoveRequest, signers};
+use corediscover_scheduler::model::relocation::NamedData;
 use corediscover_scheduler::operations::{drain, unpin};
 
 use super::units::WaitArgs;
@@ -27,6 +28,9 @@ pub(super) struct DrainArgs {
     /// Drain even if some units cannot move. They keep running, and the command lists them.
     #[arg(long, conflicts_with = "force")]
     partial: bool,
+    /// First move pinned units and units with local volumes to other machines, together with their data.
+    #[arg(long, conflicts_with_all = ["force", "no_block"])]
+    move_data: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -36,6 +40,31 @@ pub(super) struct GraceArgs {
     /// The new grace period, from 10s to 24h [default: print the current one].
     #[arg(value_name = "DURATION")]
     duration: Option<String>,
+}
+
+#[derive(clap::Args)]
+pub(super) struct MoveArgs {
+    /// Name or file of the unit.
+    unit: String,
+    /// The new machine, by node name, address, machine-id, or its name in --machines.
+    #[arg(required_unless_present = "cancel")]
+    host: Option<String>,
+    /// Also copy this volume; repeatable. With --volume or --path, you confirm that no other data is hidden in
+    /// scripts or variables.
+    #[arg(long, value_name = "NAME")]
+    volume: Vec<String>,
+    /// Also copy this directory or file of the old machine; repeatable.
+    #[arg(long, value_name = "DIR")]
+    path: Vec<String>,
+    /// Only change the pin. The unit starts with whatever data the new machine has.
+    #[arg(long, conflicts_with_all = ["volume", "path"])]
+    without_data: bool,
+    /// End an unfinished move, so that the unit runs on its old machine again.
+    #[arg(long, conflicts_with_all = ["host", "volume", "path", "without_data"])]
+    cancel: bool,
+    /// How long to wait for the units to stop, and to start. The copy has no time limit.
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
+    wait: String,
 }
 
 #[derive(clap::Args)]
@@ -79,7 +108,24 @@ fn parse_fingerprint(text: &str) -> Result<String, String> {
 
 pub(super) fn drain(machines: &MachineOptions, args: &DrainArgs, output: &mut Output) -> anyhow::Result<u8> {
     let options = drain::Options { force: args.force, partial: args.partial, wait: args.wait.duration()? };
-    scheduled::drain(machines, &args.hosts.hosts, &options, output)
+    let run = if args.move_data { scheduled::drain_with_data } else { scheduled::drain };
+    run(machines, &args.hosts.hosts, &options, output)
+}
+
+pub(super) fn move_unit(
+    machines: &MachineOptions,
+    args: MoveArgs,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
+    let wait = parse_duration("--wait", &args.wait, "invalid value of --wait")?;
+    let named =
+        NamedData { volumes: args.volume.into_iter().collect(), paths: args.path.into_iter().collect() };
+    let request = match args.host.filter(|_| !args.cancel) {
+        Some(host) if args.without_data => MoveRequest::WithoutData { host },
+        Some(host) => MoveRequest::WithData { host, named },
+        None => MoveRequest::Cancel,
+    };
+    scheduled::move_unit(machines, &args.unit, &request, wait, output)
 }
 
 pub(super) fn undrain(machines: &MachineOptions, args: &HostArgs, output: &mut Output) -> anyhow::Result<u8> {

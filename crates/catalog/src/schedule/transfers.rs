@@ -20,6 +20,12 @@ pub struct Transfer {
     pub to: String,
     /// The target's markers when the transfer began, which the table fills in.
     pub markers: Markers,
+    /// The volumes that the operator has named, so that a continued move copies them too.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
+    /// The paths that the operator has named.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub paths: BTreeSet<String>,
 }
 
 /// The operator's command chooses a random `id` for each attempt.
@@ -72,6 +78,10 @@ impl Schedule {
             Ok(machine.report.clone())
         };
         let (source, target) = (report(from)?, report(to)?);
+        // Each transfer has a unit of its own, which limits their number.
+        if units.is_empty() || from == to {
+            return Err(ChangeError::Changed("the move".to_owned()));
+        }
         for (name, version) in units {
             let is_on_source = match self.pins.get(name) {
                 Some(pin) => pin.objection(from, &source).is_none(),

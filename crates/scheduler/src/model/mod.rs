@@ -9,12 +9,15 @@ pub mod companions;
 pub mod executor;
 pub mod forecast;
 pub mod liveness;
+mod mounts;
 pub mod planner;
 mod pull_failures;
+pub mod relocation;
 pub mod restore;
 pub mod rollback;
 #[cfg(test)]
 mod tests;
+mod unit_commands;
 pub mod unit_data;
 pub mod update_check;
 pub mod volumes;

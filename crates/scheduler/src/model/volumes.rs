@@ -3,19 +3,7 @@
 use corediscover_base::unit_file::{command_words, resolve_specifiers, unit_options};
 use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements};
 
-/// Paths that containers mount to use the machine itself, or that do not survive a reboot.
-const NOT_DATA: [&str; 10] = [
-    "/dev",
-    "/proc",
-    "/sys",
-    "/run",
-    "/var/run",
-    "/tmp",
-    "%t",
-    "/lib/modules",
-    "/etc/localtime",
-    "/etc/timezone",
-];
+use super::mounts::{Mount, Origin, engine_words, mounts};
 
 /// The volumes and directories that the unit would leave behind in a move. There are none if the unit cannot move,
 /// or if its author has decided the matter with `Pinned=true` or `Pinned=false`.
@@ -50,55 +38,12 @@ pub(super) fn local_data(name: &str, text: &str) -> Vec<String> {
 }
 
 fn of_command(words: Vec<String>) -> Vec<String> {
-    let names_engine =
-        |word: &str| ["docker", "podman"].iter().any(|engine| word.to_lowercase().contains(engine));
-    // Splitting again finds the command in `sh -c '…'`.
-    let split = |word: String| if names_engine(&word) { command_words(&word) } else { vec![word] };
-    let words: Vec<String> =
-        words.into_iter().flat_map(split).skip_while(|word| !names_engine(word)).collect();
-    let mut sources = Vec::new();
-    for (at, word) in words.iter().enumerate() {
-        let next = words.get(at + 1).map_or("", String::as_str);
-        // `-v` can follow switches, as in `-itv`, and can have its value attached.
-        let short = word
-            .strip_prefix('-')
-            .and_then(|rest| rest.trim_start_matches(['d', 'i', 't', 'P']).strip_prefix('v'));
-        sources.extend(match (short, word.split_once('=').unwrap_or((word, next))) {
-            (Some(""), _) => of_volume(next),
-            (Some(value), _) | (_, ("--volume", value)) => of_volume(value.trim_start_matches('=')),
-            (_, ("--mount", value)) => of_mount(value),
-            (_, ("--volumes-from", value)) if !value.ends_with(":ro") => Some(value),
-            _ => None,
-        });
-    }
-    let is_data = |source: &&str| {
-        let is_below =
-            |path| source.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        !NOT_DATA.into_iter().any(is_below)
+    let source = |mount: Mount<'_>| match mount.origin {
+        Origin::Named(source) | Origin::Container(source) => mount.is_writable.then(|| source.to_owned()),
+        // An anonymous volume is new for each container anyway.
+        Origin::Anonymous => None,
     };
-    sources.into_iter().filter(is_data).map(str::to_owned).collect()
-}
-
-/// The source of a writable `SOURCE:TARGET[:OPTIONS]`. An anonymous volume is new for each container anyway.
-fn of_volume(value: &str) -> Option<&str> {
-    let Some((source, rest)) = value.split_once(':') else { return value.starts_with('$').then_some(value) };
-    (rest.starts_with(['/', '$', '%']) && !rest.split([':', ',']).any(|option| option == "ro"))
-        .then_some(source)
-}
-
-/// The source of a `--mount` that is writable and local.
-fn of_mount(value: &str) -> Option<&str> {
-    let mut source = None;
-    for field in value.split(',') {
-        match field.split_once('=').unwrap_or((field, "true")) {
-            ("source" | "src", name) => source = Some(name),
-            ("readonly" | "ro", "true" | "1")
-            | ("type", "tmpfs" | "image")
-            | ("volume-opt", "type=nfs" | "type=nfs4" | "type=cifs" | "type=tmpfs") => return None,
-            _ => {}
-        }
-    }
-    source
+    mounts(&engine_words(words)).into_iter().filter_map(source).collect()
 }
 
 #[cfg(test)]
@@ -116,6 +61,7 @@ mod tests {
             ("/bin/db\nStateDirectory=db", "/var/lib/db"),
             ("docker run -v /srv:/a:z,ro -v /var/run/docker.sock:/s -v /a db -v host:80", ""),
             ("docker run --mount src=a,dst=/a,readonly --mount src=b,dst=/b,volume-opt=type=nfs db", ""),
+            ("docker run -v /srv/db.sock:/s -v /run/corediscover-files/%n/a:/a db", ""),
             ("rsync -v host:/a /b", ""),
             ("docker run -v a:/a db\n[X-Fleet]\nPinned=true", ""),
             ("docker run -v a:/a db\n[X-Fleet]\nPinned=false", ""),

@@ -14,6 +14,7 @@ use corediscover_host::hint::fault;
 use super::cluster::{Cluster, find_node};
 use super::pins::{Departure, before_departure};
 use super::progress::{Progress, progress};
+use super::relocation::{check_no_transfer, offer_move};
 use crate::fleetctl::scheduled::is_online;
 use crate::model::forecast::unmovable;
 
@@ -34,9 +35,11 @@ pub fn drain(
 ) -> anyhow::Result<u8> {
     let Options { force, partial, wait } = *options;
     let nodes = find_nodes(cluster, hosts)?;
-    let unpin = before_departure(cluster, &nodes, Departure::Drain, force, output)?;
+    check_no_transfer(&cluster.overview()?, &nodes)?;
+    let offer = |error| offer_move(cluster, &nodes, error);
+    let unpin = before_departure(cluster, &nodes, Departure::Drain, force, output).map_err(offer)?;
     if !force && !partial {
-        check_movable(cluster, &nodes, Departure::Drain)?;
+        check_movable(cluster, &nodes, Departure::Drain).map_err(offer)?;
     }
     if let Some(wait) = wait {
         evacuate(cluster, &nodes, &unpin, force, wait, output)?;
@@ -72,7 +75,7 @@ pub fn grace(
     Ok(EXIT_SUCCESS)
 }
 
-fn find_nodes(cluster: &Cluster<'_>, hosts: &[String]) -> anyhow::Result<Vec<String>> {
+pub fn find_nodes(cluster: &Cluster<'_>, hosts: &[String]) -> anyhow::Result<Vec<String>> {
     let overview = cluster.overview()?;
     hosts.iter().map(|host| find_node(cluster, &overview, host)).collect()
 }

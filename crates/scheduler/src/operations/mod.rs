@@ -13,6 +13,7 @@ mod interruption;
 pub mod pins;
 mod preflight;
 pub mod progress;
+pub mod relocation;
 pub mod removal;
 pub mod report;
 pub mod rollback;

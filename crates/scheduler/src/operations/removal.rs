@@ -11,6 +11,7 @@ use corediscover_host::hint::causes;
 use super::cluster::{Cluster, find_node};
 use super::drain::{check_movable, evacuate};
 use super::pins::{Departure, before_departure};
+use super::relocation::{check_no_transfer, offer_move};
 use super::transport::Request;
 
 /// Moves the units away from the machines that `fleet down` removes, unless no other machine remains. The units
@@ -23,11 +24,14 @@ pub fn before_removal(
     wait: Duration,
     output: &mut dyn Console,
 ) -> anyhow::Result<()> {
-    let mut drain =
+    let state = cluster.send::<Overview>(&Request::State);
+    let nodes = state.as_ref().map(|overview| known_nodes(cluster, overview, hosts)).unwrap_or_default();
+    if !ends_cluster && let Ok(overview) = &state {
+        check_no_transfer(overview, &nodes).map_err(|error| error.context("no machine was removed"))?;
+    }
+    let drain =
         || {
-            let overview: Overview = cluster.send(&Request::State)?;
-            let nodes: Vec<String> =
-                hosts.iter().filter_map(|host| find_node(cluster, &overview, host).ok()).collect();
+            let overview = state?;
             if overview
                 .machines
                 .iter()
@@ -43,7 +47,8 @@ pub fn before_removal(
                 ));
                 return Ok(());
             }
-            let unpin = before_departure(cluster, &nodes, Departure::Removal, force, output)?;
+            let unpin = before_departure(cluster, &nodes, Departure::Removal, force, output)
+                .map_err(|error| offer_move(cluster, &nodes, error))?;
             if !force {
                 check_movable(cluster, &nodes, Departure::Removal)?;
             }
@@ -60,6 +65,11 @@ pub fn before_removal(
         })?,
     }
     Ok(())
+}
+
+/// The node names of those hosts that the scheduler knows.
+pub fn known_nodes(cluster: &Cluster<'_>, overview: &Overview, hosts: &[&str]) -> Vec<String> {
+    hosts.iter().filter_map(|host| find_node(cluster, overview, host).ok()).collect()
 }
 
 /// Gives the machines with these names the drains that they had in `before`.

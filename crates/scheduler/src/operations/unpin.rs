@@ -12,7 +12,9 @@ use corediscover_host::hint::fault;
 use super::cluster::{Cluster, find_node};
 use super::pins::{all_files, has_rule, with_followers};
 use super::progress::finish;
+use super::relocation::unfinished;
 use crate::model::forecast::Forecast;
+use crate::model::relocation::transfer_of;
 use crate::model::volumes::unprotected;
 
 pub struct Options {
@@ -30,9 +32,22 @@ pub fn run(
     options: &Options,
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
+    change_pin(cluster, &cluster.overview()?, name, options, output)
+}
+
+pub(super) fn change_pin(
+    cluster: &Cluster<'_>,
+    overview: &Overview,
+    name: &str,
+    options: &Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    // The target may have only a part of the data.
+    if let Some((_, transfer)) = transfer_of(overview, name) {
+        return Err(unfinished(name, &transfer.to));
+    }
     let names = [name.to_owned()];
-    let overview = cluster.overview()?;
-    let to = options.to.as_ref().map(|host| find_node(cluster, &overview, host)).transpose()?;
+    let to = options.to.as_ref().map(|host| find_node(cluster, overview, host)).transpose()?;
     let pin = overview.pins.get(name).ok_or_else(|| {
         fault(
             format!("{name} is not pinned, or the agent is too old to report pins"),
@@ -53,11 +68,11 @@ pub fn run(
         return Err(fault(
             format!("nothing was changed: {} still has the data of {name}", pin.node),
             "stop the unit, copy its data to the new machine, and repeat this command with --force. The command does \
-             not copy any data",
+             not copy any data; `corediscover fleet move UNIT HOST` does all of that for you",
         ));
     }
     let warnings = if may_move {
-        check_move(cluster, &overview, name, to.as_deref(), options.force)?
+        check_move(cluster, overview, name, to.as_deref(), options.force)?
     } else {
         Vec::new()
     };

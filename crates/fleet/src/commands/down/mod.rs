@@ -7,24 +7,28 @@ use std::time::Duration;
 
 use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
-use corediscover_scheduler::operations::removal::{before_removal, restore_drains};
+use corediscover_scheduler::operations::relocation::Mover;
+use corediscover_scheduler::operations::removal::{before_removal, known_nodes, restore_drains};
 use corediscover_scheduler::operations::report::report_failure;
 use serde_json::Value;
 
 use super::binaries::Binaries;
 use super::connected::Fleet;
 use super::machines::MachineOptions;
+use super::scheduled::hosts::SshHosts;
 use crate::Machine;
 use crate::model::departure::{Leaving, order};
 use crate::model::survey::Desired;
 
 /// Options of `fleet down`. The command's help describes the flags with the same names.
+#[allow(clippy::struct_excessive_bools, reason = "each field is a flag")]
 pub struct Options {
     pub hosts: Vec<String>,
     pub purge: bool,
     pub snapshot_dir: PathBuf,
     pub no_snapshot: bool,
     pub force: bool,
+    pub move_data: bool,
     pub binary: Vec<PathBuf>,
     pub wait: Duration,
 }
@@ -73,6 +77,12 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
             before = fleet.cluster().overview().ok();
         }
         let hosts: Vec<&str> = fleet.machines.iter().map(|machine| machine.target.name.as_str()).collect();
+        if options.move_data {
+            let cluster = &fleet.cluster();
+            let nodes = known_nodes(cluster, &cluster.overview()?, &hosts);
+            Mover { cluster, hosts: &mut SshHosts::new(machines, &fleet), wait, output }
+                .vacate(&nodes, false)?;
+        }
         before_removal(&fleet.cluster(), &hosts, ends_cluster, options.force, wait, output)?;
     }
     for (at, (number, is_whole)) in order.iter().enumerate() {
