@@ -9,7 +9,6 @@ use crate::cli::Output;
 
 /// Arguments of `down`.
 #[derive(clap::Args)]
-#[allow(clippy::struct_excessive_bools, reason = "each field is a flag")]
 pub(super) struct Args {
     /// Machines to remove, as [user@]host[:port] or by their names in --machines or --vagrant.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
