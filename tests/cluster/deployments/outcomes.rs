@@ -34,7 +34,12 @@ fn failures_show_their_cause(operator: &Workstation, machine: &Machine) {
     operator.write("tag.service", &(container(MISSING_IMAGE) + restart));
     operator.write("talker.service", "[Service]\nType=oneshot\nExecStart=sh -c 'echo hunter2; exit 3'");
     let errors = operator.expect(1, "fleetctl start env detached tag talker >&2");
-    for part in ["Failed to load environment files", "remove -d", "Unable to find image", "\n  | hunter2"] {
+    for part in [
+        "Failed to load environment files",
+        "remove -d",
+        &format!("pull {MISSING_IMAGE}` failed"),
+        "\n  | hunter2",
+    ] {
         assert_has(&errors, part);
     }
     assert!(!errors.contains(" launched on "), "{errors}");
