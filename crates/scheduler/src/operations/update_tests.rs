@@ -155,7 +155,7 @@ impl Fixture {
     /// The events since the last call, followed by the error if there is one.
     fn outcome<T>(&self, result: anyhow::Result<T>) -> String {
         let mut events = std::mem::take(&mut self.machines.borrow_mut().events);
-        events.extend(result.err().map(|error| format!("{error:#}")));
+        events.extend(result.err().as_ref().map(corediscover_host::hint::causes));
         events.join(" ")
     }
 

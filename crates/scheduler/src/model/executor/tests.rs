@@ -73,7 +73,7 @@ fn denied() -> Availability {
 
 #[test]
 fn new_unit_and_its_dependents_wait_for_its_files() {
-    let mut host = Host::with("/bin/web");
+    let mut host = Host::with("/bin/web\n[X-Fleet]\nAttachmentDigest=0a");
     host.assign("web.timer", "");
     host.assign("side.service", "/bin/side\n[Unit]\nBindsTo=web.service");
     host.assign("later.service", "/bin/later\n[Unit]\nAfter=side.service");
