@@ -15,6 +15,7 @@ use corediscover_host::runtime::block_on;
 use corediscover_host::{interfaces, names};
 use corediscover_provision::model::units::AGENT;
 use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
+use corediscover_scheduler::operations::removal::check_not_moving;
 
 use crate::installation::{DATA, data_dir, node_name, systemctl};
 use crate::leave;
@@ -82,6 +83,7 @@ pub(crate) fn prepare(
     };
     if !options.force {
         check_visibility(&found.disagreements)?;
+        check_not_moving(&client, &own).map_err(|error| error.context("nothing was uninstalled"))?;
     }
     let is_only = match departure(&own, &found.voters, &found.peers) {
         Departure::Replaced { is_only } => is_only,

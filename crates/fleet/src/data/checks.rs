@@ -1,7 +1,5 @@
 //! Decides from the facts of both machines whether a copy is safe.
 
-use std::path::Path;
-
 use anyhow::Result;
 use corediscover_base::size;
 use corediscover_host::hint::fault;
@@ -15,19 +13,12 @@ use super::tree::Usage;
 /// Room for the staging directories themselves.
 const OVERHEAD: Usage = Usage { bytes: 64 << 10, inodes: 8 };
 
-pub(super) fn contains(outer: &Store, inner: &Store) -> bool {
-    match (outer, inner) {
-        (Store::Path(outer), Store::Path(inner)) => Path::new(inner).starts_with(outer),
-        _ => outer == inner,
-    }
-}
-
 /// The stores that are not copied as a part of another.
 pub(super) fn outermost(stores: &[Store]) -> Vec<Store> {
     let mut kept: Vec<Store> = Vec::new();
     for store in stores {
-        if !kept.iter().any(|outer| contains(outer, store)) {
-            kept.retain(|inner| !contains(store, inner));
+        if !kept.iter().any(|outer| outer.contains(store)) {
+            kept.retain(|inner| !store.contains(inner));
             kept.push(store.clone());
         }
     }

@@ -33,7 +33,10 @@ pub(super) struct Container {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Mount {
+    /// The name of a volume. It is empty for a bind mount.
+    pub(super) name: String,
     pub(super) source: PathBuf,
+    pub(super) destination: PathBuf,
     #[serde(rename = "RW")]
     pub(super) is_writable: bool,
 }

@@ -10,7 +10,7 @@ use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
 use serde::{Deserialize, Serialize};
 
-use super::checks::{contains, outermost};
+use super::checks::outermost;
 use super::engine::{COPY_BY_HAND, Labels};
 use super::location::{Location, describe};
 use super::staging;
@@ -51,7 +51,7 @@ pub(super) fn inspect(stores: &[Store], is_source: bool) -> Result<Vec<Facts>> {
     let copied = outermost(stores);
     for outer in &copied {
         for (inner, location) in &locations {
-            if contains(outer, inner) != location.path.starts_with(&locations[outer].path) {
+            if outer.contains(inner) != location.path.starts_with(&locations[outer].path) {
                 return Err(fault(
                     format!(
                         "{} and {} overlap through a symbolic link or a volume",

@@ -57,7 +57,9 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
             for facts in &mut all {
                 facts.user_mapping.clone_from(&user_mapping);
             }
-            if !is_source {
+            if is_source {
+                users::check_no_anonymous_data(&locate(&stores)?)?;
+            } else {
                 users::check_unused(&locate(&stores)?)?;
             }
             response = json!(all);
@@ -70,7 +72,9 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
             }
         }
         Request::Send { store } => {
-            return archive::create(&Location::of(&store)?.path, io::stdout().into()).map(|()| None);
+            let path = Location::of(&store)?.path;
+            users::check_no_writer(&path)?;
+            return archive::create(&path, io::stdout().into()).map(|()| None);
         }
         Request::Receive { id, store } => {
             Staging::open(&Location::of(&store)?, &id)?.receive(input.try_clone()?.into())?;

@@ -14,6 +14,7 @@ use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
 use super::activation::{activate, move_aside};
+use super::engine::Mount;
 use super::facts::{Facts, inspect};
 use super::location::Location;
 use super::staging::{self, Staging};
@@ -213,7 +214,31 @@ fn unsuitable_targets_are_refused() {
 #[test]
 fn open_file_counts_as_use() {
     let fixture = Fixture::new("mkdir to; touch to/file");
-    assert_eq!(users::process_using(&fixture.path("to")), None);
+    assert_eq!(users::process_using(&fixture.path("to"), users::Access::Any), None);
     let _file = File::open(fixture.path("to/file")).unwrap();
-    assert!(users::process_using(&fixture.path("to")).is_some());
+    assert!(users::process_using(&fixture.path("to"), users::Access::Any).is_some());
+}
+
+#[test]
+fn only_a_writer_on_the_source_prevents_the_copy() {
+    let fixture = Fixture::new("mkdir from; touch from/file");
+    let _reader = File::open(fixture.path("from/file")).unwrap();
+    users::check_no_writer(&fixture.path("from")).unwrap();
+    let _writer = File::create(fixture.path("from/file")).unwrap();
+    users::check_no_writer(&fixture.path("from")).unwrap_err();
+}
+
+#[test]
+fn files_in_an_anonymous_volume_are_found() {
+    let (fixture, anonymous) = (Fixture::new("mkdir empty full; touch full/file"), "a1".repeat(32));
+    let has_data = |name: &str, source: &str, destination: &str| {
+        let mount = serde_json::json!({
+            "Name": name, "Source": fixture.path(source), "Destination": destination, "RW": true
+        });
+        users::has_anonymous_data(&serde_json::from_value::<Mount>(mount).unwrap())
+    };
+    assert!(has_data(&anonymous, "full", "/db/data"));
+    assert!(!has_data(&anonymous, "empty", "/db/data"));
+    assert!(!has_data(&anonymous, "full", "/tmp"));
+    assert!(!has_data("db", "full", "/db"));
 }

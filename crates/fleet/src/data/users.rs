@@ -7,12 +7,22 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use corediscover_host::hint::fault;
 
-use super::engine::{self, ENGINES, Mount};
+use super::engine::{self, Container, ENGINES, Mount};
 use super::location::{Location, is_system_path};
 use super::tree;
 
+/// Both engines name an anonymous volume with this many hexadecimal digits.
+const ANONYMOUS_NAME_BYTES: usize = 64;
+const TEMPORARY_DIRECTORIES: [&str; 4] = ["/run", "/tmp", "/var/cache", "/var/run"];
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Access {
+    Any,
+    Write,
+}
+
 /// The running containers that mount a store or a part of it, or that can write to it through a parent directory.
-pub(super) fn containers(locations: &[Location]) -> Result<Vec<String>> {
+fn mounting(locations: &[Location]) -> Result<Vec<Container>> {
     let is_use = |mount: &Mount| {
         let Ok(source) = mount.source.canonicalize() else { return false };
         // Monitoring tools mount directories such as `/`, and would otherwise prevent every move.
@@ -21,17 +31,49 @@ pub(super) fn containers(locations: &[Location]) -> Result<Vec<String>> {
             source.starts_with(path) || (writes_below && path.starts_with(&source))
         })
     };
-    let mut names = Vec::new();
+    let mut found = Vec::new();
     for engine in ENGINES {
         for container in engine::running_containers(engine)? {
             if container.mounts.iter().flatten().any(is_use) {
-                names.push(container.name.trim_start_matches('/').to_owned());
+                found
+                    .push(Container { name: container.name.trim_start_matches('/').to_owned(), ..container });
             }
         }
     }
+    Ok(found)
+}
+
+pub(super) fn containers(locations: &[Location]) -> Result<Vec<String>> {
+    let mut names: Vec<String> = mounting(locations)?.into_iter().map(|container| container.name).collect();
     names.sort();
     names.dedup();
     Ok(names)
+}
+
+/// An image's `VOLUME` creates an anonymous volume, even inside another mount. The unit file does not show it, and
+/// stopping a container that has `--rm` deletes it.
+pub(super) fn check_no_anonymous_data(locations: &[Location]) -> Result<()> {
+    for Container { name, mounts } in mounting(locations)? {
+        if let Some(mount) = mounts.iter().flatten().find(|mount| has_anonymous_data(mount)) {
+            return Err(fault(
+                format!(
+                    "the container {name} keeps {} in an anonymous volume, whose files the move would lose",
+                    mount.destination.display()
+                ),
+                "back those files up while the container runs, and mount a named volume at exactly that path. If you \
+                 do not need them, run `corediscover fleet stop UNIT` before the move",
+            ));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn has_anonymous_data(mount: &Mount) -> bool {
+    mount.is_writable
+        && mount.name.len() == ANONYMOUS_NAME_BYTES
+        && mount.name.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && !TEMPORARY_DIRECTORIES.iter().any(|path| mount.destination.starts_with(path))
+        && tree::has_data(&mount.source).unwrap_or(true)
 }
 
 pub(super) fn check_unused(locations: &[Location]) -> Result<()> {
@@ -39,28 +81,35 @@ pub(super) fn check_unused(locations: &[Location]) -> Result<()> {
     if let Some(name) = containers(locations)?.first() {
         return Err(fault(format!("the container {name} uses data that the move would replace"), advice));
     }
-    for Location { path, .. } in locations {
-        if let Some(id) = process_using(path) {
-            let name = fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
-            return Err(fault(
-                format!("process {id} ({}) uses {}", name.trim().escape_debug(), path.display()),
-                advice,
-            ));
-        }
-    }
-    Ok(())
+    locations.iter().try_for_each(|location| check_processes(&location.path, Access::Any, advice))
+}
+
+/// The digests do not reveal a process that is idle during the copy, and writes to the old copy afterwards.
+pub(super) fn check_no_writer(path: &Path) -> Result<()> {
+    check_processes(path, Access::Write, "stop that process, which can still write to the data")
+}
+
+fn check_processes(path: &Path, access: Access, advice: &str) -> Result<()> {
+    let Some(id) = process_using(path, access) else { return Ok(()) };
+    let name = fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
+    Err(fault(format!("process {id} ({}) uses {}", name.trim().escape_debug(), path.display()), advice))
 }
 
 /// A process that has its working directory, an open file or a mapped file in `top`.
-pub(super) fn process_using(top: &Path) -> Option<u32> {
+pub(super) fn process_using(top: &Path, access: Access) -> Option<u32> {
     let identity = |path: &Path| fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
     identity(top)?;
+    // The permissions of a link in /proc show how its file was opened.
+    let is_writable = |link: &Path| {
+        link.is_file() && fs::symlink_metadata(link).is_ok_and(|metadata| !metadata.permissions().readonly())
+    };
     let is_use = |link: PathBuf| {
         let Ok(path) = fs::read_link(&link) else { return false };
         let Ok(rest) = path.strip_prefix(top) else { return false };
         // In another mount namespace, the same path can name another file.
         rest.iter().next().is_none_or(|name| tree::is_data(top, name))
             && identity(&link).is_some_and(|open| identity(&path) == Some(open))
+            && (access == Access::Any || is_writable(&link))
     };
     let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
     entries("/proc".into()).find_map(|process| {

@@ -74,7 +74,7 @@ impl Store {
             || ["/etc/corediscover", "/var/lib/corediscover"].iter().any(|own| path.starts_with(own))
     }
 
-    pub(super) fn contains(&self, other: &Self) -> bool {
+    pub fn contains(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Path(outer), Self::Path(inner)) => Path::new(inner).starts_with(outer),
             _ => self == other,
@@ -109,6 +109,15 @@ impl UnitData {
             data.add("", &format!("{parent}/{}", entry.split(':').next().unwrap_or_default()), true);
         }
         let has_state = !data.stores.is_empty();
+        for key in ["BindPaths", "ReadWritePaths", "ReadWriteDirectories"] {
+            for entry in service.values(key).into_iter().flat_map(command_words) {
+                let path = entry.trim_start_matches(['-', '+']).split(':').next().unwrap_or_default();
+                let is_state = |store: Store| data.stores.iter().any(|state| state.contains(&store));
+                if is_data(path) && !Store::path(path).is_some_and(is_state) {
+                    data.doubts.insert(format!("it may write to {path} ({key})"));
+                }
+            }
+        }
         let is_root = !is_dynamic && service.values("User").pop().is_none_or(|user| is_in("root 0", user));
         let selects_engine = service.environment.keys().any(|key| is_in(ENGINE_VARIABLES, key));
         let (mut starts, mut removes) = (false, false);
@@ -247,6 +256,7 @@ mod tests {
             ("sh -ec 'docker rm db 2>&1; exec docker run -e \"A=;\" -v $D:/a db'\nEnvironment=D=/a", "/a"),
             ("docker run --rm -v /a -v /b:/b db sh -c 'exec db'\nUser=core", "/b"),
             ("/bin/db\nStateDirectory=x\nStateDirectory=\nStateDirectory=a b:c", "/var/lib/a|/var/lib/b"),
+            ("/bin/db\nStateDirectory=db\nReadWritePaths=/var/lib/db /run/db", "/var/lib/db"),
             ("/bin/db\nStateDirectory=db\nDynamicUser=yes", "/var/lib/private/db"),
             ("docker run -v /:/a -v /etc/:/b -v /var/lib/docker:/c -v /var/log/db:/d db", "/var/log/db"),
             ("docker run -v /srv/a.sock:/a -v /run/corediscover-files/%n/b:/b -v /dev/c:/c db", ""),
@@ -276,6 +286,8 @@ mod tests {
             "docker -H unix:///run/user/1/docker.sock run -v a:/a db",
             "podman run -v a:/a db\nUser=core",
             "/opt/run-db",
+            "/bin/db\nStateDirectory=db\nReadWritePaths=-/srv/log",
+            "/bin/db\nStateDirectory=db\nBindPaths=/srv/log:/var/lib/db/log",
             "/opt/db.sh\nStateDirectory=db",
         ] {
             assert!(!read(command).doubts.is_empty(), "{command}");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Drain, Presence};
+use corediscover_client::Client;
 use corediscover_host::console::Console;
 use corediscover_host::hint::causes;
 
@@ -12,7 +13,7 @@ use super::cluster::{Cluster, find_node};
 use super::drain::{check_movable, evacuate};
 use super::pins::{Departure, before_departure};
 use super::relocation::{check_no_transfer, offer_move};
-use super::transport::Request;
+use super::transport::{AgentTransport, Request};
 
 /// Moves the units away from the machines that `fleet down` removes, unless no other machine remains. The units
 /// and their data are given up without a check only if the whole cluster ends.
@@ -65,6 +66,14 @@ pub fn before_removal(
         })?,
     }
     Ok(())
+}
+
+/// Fails if the machine takes part in a move. Its own files do not show that, because the units are on neither machine.
+pub fn check_not_moving(client: &Client, node: &str) -> anyhow::Result<()> {
+    let agent = AgentTransport { client: client.clone(), explain: |reply, _| Ok(reply?) };
+    // An agent of an earlier release, or a token that cannot read the table, must not prevent an uninstallation.
+    let Ok(overview) = Cluster::new(&agent).send::<Overview>(&Request::State) else { return Ok(()) };
+    check_no_transfer(&overview, &[node.to_owned()])
 }
 
 /// The node names of those hosts that the scheduler knows.

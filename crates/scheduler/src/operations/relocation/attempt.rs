@@ -77,7 +77,7 @@ impl<'a, 'b> Attempt<'a, 'b> {
         for warning in &plan.warnings {
             output.note(&format!("WARNING: {warning}"));
         }
-        if overview.machines.get(from).is_some_and(|machine| machine.drain != Drain::Off) {
+        if is_drained(overview, from) {
             output.note(&format!(
                 "WARNING: {from} is drained. If the move fails, the units stay down until `corediscover fleet undrain {from}`"
             ));
@@ -195,9 +195,14 @@ impl Mover<'_> {
                 causes(&error)
             ));
         }
+        let advice = if is_drained(overview, from) {
+            format!("repeat the move, or let the units start there with `corediscover fleet undrain {from}`")
+        } else {
+            "the units start there once the cause is removed; see `corediscover fleet list-units`".to_owned()
+        };
         self.wait_for_units(plan, from)
             .context(format!("the move was cancelled, and all data is still on {from}"))
-            .hint("the units start there once the cause is removed; see `corediscover fleet list-units`")
+            .hint(advice)
     }
 
     fn start_on_target(&mut self, plan: &MovePlan) -> anyhow::Result<()> {
@@ -222,6 +227,10 @@ impl Mover<'_> {
         ensure!(code == EXIT_SUCCESS, "not all units have started on {node}");
         Ok(())
     }
+}
+
+fn is_drained(overview: &Overview, node: &str) -> bool {
+    overview.machines.get(node).is_some_and(|machine| machine.drain != Drain::Off)
 }
 
 fn move_back(plan: &MovePlan) -> String {
