@@ -13,6 +13,8 @@ use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_host::files::{MODE_PRIVATE, read_at_most, write_atomic};
 use serde_json::{Map, Value, json};
 
+use crate::model::attach::registry::host;
+
 /// Has a directory for each digest of attachments with logins.
 pub(super) const LOGINS: &str = ".logins";
 const ATTACHED_FILE: &str = "attached.json";
@@ -108,13 +110,6 @@ pub(super) fn refresh(directory: &Path, root: &RootSettings) -> anyhow::Result<(
         }
     }
     Ok(())
-}
-
-/// The registry of a key, which may be a URL or name a repository. Docker's default registry has the URL of its index.
-fn host(key: &str) -> &str {
-    let index = key.strip_prefix("https://index.").filter(|_| key.ends_with("/v1/"));
-    let rest = index.or_else(|| Some(key.split_once("://")?.1)).unwrap_or(key);
-    rest.split('/').next().unwrap_or(rest)
 }
 
 fn write_if_changed(path: &Path, content: &Object) -> anyhow::Result<()> {

@@ -10,12 +10,16 @@ use corediscover_catalog::schedule::messages::{Health, UnitState};
 use tokio::time::timeout;
 
 use super::jobs::{Jobs, query};
-use crate::model::executor::ATTACHMENTS_FAILED;
+use crate::model::attach::usage::may_read_files;
+use crate::model::executor::{ATTACHMENTS_FAILED, Installed};
 
 /// Only the latest failures keep their logs, because a report over the size limit would end the machine's lease.
 const LOGS_MAX: usize = 16;
 /// After this time, a failure is reported without its log.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// The beginnings of systemd's messages that contain only an exit status.
+const EXIT_MESSAGES: [&str; 2] = ["Main process exited, code=", "Control process exited, code="];
+const OMITTED: &str = "(other lines could quote attached files; read them with `corediscover fleet journal`)";
 
 /// Identifies one failure.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +43,7 @@ impl Logs {
         &mut self,
         states: &mut BTreeMap<String, UnitState>,
         previous: &BTreeMap<String, UnitState>,
+        installed: &[Installed],
     ) {
         for (failure, result) in self.reads.take_finished() {
             let log = result.unwrap_or_else(|error| format!("(cannot read the journal: {error})"));
@@ -70,11 +75,15 @@ impl Logs {
                 states.insert(unit.clone(), state.clone());
             }
         }
-        self.reads.run_only(unread, read);
+        self.reads.run_only(unread, |failure| {
+            let mut units = installed.iter().map(|record| &record.assignment.unit);
+            let has_secrets = units.any(|unit| unit.name == failure.unit && may_read_files(&unit.text));
+            read(failure, has_secrets)
+        });
     }
 }
 
-async fn read(failure: Failure) -> anyhow::Result<String> {
+async fn read(failure: Failure, has_secrets: bool) -> anyhow::Result<String> {
     let unit = format!("--unit={}", failure.unit);
     let reading = async {
         // This waits for the lines that journald has yet to store. systemd 219 does not have the option.
@@ -82,5 +91,26 @@ async fn read(failure: Failure) -> anyhow::Result<String> {
         query("journalctl", &["--lines=40", "--output=short", "--all", "--quiet", "--no-pager", &unit]).await
     };
     let journal = timeout(READ_TIMEOUT, reading).await??;
-    Ok(detail::journal_messages(&failure.unit, &journal))
+    let messages = detail::journal_messages(&failure.unit, &journal);
+    Ok(if has_secrets { only_exit_statuses(&messages) } else { messages })
+}
+
+/// Programs and systemd itself quote the lines of a file that they reject. Masking the files' content would miss an
+/// escaped secret, and that of an earlier version.
+fn only_exit_statuses(messages: &str) -> String {
+    let statuses = messages.lines().filter(|line| EXIT_MESSAGES.iter().any(|start| line.starts_with(start)));
+    statuses.chain([OMITTED]).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OMITTED, only_exit_statuses};
+
+    #[test]
+    fn lines_that_could_quote_an_attached_file_are_omitted() {
+        let exit = "Main process exited, code=exited, status=1/FAILURE";
+        let log =
+            format!("Ignoring invalid environment assignment 'export A=b'\n>>> 'requirepass a b'\n{exit}");
+        assert_eq!(only_exit_statuses(&log), format!("{exit}\n{OMITTED}"));
+    }
 }

@@ -287,7 +287,7 @@ impl<'a> Machine<'a> {
             self.saved = records;
         }
         let mut states = executor.states(&inputs);
-        self.logs.attach(&mut states, &self.report.units);
+        self.logs.attach(&mut states, &self.report.units, &self.saved);
         self.report.units = states;
         self.report.epoch = self.checked.as_ref().map_or(0, |checked| checked.plan.epoch);
         self.report.inventory.failed_pulls = executor.failed_pulls();

@@ -19,6 +19,7 @@ use corediscover_host::versioned::Format;
 use corediscover_provision::model::scheduler::SCHEDULER;
 
 use super::{create_directory, logins, systemd};
+use crate::model::attach::usage::can_read_logins;
 use crate::model::executor::Installed;
 use crate::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
@@ -136,11 +137,8 @@ pub(super) fn is_exclusive(unit: &SignedUnit) -> bool {
 /// Only root can read the attached logins, so a service of another user keeps that user's configuration.
 fn login_settings(unit: &SignedUnit) -> String {
     let variables = logins::environment(unit);
-    let user = unit_options(&unit.text)
-        .into_iter()
-        .rfind(|option| option.section == "Service" && option.key == "User");
-    let is_root = user.is_none_or(|user| ["", "0", "root"].contains(&user.value.as_str()));
-    if variables.is_empty() || !is_root || unit.name.rsplit('.').next() != Some("service") {
+    if variables.is_empty() || !can_read_logins(&unit.text) || unit.name.rsplit('.').next() != Some("service")
+    {
         return String::new();
     }
     format!("\n[Service]\nEnvironment={}\n", variables.join("\nEnvironment="))

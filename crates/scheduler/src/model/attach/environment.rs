@@ -34,7 +34,12 @@ pub(super) fn mistakes(name: &str, content: &[u8], parser: Parser) -> Vec<String
         |_, value| value.starts_with(['"', '\'']),
         "has quotes, which --env-file keeps as part of the value: remove them unless you intend that",
     );
-    rejected.into_iter().chain(quoted).collect()
+    let published = first(
+        |key, _| key.starts_with("SERVICE_"),
+        "sets a SERVICE_ variable, which the registrator publishes in the catalog: rename it if it is secret, or \
+         else set it with -e in the unit",
+    );
+    rejected.into_iter().chain(quoted).chain(published).collect()
 }
 
 /// The line number, name and value of each line that is not a comment.

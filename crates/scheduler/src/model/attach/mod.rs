@@ -2,6 +2,7 @@
 
 pub mod declarations;
 mod environment;
+pub(crate) mod registry;
 pub mod seal;
 #[cfg(test)]
 mod tests;

@@ -96,6 +96,7 @@ fn mistakes_are_reported_without_the_files_content() {
         (docker, "A: hunter2", "into the log"),
         (docker, "A='hunter2'", "has quotes"),
         (docker, "A\0=\0", "UTF-16"),
+        (docker, "SERVICE_KEY=hunter2", "publishes"),
         (systemd, "export A=hunter2", "systemd ignores"),
         (systemd, "A=hunter2", "line 3: every user"),
         ("User=app", "", "remove User="),

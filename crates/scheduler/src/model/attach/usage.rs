@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use corediscover_base::unit_file::{self, UnitOption, command_words, resolve_specifiers};
 use corediscover_base::unit_name::{self, is_template};
-use corediscover_catalog::schedule::attachments::{Attachments, DIRECTORY};
+use corediscover_catalog::schedule::attachments::{Attachments, DIRECTORY, FILE_KEY};
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::validation::{Options, UnitError, is_yes};
 
@@ -78,6 +78,16 @@ pub fn check(name: &str, text: &str, attachments: &Attachments) -> Result<Vec<Un
     }));
     warnings.truncate(WARNINGS_MAX);
     Ok(warnings)
+}
+
+/// Whether a unit attaches files, or names those of another unit. Its paths may have `%t` in place of `/run`.
+pub(crate) fn may_read_files(text: &str) -> bool {
+    text.contains(FILE_KEY) || text.replace("%t", "/run").contains(DIRECTORY)
+}
+
+/// Whether the unit's commands run as root, who alone can read the attached logins.
+pub(crate) fn can_read_logins(text: &str) -> bool {
+    unreadable_login(&Options(unit_file::parse(text, |_, _| {}))).is_none()
 }
 
 impl Reference {

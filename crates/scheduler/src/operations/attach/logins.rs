@@ -19,6 +19,8 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
+use crate::model::attach::registry::best_match;
+
 const JSON_BYTES_MAX: u64 = 1 << 20;
 /// A credential helper may prompt for the passphrase of a keyring.
 const HELPER_TIMEOUT: Duration = Duration::from_mins(2);
@@ -139,17 +141,8 @@ impl Logins {
     }
 }
 
-/// The host and port of a key. Docker stores its default registry as a URL whose host has the prefix `index.`.
-fn host(key: &str) -> &str {
-    let address = key.split_once("://").map_or(key, |(_, rest)| rest);
-    let host = address.split('/').next().unwrap_or_default();
-    host.strip_prefix("index.").unwrap_or(host)
-}
-
-/// Prefers the exact key, and then the shortest, because Docker keeps other tokens under longer paths of a host.
 fn best_key(object: &Value, registry: &str) -> Option<String> {
-    let keys = object.as_object()?.keys().filter(|key| host(key).eq_ignore_ascii_case(host(registry)));
-    keys.min_by_key(|key| (*key != registry, key.len())).cloned()
+    best_match(object.as_object()?.keys().map(String::as_str), registry).map(str::to_owned)
 }
 
 fn text(value: &Value) -> Option<&str> {
