@@ -121,6 +121,9 @@ impl Overview {
             remove_log(&mut alarm.message);
             remove_log(&mut alarm.cause);
         }
+        for pull in self.inventories.values_mut().flat_map(|inventory| inventory.failed_pulls.values_mut()) {
+            pull.error.clear();
+        }
     }
 }
 
