@@ -40,7 +40,11 @@ impl History {
     pub(super) fn record(&mut self, old: &Unit, next: &SignedUnit) {
         let replaced =
             Version { signed: old.signed.clone(), attachments: old.parsed.rules.attachments.clone() };
-        if next.origin.is_some() && self.previous().is_some_and(|previous| previous.text == next.text) {
+        // The text alone is not enough, because the history can contain the same text twice.
+        let is_rollback = self.previous().is_some_and(|previous| {
+            previous.text == next.text && previous.derive(&next.name, next.version).origin == next.origin
+        });
+        if is_rollback {
             self.earlier.pop();
             self.undone = Some(replaced);
         } else {

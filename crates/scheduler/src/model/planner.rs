@@ -280,14 +280,16 @@ impl<'a> Planner<'a> {
         data_holder(self.table, &self.board, name).is_some()
     }
 
-    /// Moves a copy that cannot start without its image. A unit with data stays, because its old copy on a machine
-    /// that has rebooted looks the same as a new one.
+    /// Moves a copy that cannot start without its image. A unit with data stays, because the machine may have that
+    /// data from an earlier assignment.
     fn retry_pull_elsewhere(&mut self, name: &'a str) {
         let placement = self.placements[name].clone();
         let Some(node) = pull_failures::blocked_node(self.table, name, &placement) else { return };
         let failures = PullFailures::of(self.table, name, &placement);
         let is_candidate = |other: &str| {
-            self.board.role(name, other).is_none() && failures.is_worth_trying(&self.board, other)
+            self.board.role(name, other).is_none()
+                && failures.is_worth_trying(&self.board, other)
+                && !self.board.has_replaced(name, other)
         };
         let Some(next) = self.choose_among(name, is_candidate).filter(|_| !self.keeps_data(name)) else {
             return;

@@ -18,10 +18,12 @@ pub(super) fn move_reason(unit: &Unit) -> String {
     format!("it cannot pull the image for version {}{restart}", unit.signed.version)
 }
 
-/// The machine whose current copy cannot start without its image.
+/// The machine whose current copy cannot start without its image. Executors list the failure only for a copy that has
+/// never run there, because any other copy may have data that its unit file does not show.
 pub(super) fn blocked_node<'a>(table: &Schedule, name: &str, placement: &'a Placement) -> Option<&'a String> {
     let node = placement.node(Role::Current)?;
-    let start = table.machines.get(node)?.report.blocked_start(name)?;
+    let report = &table.machines.get(node)?.report;
+    let start = report.blocked_start(name).filter(|_| report.inventory.failed_pulls.contains_key(name))?;
     let unit = &table.units[name];
     (start == (placement.slots[node].token, unit.signed.version, unit.restarts)).then_some(node)
 }
@@ -42,11 +44,7 @@ impl<'a> PullFailures<'a> {
             let failure = machine.report.inventory.failed_pulls.get(name);
             failure.is_some_and(|pull| (pull.version, pull.restarts) == (unit.signed.version, unit.restarts))
         });
-        let reported: BTreeSet<&str> = failing
-            .map(|(node, _)| node)
-            .chain(blocked_node(table, name, placement))
-            .map(String::as_str)
-            .collect();
+        let reported: BTreeSet<&str> = failing.map(|(node, _)| node.as_str()).collect();
         let reason = move_reason(unit);
         let moves = placement.moves.iter().rev().take_while(|entry| entry.reason == reason);
         let tried = moves.clone().map(|entry| entry.from.as_str()).chain(reported.iter().copied()).collect();

@@ -26,10 +26,12 @@ pub struct Versions {
 impl Versions {
     /// An instance that was created after the last update has no history, and returns together with its template.
     pub fn target(&self, unit: &SignedUnit) -> Option<&SignedUnit> {
-        self.previous.get(&unit.name).or_else(|| {
-            let template = self.current.get(&template_of(&unit.name)?)?;
-            self.previous.get(&template.name).filter(|_| template.text == unit.text)
-        })
+        let own = self.previous.get(&unit.name);
+        let template = template_of(&unit.name).and_then(|name| self.current.get(&name));
+        let Some(template) = template.filter(|template| template.text == unit.text) else { return own };
+        // After one rollback, the history of such an instance contains the newer version that was rolled back.
+        own.filter(|own| signing_time(own) <= signing_time(unit))
+            .or_else(|| self.previous.get(&template.name))
     }
 
     /// Whether the unit has the file to which a newer member of its template returns, as it does after an
@@ -59,8 +61,8 @@ mod tests {
             (name.clone(), SignedUnit { name, text: version.to_string(), version, ..SignedUnit::default() })
         };
         let versions = Versions {
-            current: [("", 3), ("back", 2), ("pending", 3), ("added", 3)].map(file).into(),
-            previous: [("", 2), ("back", 1), ("pending", 2)].map(file).into(),
+            current: [("", 3), ("back", 2), ("pending", 3), ("added", 3), ("again", 3)].map(file).into(),
+            previous: [("", 2), ("back", 1), ("pending", 2), ("again", 4)].map(file).into(),
         };
         for unit in versions.current.values() {
             let result = if versions.is_already_back(unit) { unit } else { versions.target(unit).unwrap() };

@@ -89,11 +89,15 @@ impl<'a> UpdateCheck<'a> {
         {
             return refuse(&format!("{holder} has a pin or a local volume on {}", homes.join(", ")));
         }
-        Arc::make_mut(&mut self.table.units[name]).held = homes.into_iter().collect();
+        Arc::make_mut(&mut self.table.units[name]).held = homes.iter().cloned().collect();
         step(&mut self.table, self.overview);
         if self.nodes(name, Role::Outgoing).is_empty() {
             let reasons = self.table.overview().units[name].exclusions();
             return refuse(reasons.as_deref().unwrap_or("its new rules would stop the old copy at once"));
+        }
+        let stays = |follower: &&str| self.nodes(follower, Role::Current) == homes;
+        if let Some(follower) = Board::new(&self.table).followers(name).into_iter().find(stays) {
+            return refuse(&format!("{follower} follows it, and cannot move with it"));
         }
         settle(&mut self.table, self.overview);
         Ok(())

@@ -19,7 +19,7 @@ use crate::model::volumes::unprotected;
 const MARKERS_WAIT: Duration = Duration::from_secs(10);
 const RULE_ADVICE: &str = "Add Pinned=true to [X-Fleet], or Pinned=false if the data is shared or not needed";
 const MOVE_ADVICE: &str =
-    "To keep it, stop the unit, copy the data, and run `corediscover fleet unpin UNIT --to HOST --force`";
+    "If another machine already has the data, run `corediscover fleet move UNIT HOST --without-data`";
 
 pub(super) fn rules(unit: &SignedUnit) -> Requirements {
     Requirements::read(&unit.name, &unit.text).unwrap_or_default()
@@ -64,8 +64,8 @@ pub(super) fn before_deployment(
             "nothing was changed, because the new rules would move units away from their data:\n  {}",
             risks.join("\n  ")
         ),
-        "to move such a unit, choose its machine with MachineMetadata=hostname=HOST in its file, run `corediscover \
-         fleet unload UNIT`, copy its data to HOST, and run `corediscover fleet start --replace FILE`. \
+        "run `corediscover fleet move UNIT HOST` to move such a unit with its data, and repeat this command. If its \
+         current rules exclude HOST, first replace them with rules that allow both machines. \
          If the data is shared or not needed, add Pinned=false to its [X-Fleet] instead",
     ))
 }

@@ -10,6 +10,7 @@ use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::detail::{self, NOT_REGISTERED, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::services::containers;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
@@ -156,7 +157,7 @@ impl Rollout<'_> {
     /// version fails too, because the remaining copies may be the only working ones.
     fn restore(&mut self, updates: &[Update]) -> anyhow::Result<String> {
         let mut unchanged = Vec::new();
-        for (undone, update) in updates.iter().rev().enumerate() {
+        for update in updates.iter().rev() {
             let name = &update.next.unit.name;
             let Some(fallback) = &update.fallback else {
                 return Ok(format!("the previous version of {name} is refused, so it was not restored"));
@@ -169,9 +170,8 @@ impl Rollout<'_> {
             self.output.note(&format!("{label}: restoring the previous version"));
             let mut fallback = fallback.clone();
             if rules(&fallback.unit).start_first {
-                // The failed update still has its old copy, and a version without a hold cancels that copy's move.
-                fallback.hold =
-                    undone > 0 && starts_first(&update.next) && self.can_start_first(&fallback)?;
+                fallback.hold = starts_first(&update.next)
+                    && self.should_start_first(&update.next.unit, &fallback.unit)?;
             }
             if let Some(reason) = self.change_to("previous", &fallback, None, &label)? {
                 let reason = detail::cause(&reason);
@@ -189,10 +189,17 @@ impl Rollout<'_> {
         ))
     }
 
-    fn can_start_first(&self, submission: &Submission) -> anyhow::Result<bool> {
+    /// Whether `fallback` has to start on another machine. If the old copy still runs that version, it only stays.
+    fn should_start_first(&self, stored: &SignedUnit, fallback: &SignedUnit) -> anyhow::Result<bool> {
         let overview = self.overview()?;
+        let Some(view) = overview.units.get(&stored.name) else { return Ok(false) };
+        let Some(node) = copy_to_keep(view, stored, fallback) else { return Ok(false) };
+        // The fallback is then from an interrupted update. It has never been ready, so it must not replace this copy.
+        if view.copies[node].held {
+            return Ok(true);
+        }
         let files = all_files(self.cluster, &overview)?;
-        Ok(UpdateCheck::new(&overview, &files).start_first(&submission.unit).is_ok())
+        Ok(UpdateCheck::new(&overview, &files).start_first(fallback).is_ok())
     }
 
     fn overview(&self) -> anyhow::Result<Overview> {

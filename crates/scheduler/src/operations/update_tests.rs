@@ -250,6 +250,35 @@ fn interrupted_update_can_be_repeated_cancelled_or_corrected() {
 }
 
 #[test]
+fn failed_correction_of_an_interrupted_update_keeps_the_old_copy() {
+    let fixture = Fixture::new();
+    fixture.start("web", "v1", FIRST);
+    let interrupted = Submission { hold: true, ..fixture.update("web", "bad", FIRST).next };
+    fixture.change(Change::Put(Box::new(interrupted)));
+    assert_eq!(fixture.start("web", "bad", "StartFirst=true\nReserveMemory=1G"), "b+bad b+bad");
+}
+
+#[test]
+fn starting_first_takes_no_other_unit_down() {
+    let fixture = Fixture::new();
+    fixture.start("web", "v1", "");
+    fixture.start("old", "old", "");
+    assert!(fixture.start("web", "v2", "StartFirst=true\nReplaces=old.service").contains("would displace"));
+    fixture.start("side", "side", "MachineOf=web.service");
+    fixture.start("tail", "tail", "MachineOf=side.service\nConflicts=old.service");
+    assert!(fixture.start("web", "v2", FIRST).contains("side.service follows it, and cannot move"));
+}
+
+#[test]
+fn failed_rollback_keeps_a_history_that_has_the_same_text_twice() {
+    let fixture = Fixture::new();
+    for program in ["v1", "bad", "v1"] {
+        fixture.change(Change::Put(Box::new(fixture.update("web", program, "").next)));
+    }
+    assert_eq!(["web"; 2].map(|name| fixture.roll_back(name)), ["a+bad a+v1"; 2]);
+}
+
+#[test]
 fn update_that_cannot_work_changes_nothing() {
     let fixture = Fixture::new();
     fixture.start("web", "v1", "ReserveMemory=3G");

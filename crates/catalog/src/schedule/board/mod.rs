@@ -26,6 +26,8 @@ struct Host {
     pinned: Vec<usize>,
     /// The copies that an update with `StartFirst=true` replaces on another machine.
     superseded: BTreeSet<usize>,
+    /// The unreserved memory. It is cached, because every decision checks every waiting unit against every machine.
+    unreserved: OnceCell<u64>,
 }
 
 pub struct Board<'a> {
@@ -112,6 +114,7 @@ impl<'a> Board<'a> {
 
     pub fn set(&mut self, name: &str, node: &str, role: Role) {
         let (Some(number), Some(host)) = (self.number(name), self.hosts.get_mut(node)) else { return };
+        host.unreserved.take();
         let weight = usize::from(!self.units[number].1.global);
         if host.copies.remove(&number).is_some() {
             host.load -= weight;
@@ -272,6 +275,11 @@ impl<'a> Board<'a> {
             self.anchors.get(name).filter(|(_, home)| *home != node && !rules.global)
         {
             return Some(format!("{follower} follows the unit, and is pinned to {home} (MachineOf)"));
+        }
+        let is_updating =
+            rules.start_first && self.table.units.get(name).is_some_and(|unit| !unit.held.is_empty());
+        if is_updating && self.has_replaced(name, node) {
+            return Some("the update would displace one of its units (Replaces)".to_owned());
         }
         let problem = machine.report.problem.clone();
         problem

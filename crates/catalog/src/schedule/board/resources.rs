@@ -80,8 +80,24 @@ impl Board<'_> {
         let Some(total) = self.inventory(node).memory else {
             return Some(Shortage::OldRelease("ReserveMemory="));
         };
-        let free = self.unreserved(total, &group, node);
+        let compute = || self.unreserved(total, &group, node);
+        let free = if group.iter().any(|number| self.may_have_claim(*number, node)) {
+            compute()
+        } else {
+            *self.hosts[node].unreserved.get_or_init(compute)
+        };
         (free < needed).then_some(Shortage::Memory { free, needed })
+    }
+
+    /// Whether the unit may use memory on this machine that is not available to other units.
+    fn may_have_claim(&self, number: usize, node: &str) -> bool {
+        let (name, rules) = self.units[number];
+        self.hosts[node].copies.contains_key(&number)
+            || self.table.pin_of(name).is_some()
+            || self.table.transfer_of(name).is_some()
+            || self.anchors.contains_key(name)
+            || !rules.machine_of.is_empty()
+            || !rules.replaces.is_empty()
     }
 
     pub(super) fn shortage(&self, name: &str, node: &str) -> Option<Shortage> {

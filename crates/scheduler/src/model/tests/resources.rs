@@ -6,7 +6,7 @@ use corediscover_catalog::schedule::ScheduleCommand;
 use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::detail::PULL_FAILED;
-use corediscover_catalog::schedule::inventory::{ATTACHMENTS, IMAGES, PushedImage};
+use corediscover_catalog::schedule::inventory::{ATTACHMENTS, FailedPull, IMAGES, PushedImage};
 use corediscover_catalog::schedule::messages::{Health, Report, UnitState};
 use corediscover_catalog::schedule::pins::Marker;
 use corediscover_catalog::schedule::rows::{Drain, Phase, Role, SignedUnit};
@@ -42,6 +42,10 @@ impl Cluster {
 
     /// Reports a failed pull for the current copy of `web`, and returns its nodes afterwards.
     fn fail_pull(&mut self, active: &str) -> String {
+        self.fail_pull_of_copy(active, true)
+    }
+
+    fn fail_pull_of_copy(&mut self, active: &str, is_new: bool) -> String {
         let (unit, placement) = (&self.table().units["web.service"], &self.table().placements["web.service"]);
         let node = placement.node(Role::Current).unwrap().clone();
         let state = UnitState {
@@ -53,9 +57,16 @@ impl Cluster {
             detail: PULL_FAILED.into(),
             ..UnitState::default()
         };
-        self.amend_report(&node, |report| report.units = [("web.service".into(), state)].into());
+        let failure =
+            FailedPull { version: state.version, restarts: state.restarts, ..FailedPull::default() };
+        self.amend_report(&node, |report| {
+            report.units = [("web.service".into(), state)].into();
+            report.inventory.failed_pulls.extend(is_new.then(|| ("web.service".into(), failure)));
+        });
         if !self.nodes("web").contains(&node) {
             self.confirm(&node);
+            // The planner must settle even if the failure expires at once.
+            self.amend_report(&node, |report| report.inventory.failed_pulls.clear());
         }
         self.nodes("web")
     }
@@ -210,6 +221,21 @@ fn failed_pull_moves_neither_data_nor_a_running_copy() {
         cluster.start("sidekick", &format!("MachineOf=web.service\n{follower}"));
         assert_eq!(cluster.fail_pull(active), wanted, "{own}, {follower}, {active}");
     }
+}
+
+#[test]
+fn missing_image_does_not_move_a_copy_that_has_run() {
+    let mut cluster = Cluster::with_memory(&[1, 1]);
+    cluster.start("web", CONTAINER);
+    assert_eq!(cluster.fail_pull_of_copy("inactive", false), "a");
+}
+
+#[test]
+fn failed_pull_displaces_no_other_unit() {
+    let mut cluster = Cluster::with_memory(&[1; 3]);
+    cluster.start("old", "");
+    cluster.start("web", &format!("Replaces=old.service\n{CONTAINER}"));
+    assert_eq!([cluster.fail_pull("inactive"), cluster.nodes("old")], ["c", "b"]);
 }
 
 #[test]
