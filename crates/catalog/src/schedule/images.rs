@@ -10,7 +10,7 @@ use super::validation::is_yes;
 /// The long options of `docker run` and `podman run` that take no value.
 const SWITCHES: &str = "detach disable-content-trust env-host help http-proxy init interactive no-healthcheck \
     no-hostname no-hosts oom-kill-disable passwd privileged publish-all quiet read-only read-only-tmpfs replace rm \
-    rmi sig-proxy tty unsetenv-all use-api-socket";
+    rmi rootfs sig-proxy tls-verify tty unsetenv-all use-api-socket";
 const SHORT_SWITCHES: [char; 5] = ['d', 'i', 't', 'P', 'q'];
 /// The options that change how an image is obtained.
 const PULL_OPTIONS: &str =
@@ -55,17 +55,17 @@ fn simple_command(line: &str) -> Vec<String> {
 
 /// A call of Docker or Podman.
 #[derive(Default)]
-struct Call<'a> {
-    engine: &'a str,
-    verb: &'a str,
+pub struct Call<'a> {
+    pub engine: &'a str,
+    pub verb: &'a str,
     /// The first argument that is not an option.
     operand: &'a str,
     /// The long options without their dashes, with their values.
-    options: Vec<(&'a str, &'a str)>,
+    pub options: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> Call<'a> {
-    fn parse(words: &'a [String]) -> Option<Self> {
+    pub fn parse(words: &'a [String]) -> Option<Self> {
         let mut words = words.iter().map(String::as_str);
         let engine = words.next().filter(|word| is_in("docker podman", file_name(word)))?;
         let verb = words.find(|word| *word != "container")?;

@@ -127,8 +127,7 @@ fn find_container(machine: &Machine, unit: &str, options: &Options) -> anyhow::R
     if container.as_ref().and_then(Container::literal_name).is_none() {
         // The running process shows the result of variables and wrapper scripts.
         let arguments = query(&["sh", "-c", MAIN_COMMAND, unit])?.text();
-        let words: Vec<String> = arguments.split('\0').map(str::to_owned).collect();
-        container = Container::of_command(&words).or(container);
+        container = Container::of_process(&arguments, container.as_ref()).or(container);
     }
     let name = match &options.container {
         Some(name) => name,

@@ -1,15 +1,12 @@
 //! Finds the container that a unit runs, for `fleet exec`.
 
 use corediscover_base::unit_file::{command_words, resolve_specifiers, unit_options};
-
-/// The long options of `docker run` and `podman run` that take no value.
-const SWITCHES: &str = "detach disable-content-trust env-host http-proxy init interactive no-healthcheck no-hostname \
-    no-hosts oom-kill-disable passwd privileged publish-all quiet read-only read-only-tmpfs replace rm rmi rootfs \
-    sig-proxy tls-verify tty unsetenv-all use-api-socket";
+use corediscover_catalog::schedule::images::Call;
+use corediscover_catalog::schedule::services::COMMAND_PREFIXES;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Container {
-    /// `docker` or `podman`, with its path if the unit gives one.
+    /// `docker` or `podman`, which `fleet exec` runs as root. It has a path only if the unit runs that path as root.
     pub(crate) engine: String,
     pub(crate) name: Option<String>,
 }
@@ -18,16 +15,35 @@ impl Container {
     /// Reads the last `ExecStart=` that starts a container. `text` includes the drop-ins.
     pub(crate) fn of_unit(unit: &str, text: &str) -> Option<Self> {
         let options = unit_options(text);
-        let commands =
-            options.iter().rev().filter(|option| option.section == "Service" && option.key == "ExecStart");
-        commands.take_while(|option| !option.value.is_empty()).find_map(|option| {
-            let line = resolve_specifiers(unit, option.value.trim_start_matches(['-', '+', '!', ':', '@']));
-            Self::of_command(&command_words(&line))
-        })
+        let latest_first = |key: &'static str| {
+            options.iter().rev().filter(move |option| option.section == "Service" && option.key == key)
+        };
+        let container =
+            latest_first("ExecStart").take_while(|option| !option.value.is_empty()).find_map(|option| {
+                let line = resolve_specifiers(unit, option.value.trim_start_matches(COMMAND_PREFIXES));
+                Self::of_command(&command_words(&line))
+            })?;
+        let is_root =
+            latest_first("User").next().is_none_or(|user| matches!(&*user.value, "" | "0" | "root"))
+                && latest_first("DynamicUser").next().is_none();
+        Some(if is_root { container } else { container.without_path() })
+    }
+
+    /// Reads /proc/PID/cmdline. Any process can rewrite its arguments, so the engine's path is taken only from the
+    /// container that the unit has `declared`.
+    pub(crate) fn of_process(arguments: &str, declared: Option<&Self>) -> Option<Self> {
+        let words: Vec<String> = arguments.split('\0').map(str::to_owned).collect();
+        let found = Self::of_command(&words)?;
+        let is_declared = declared.is_some_and(|declared| declared.engine == found.engine);
+        Some(if is_declared { found } else { found.without_path() })
+    }
+
+    fn without_path(self) -> Self {
+        Self { engine: self.engine.rsplit('/').next().unwrap_or_default().to_owned(), ..self }
     }
 
     /// Reads a command, which may call the engine through a wrapper or `sh -c`.
-    pub(crate) fn of_command(words: &[String]) -> Option<Self> {
+    fn of_command(words: &[String]) -> Option<Self> {
         let find = |words: &[String]| (0..words.len()).find_map(|at| Self::of_call(&words[at..]));
         find(words).or_else(|| {
             let script =
@@ -39,12 +55,14 @@ impl Container {
     }
 
     fn of_call(words: &[String]) -> Option<Self> {
-        let mut words = words.iter().map(String::as_str);
-        let engine =
-            words.next().filter(|word| matches!(word.rsplit('/').next(), Some("docker" | "podman")))?;
-        let name = match words.find(|word| *word != "container" && !word.starts_with('-'))? {
-            "run" => name_option(words),
-            "start" | "attach" => words.find(|word| !word.starts_with('-')),
+        let Call { engine, verb, options, .. } = Call::parse(words)?;
+        let name = match verb {
+            "run" => options.iter().rfind(|(key, _)| *key == "name").map(|(_, name)| *name),
+            // Unlike with `run`, `-a` and `--attach` take no value here.
+            "start" | "attach" => {
+                let mut arguments = words.iter().map(String::as_str).skip_while(|word| *word != verb).skip(1);
+                arguments.find(|word| !word.starts_with('-'))
+            }
             _ => return None,
         };
         Some(Self { engine: engine.to_owned(), name: name.map(str::to_owned) })
@@ -54,20 +72,6 @@ impl Container {
     pub(crate) fn literal_name(&self) -> Option<&str> {
         self.name.as_deref().filter(|name| !name.contains(['$', '%', '`']))
     }
-}
-
-/// The value of `--name`. The search ends at the image, because the container's program may have that option too.
-fn name_option<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let mut name = None;
-    while let Some(word) = words.next().filter(|word| word.starts_with('-') && *word != "--") {
-        let takes_next = match word.strip_prefix("--") {
-            Some(long) => !long.contains('=') && !SWITCHES.split(' ').any(|switch| switch == long),
-            None => word[1..].trim_start_matches(['d', 'i', 't', 'P', 'q']).len() == 1,
-        };
-        let value = if takes_next { words.next() } else { None };
-        name = if word == "--name" { value } else { word.strip_prefix("--name=").or(name) };
-    }
-    name
 }
 
 #[cfg(test)]
@@ -95,6 +99,17 @@ mod tests {
         ] {
             let container = read(command).unwrap();
             assert_eq!((container.engine.as_str(), container.literal_name()), (engine, name), "{command}");
+        }
+    }
+
+    #[test]
+    fn engine_path_is_kept_only_if_the_unit_runs_it_as_root() {
+        assert_eq!(read("/home/app/docker run --name a app\nUser=app").unwrap().engine, "docker");
+        let declared = read("/opt/docker run --name ${NAME} app");
+        for (program, engine) in [("/opt/docker", "/opt/docker"), ("/tmp/docker", "docker")] {
+            let arguments = format!("{program}\0run\0--name=a\0app\0");
+            let found = Container::of_process(&arguments, declared.as_ref()).unwrap();
+            assert_eq!((found.engine.as_str(), found.literal_name()), (engine, Some("a")));
         }
     }
 
