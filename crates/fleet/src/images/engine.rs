@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
 use corediscover_base::shell::command_line;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::hint::{WithHint as _, causes, fault};
 use corediscover_ssh::{Answer, Stream};
 
 use super::archive::{Archive, Sink};
@@ -122,7 +122,7 @@ impl<'a> Engine<'a> {
             .with_context(|| format!("cannot parse the output of {command}"))
     }
 
-    /// The id to which `name` leads, if that image has the wanted content.
+    /// The id of the image `name`, if it has the wanted content.
     pub(crate) fn id_of(self, name: &str, wanted: &Image) -> anyhow::Result<Option<String>> {
         let found = self.parse_inspection(&self.run(&["image", "inspect", "--", name])?)?;
         Ok(found.filter(|found| found.has_content_of(wanted)).map(|found| found.id))
@@ -185,9 +185,10 @@ impl<'a> Engine<'a> {
         }
         match code {
             Ok(0) if !is_unusable => {}
-            // An engine that stops reading can look like a lost connection, but its message has the cause.
+            Ok(_) => return Err(self.load_failure(&messages)),
             Err(error) if messages.is_empty() => return Err(error),
-            _ => return Err(self.load_failure(&messages)),
+            // An engine that stops reading can look like a lost connection, but its output may also be only a warning.
+            Err(error) => return Err(self.load_failure(&format!("{messages}; {}", causes(&error)))),
         }
         if let Some(id) = self.id_of(reference, wanted)? {
             return Ok(id);
@@ -195,7 +196,7 @@ impl<'a> Engine<'a> {
         // Podman saves `web` as `localhost/web`, which is a different name for Docker.
         self.tag(name, reference, wanted)?
             .with_context(|| {
-                format!("after `{} load`, the name does not lead to the expected content", self.program)
+                format!("after `{} load`, the image does not have the expected content", self.program)
             })
             .hint("if the image was rebuilt or pushed by someone else meanwhile, push it again")
     }

@@ -71,6 +71,8 @@ fn command(
         None => words.extend(["--lines", &lines]),
     }
     words.extend(options.follow.then_some("--follow"));
+    // Since systemd 251, `--follow` omits earlier boots unless `--merge` is given.
+    words.extend((options.follow && options.since.is_some()).then_some("--merge"));
     if let Some(format) = &options.output {
         words.extend(["--output", format]);
     }

@@ -1,4 +1,4 @@
-//! Brings one image to the machines that lack it. A machine's failure does not affect the other machines.
+//! Sends one image to the machines that lack it. A machine's failure does not affect the other machines.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -25,7 +25,7 @@ pub(super) struct Delivery<'a> {
     pub(super) holders: Vec<&'a Machine>,
     /// The image's ids on these machines.
     pub(super) ids: BTreeSet<String>,
-    /// Whether the reference led to other content on any machine.
+    /// Whether the reference named different content on any machine.
     pub(super) replaces: bool,
     /// Whether the scheduler had recorded other content.
     pub(super) replaces_record: bool,

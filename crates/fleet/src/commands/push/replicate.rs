@@ -13,17 +13,20 @@ use crate::commands::connected::Fleet;
 use crate::images::{Engine, Lookup};
 use crate::model::image::{Image, parse_reference};
 
-/// The part of `fleet up` for the machines with the indexes `added`, which are new to the scheduler.
+/// Copies the pushed images to the machines with the indexes `added`, which `fleet up` has added to the scheduler.
 pub(in crate::commands) fn supply_new_machines(fleet: &mut Fleet, added: &[usize], output: &mut dyn Console) {
+    // `fleet up` has already reported the machines whose setup failed.
+    let is_ready = |number: &usize| !fleet.failed.contains(&fleet.machines[*number].target.name);
+    let ready: Vec<usize> = added.iter().copied().filter(is_ready).collect();
     // If all machines are new, none of them can be a source.
-    if added.is_empty() || added.len() == fleet.machines.len() {
+    if ready.is_empty() || added.len() == fleet.machines.len() {
         return;
     }
     let (overview, failures) = (fleet.cluster().overview(), fleet.failed.len());
-    let result = overview.and_then(|overview| replicate(fleet, &overview, added, output));
+    let result = overview.and_then(|overview| replicate(fleet, &overview, &ready, output));
     if let Err(error) = &result {
         output.note(&report(error));
-        fleet.failed.extend(added.iter().map(|number| fleet.machines[*number].target.name.clone()));
+        fleet.failed.extend(ready.iter().map(|number| fleet.machines[*number].target.name.clone()));
     }
     if fleet.failed.len() > failures {
         output.note("note: new machines may lack pushed images; `corediscover fleet push` copies them");
