@@ -9,6 +9,7 @@
 //! | [`model`] | pure logic, such as placement over SSH and fleetctl's tables |
 //! | [`model::formation`] | the plan of `fleet up` |
 //! | [`model::securing`] | the plan of `fleet secure` |
+//! | `data` | the copying of volumes for `fleet move`, including the part that runs on the machines |
 //! | the other modules | the remote operations, as methods of [`Machine`] |
 //!
 //! A machine's state is read by probes, which are read-only shell scripts (`model/probe.rs`). To read another fact,

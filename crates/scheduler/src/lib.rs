@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `model` | the pure decisions: the leader's `liveness` and `planner`, the steps of the `executor`, the `forecast` of a change, and the `alarms` |
 //! | `executor` | runs as root on each machine, and applies those decisions with systemd; its `trust` decides which units the machine accepts |
-//! | [`operations`] | the operator's commands: deployments, rolling updates, drains and pins |
+//! | [`operations`] | the operator's commands: deployments, rolling updates, rollbacks, drains, pins and moves |
 //! | [`signing`], [`signature`] | sign units with SSH keys, and verify the signatures |
 //! | [`fleetctl`] | the tables of the original fleetctl |
 //! | [`unmanaged`] | the paths that the executor shares with `fleet` over SSH |
@@ -29,6 +29,10 @@
 //!   `remove_logs` for callers without `operator:write`.
 //! - `snapshot restore -units` submits ordinary changes after a trial run of the planner (`model/restore.rs`). Restoring
 //!   old placements could start a second copy of an exclusive unit.
+//! - The digest of a unit's attachments is part of its text, so signatures, updates and rollbacks need no second mechanism.
+//! - Machines do not probe registries. Only a real pull uses the engine's mirrors and proxies, and a probe would need
+//!   the unit's login on every machine. The planner moves a new copy whose pull has failed instead.
+//! - `StartFirst=` uses a second machine, because systemd cannot run two versions of one unit.
 //! - The operations reach the cluster through [`operations::transport::Transport`], so that this crate needs no SSH
 //!   client. The crate `fleet` implements the trait over SSH.
 //!

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context as _;
 use corediscover_base::unit_file::template_of;
 use corediscover_catalog::schedule::rows::SignedUnit;
-use corediscover_catalog::schedule::signer::{NAMESPACE, Signer, SignerError};
+use corediscover_catalog::schedule::signer::{NAMESPACE, Signer, SignerError, fingerprint};
 use corediscover_catalog::schedule::validation::check_name;
 use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
 use corediscover_host::hint::{WithHint as _, fault};
@@ -117,4 +117,12 @@ fn ssh_keygen(words: &[&OsStr]) -> anyhow::Result<String> {
         return Err(fault("ssh-keygen cannot use the signing key", advice));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Checks that all signatures of a unit are valid, and were made by these signers.
+pub fn check_signers(unit: &SignedUnit, cluster: &str, signers: &[Signer]) -> Result<(), String> {
+    match signing_keys(unit, cluster)?.iter().find(|key| !signers.iter().any(|signer| signer.key() == *key)) {
+        Some(key) => Err(format!("it is signed by {}, which is not an allowed signer", fingerprint(key))),
+        None => Ok(()),
+    }
 }

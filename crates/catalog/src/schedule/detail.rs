@@ -16,6 +16,8 @@ pub const NOT_RUNNING: &str = "it is not running";
 pub const FINISHED: &str = "it has finished at once, or systemd has skipped it";
 pub const NOT_REGISTERED: &str = "its service is not registered";
 pub const PULL_FAILED: &str = "the new image cannot be pulled, so the previous version was not stopped";
+/// The cause for a copy that has not started, because the machine can neither find nor pull its image.
+pub const NO_IMAGE: &str = "the machine cannot obtain its image";
 
 const LOG_PREFIX: &str = "; last log lines: ";
 /// A detail is one line, because it appears in tables.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Schedule;
-use super::detail::{self, PULL_FAILED};
+use super::detail::{self, NO_IMAGE};
 use super::messages::{Health, Report};
 use super::rows::{Placement, Role};
 
@@ -13,7 +13,7 @@ impl Report {
     pub fn blocked_start(&self, name: &str) -> Option<(u64, u64, u64)> {
         let state = self.units.get(name).filter(|_| !self.inventory.is_empty())?;
         let is_blocked = state.health == Health::Failed
-            && detail::cause(&state.detail) == PULL_FAILED
+            && detail::cause(&state.detail) == NO_IMAGE
             && ["", "inactive", "failed"].contains(&state.active.as_str());
         is_blocked.then_some((state.token, state.version, state.restarts))
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_catalog::schedule::detail::{self, PULL_FAILED};
+use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED};
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use tokio::time::timeout;
 
@@ -54,7 +54,7 @@ impl Logs {
             .iter()
             .filter(|(_, state)| {
                 state.health == Health::Failed
-                    && ![PULL_FAILED, ATTACHMENTS_FAILED].contains(&detail::cause(&state.detail))
+                    && ![NO_IMAGE, PULL_FAILED, ATTACHMENTS_FAILED].contains(&detail::cause(&state.detail))
             })
             .map(|(unit, state)| Failure {
                 unit: unit.clone(),

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
 use corediscover_catalog::schedule::rows::SignedUnit;
-use corediscover_catalog::schedule::signer::{Signer, fingerprint, parse_file};
+use corediscover_catalog::schedule::signer::{Signer, parse_file};
 use corediscover_host::files::{MODE_PRIVATE, read_if_there, read_text, write_atomic};
 use corediscover_host::versioned::Format;
 use serde::{Deserialize, Serialize};
 
-use crate::signing::signing_keys;
+use crate::signing::check_signers;
 
 const FILE: &str = "trust.json";
 const FORMAT: Format = Format::new(1);
@@ -59,11 +59,7 @@ impl Trust {
     /// Checks a unit and records its version. It may run only after [`Trust::save`].
     pub(super) fn accept(&mut self, unit: &SignedUnit, signers: &[Signer]) -> Result<(), String> {
         let cluster = self.accepted.cluster.as_deref().unwrap_or_default();
-        if let Some(key) =
-            signing_keys(unit, cluster)?.iter().find(|key| !signers.iter().any(|signer| signer.key() == *key))
-        {
-            return Err(format!("it is signed by {}, which is not an allowed signer", fingerprint(key)));
-        }
+        check_signers(unit, cluster, signers)?;
         let highest = self.accepted.versions.entry(unit.name.clone()).or_default();
         if unit.version < *highest {
             return Err(format!(

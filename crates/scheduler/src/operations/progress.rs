@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use corediscover_base::duration;
 use corediscover_base::shell::quote;
-use corediscover_catalog::schedule::detail::{self, NOT_RUNNING, PULL_FAILED, PULLING, STARTING, STOPPING};
+use corediscover_catalog::schedule::detail::{
+    self, NO_IMAGE, NOT_RUNNING, PULL_FAILED, PULLING, STARTING, STOPPING,
+};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Drain, Phase, Role};
@@ -220,7 +222,7 @@ pub(super) fn finish_with(
         };
         let advice = if let Some(transfer) = overview.transfer_of(name) {
             transfer_advice(name, transfer)
-        } else if reason.contains(PULL_FAILED) {
+        } else if reason.contains(PULL_FAILED) || reason.contains(NO_IMAGE) {
             "correct the image's name, add AttachLogin=REGISTRY to [X-Fleet], or send the image with `corediscover \
              fleet push IMAGE`".to_owned()
         } else if reason.contains("(fleet push)") {

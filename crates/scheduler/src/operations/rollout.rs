@@ -7,7 +7,7 @@ use std::time::Duration;
 use corediscover_base::duration;
 use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_catalog::schedule::change::{Change, Submission};
-use corediscover_catalog::schedule::detail::{self, NOT_REGISTERED, PULL_FAILED};
+use corediscover_catalog::schedule::detail::{self, NO_IMAGE, NOT_REGISTERED, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::SignedUnit;
@@ -68,7 +68,7 @@ fn starts_first(submission: &Submission) -> bool {
 }
 
 fn failure_advice(name: &str, cause: &str) -> String {
-    if cause.ends_with(PULL_FAILED) {
+    if cause.ends_with(PULL_FAILED) || cause.ends_with(NO_IMAGE) {
         "correct the image's name, add AttachLogin=REGISTRY, or log in to its registry as root on that machine. \
          If the unit obtains the image in another way, stop the unit before you replace it".to_owned()
     } else if cause.ends_with(NOT_REGISTERED) {

@@ -9,16 +9,19 @@ use corediscover_base::metadata::Metadata;
 use corediscover_base::shell::quote;
 use corediscover_base::unit_file::unit_options;
 use corediscover_base::unit_name::is_template;
+use corediscover_catalog::schedule::SIGNERS_FILE;
 use corediscover_catalog::schedule::attachments::LOGIN_KEY;
 use corediscover_catalog::schedule::images::{Image, images};
 use corediscover_catalog::schedule::inventory::normalize_reference;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_catalog::schedule::signer::parse_file;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_scheduler::model::relocation::MovePlan;
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::relocation::Hosts;
+use corediscover_scheduler::signing::check_signers;
 use corediscover_ssh::model::machines::Target;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
@@ -108,6 +111,7 @@ impl Hosts for SshHosts<'_> {
 
     fn check(&self, plan: &MovePlan, overview: &Overview, output: &mut dyn Console) -> anyhow::Result<u64> {
         let (copy, from, to) = (self.copy(plan, "check")?, &plan.transfer.from, &plan.transfer.to);
+        check_signatures(copy.target, plan, &overview.cluster)?;
         for store in &plan.named {
             if !exists(copy.source, store)? {
                 return Err(fault(format!("{from} has no {store}"), "correct --volume or --path"));
@@ -199,6 +203,22 @@ impl Hosts for SshHosts<'_> {
     }
 }
 
+/// The units' texts select the paths that root copies, so access to the API must not be enough to write them.
+fn check_signatures(target: &Machine, plan: &MovePlan, cluster: &str) -> anyhow::Result<()> {
+    let node = &plan.transfer.to;
+    let signers =
+        parse_file(&target.read_signers()?).map_err(|error| anyhow!("{node}: {SIGNERS_FILE}: {error}"))?;
+    for (name, unit) in &plan.units {
+        check_signers(unit, cluster, &signers).map_err(|reason| {
+            fault(
+                format!("{node} would refuse {name}: {reason}"),
+                "sign the unit again with `corediscover fleet start --replace FILE`, or check `corediscover fleet signers list`",
+            )
+        })?;
+    }
+    Ok(())
+}
+
 fn in_use(node: &str, containers: &[String]) -> anyhow::Error {
     fault(
         format!("containers on {node} use the data: {}", containers.join(", ")),
@@ -228,8 +248,6 @@ fn obtain_images(
         return Ok(());
     };
     for Image { engine, reference, .. } in &images {
-        // The signature of the text has not been verified, so the text must not choose a program to run as root.
-        let engine = if engine.ends_with("podman") { "podman" } else { "docker" };
         if target.run_as_root(&[engine, "image", "inspect", reference], &[])?.code == 0 {
             continue;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::detail::{
-    FINISHED, NOT_REGISTERED, NOT_RUNNING, PULL_FAILED, PULLING, STARTING, STOPPING, with_log,
+    FINISHED, NO_IMAGE, NOT_REGISTERED, NOT_RUNNING, PULL_FAILED, PULLING, STARTING, STOPPING, with_log,
 };
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::rows::Phase;
@@ -86,7 +86,7 @@ impl Entry {
         let is_launched = self.installed.assignment.desired == Phase::Launched;
         if let Some(preparation) = &self.preparation {
             if let Some(failure) = &preparation.failure {
-                return (Health::Failed, with_log(PULL_FAILED, &failure.error));
+                return (Health::Failed, with_log(NO_IMAGE, &failure.error));
             }
             if preparation.request.must_pull {
                 return pending(PULLING);

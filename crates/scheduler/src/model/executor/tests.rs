@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use corediscover_catalog::schedule::detail::{PULL_FAILED, PULLING, cause};
+use corediscover_catalog::schedule::detail::{NO_IMAGE, PULLING, cause};
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::rows::SignedUnit;
 
@@ -110,7 +110,7 @@ fn new_copy_starts_only_after_a_successful_pull() {
     let mut host = Host::with("docker run web");
     assert_ne!(host.run(5).detail, PULLING);
     assert_eq!(host.finish(Availability::Missing).detail, PULLING);
-    assert_eq!(cause(&host.finish(denied()).detail), PULL_FAILED);
+    assert_eq!(cause(&host.finish(denied()).detail), NO_IMAGE);
     assert!(host.running.is_empty() && host.executor.preparations(host.now).is_empty());
     assert_eq!(host.executor.failed_pulls()[WEB].error, "denied");
     assert_ne!(host.finish(Availability::Present).detail, PULLING);

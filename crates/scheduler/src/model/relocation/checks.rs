@@ -12,6 +12,17 @@ const STORES_MAX: usize = 64;
 impl Layout {
     /// Checks that all data is known, and that the source can give it up.
     pub fn check_source(&self, plan: &MovePlan) -> Result<(), Refusal> {
+        // No signature covers these names, so only the operator may choose what root copies.
+        if !plan.missing_flags.is_empty() {
+            return refuse(
+                format!(
+                    "the unfinished move of {} also copies `{}`",
+                    plan.name,
+                    plan.missing_flags.join(" ")
+                ),
+                "add these flags to `corediscover fleet move`",
+            );
+        }
         const NAME_DATA: &str = "name all of the data with `corediscover fleet move UNIT HOST --volume NAME --path \
             DIR`, or pass --without-data to that command if there is none";
         let from = &plan.transfer.from;

@@ -4,6 +4,7 @@ mod checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::overview::{CopyView, Overview};
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::{Phase, Role, SignedUnit};
@@ -41,6 +42,8 @@ pub struct MovePlan {
     pub stores: Vec<Store>,
     /// The stores that the operator has named, which must exist.
     pub named: Vec<Store>,
+    /// The `--volume` and `--path` flags of the unfinished attempt that this one lacks.
+    pub missing_flags: Vec<String>,
     /// The mounts that the units need, but that are not copied.
     pub read_only: BTreeSet<Store>,
     /// The reasons why `stores` may be incomplete.
@@ -174,6 +177,11 @@ impl Layout {
             (plan.continues, plan.transfer) = (Some(id.clone()), transfer.clone());
         }
         plan.transfer.from.clone_from(from);
+        let volumes =
+            plan.transfer.volumes.difference(&named.volumes).map(|name| format!("--volume {}", quote(name)));
+        let paths =
+            plan.transfer.paths.difference(&named.paths).map(|path| format!("--path {}", quote(path)));
+        plan.missing_flags = volumes.chain(paths).collect();
         plan.transfer.volumes.extend(named.volumes.iter().cloned());
         plan.transfer.paths.extend(named.paths.iter().cloned());
         let mut first: Vec<String> = std::mem::take(&mut plan.transfer.units).into_keys().collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use corediscover_catalog::schedule::ScheduleCommand;
 use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_catalog::schedule::change::{Change, Submission};
-use corediscover_catalog::schedule::detail::PULL_FAILED;
+use corediscover_catalog::schedule::detail::NO_IMAGE;
 use corediscover_catalog::schedule::inventory::{ATTACHMENTS, FailedPull, IMAGES, PushedImage};
 use corediscover_catalog::schedule::messages::{Health, Report, UnitState};
 use corediscover_catalog::schedule::pins::Marker;
@@ -54,7 +54,7 @@ impl Cluster {
             restarts: unit.restarts,
             active: active.into(),
             health: Health::Failed,
-            detail: PULL_FAILED.into(),
+            detail: NO_IMAGE.into(),
             ..UnitState::default()
         };
         let failure =

@@ -354,14 +354,15 @@ fn memory_of_an_unloaded_pinned_unit_is_not_given_to_a_move() {
 }
 
 #[test]
-fn named_data_is_validated_and_survives_a_takeover() {
+fn named_data_is_validated_and_must_be_named_again_in_a_takeover() {
     let world = World::new();
     world.start("db", "a", "-v ${D}:/data", "Pinned=true");
     assert_fails(world.move_with("b", &["/var/lib/"]), "belongs to the machine");
     assert_fails(world.move_with("b", &["/srv/../etc"]), "not a valid");
     world.change(vec![world.begin("killed", "a", "b")]).unwrap();
     assert_fails(world.move_to("c"), "not finished");
-    world.move_to("b").unwrap();
+    assert_fails(world.move_to("b"), "--path /srv/more");
+    world.move_with("b", &["/srv/more"]).unwrap();
     assert_eq!(*world.copied.borrow(), ["/srv/more"]);
 }
 
