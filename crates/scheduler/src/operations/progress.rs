@@ -20,6 +20,7 @@ use super::report::report_failure;
 use crate::fleetctl::scheduled::{is_online, place};
 use crate::fleetctl::tables::{self, View};
 use crate::model::companions;
+use crate::model::executor::FETCHING;
 
 /// A command explains its delay after this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);
@@ -66,6 +67,7 @@ pub(super) fn progress(overview: &Overview, name: &str, only: Option<&str>, need
             _ if unit.global && copy.held && state.phase == unit.desired => Progress::Done,
             _ if unit.global && !is_online(overview, node) && any_is_online => Progress::Done,
             _ if !is_online(overview, node) => Progress::Waiting(on("the machine sends no heartbeats")),
+            _ if cause == FETCHING => Progress::Waiting(on(&state.detail.replace('\n', ": "))),
             _ if !copy.up_to_date => Progress::Waiting(on("the machine is applying the change")),
             Health::Refused => Progress::Failed(format!("{node} refuses it: {}", state.detail)),
             _ if has_started && !needs_checks => Progress::Done,

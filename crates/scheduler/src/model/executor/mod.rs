@@ -36,7 +36,7 @@ pub use self::pulls::ImageRequest;
 use self::pulls::Pull;
 use self::runs::Runs;
 use self::supplies::Dependencies;
-pub(crate) use self::supplies::{ATTACHMENTS_FAILED, Shortage};
+pub(crate) use self::supplies::{ATTACHMENTS_FAILED, FETCHING, Shortage};
 
 /// The time for proxies to notice a withdrawn service and to finish short requests.
 const WITHDRAWAL: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use corediscover_catalog::schedule::messages::{Assignment, Health, UnitState};
 
 use super::{Entry, Executor, Inputs};
 
-const FETCHING: &str = "its attached files are being fetched";
+pub(crate) const FETCHING: &str = "its attached files are being fetched";
 pub(crate) const ATTACHMENTS_FAILED: &str = "its attached files cannot be installed";
 
 /// The reason why the machine lacks the attachments of an assigned version.
