@@ -36,7 +36,7 @@ fn scarce_image(overview: &Overview, reference: &str) -> Option<Finding> {
             format!("no working machine has the pushed image {reference}"),
             "a pushed image is never pulled, so its units cannot be placed",
             format!(
-                "corediscover fleet push {} # on your workstation; add --forget if it is no longer needed",
+                "corediscover fleet push {} # on your workstation; add --forget if no unit needs it",
                 quote(reference)
             ),
         )),

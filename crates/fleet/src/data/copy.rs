@@ -67,7 +67,7 @@ impl DataCopy<'_> {
 
     /// Puts the staged data in place. Returns the paths at which the target's earlier data was set aside.
     ///
-    /// It fails if another attempt has begun to stage since this one did. The target cannot tell which attempt is
+    /// It fails if another attempt has begun to stage since this one did. The target cannot know which attempt is
     /// newer, so the caller must check between [`Self::stage`] and this call that its transfer still exists.
     pub(crate) fn activate(&self) -> Result<Vec<String>> {
         call(

@@ -67,7 +67,7 @@ pub(super) fn progress(overview: &Overview, name: &str, only: Option<&str>, need
             _ if unit.global && copy.held && state.phase == unit.desired => Progress::Done,
             _ if unit.global && !is_online(overview, node) && any_is_online => Progress::Done,
             _ if !is_online(overview, node) => Progress::Waiting(on("the machine sends no heartbeats")),
-            _ if cause == FETCHING => Progress::Waiting(on(&state.detail.replace('\n', ": "))),
+            _ if cause == FETCHING => Progress::Waiting(on(&state.detail)),
             _ if !copy.up_to_date => Progress::Waiting(on("the machine is applying the change")),
             Health::Refused => Progress::Failed(format!("{node} refuses it: {}", state.detail)),
             _ if has_started && !needs_checks => Progress::Done,
@@ -225,8 +225,8 @@ pub(super) fn finish_with(
         let advice = if let Some(transfer) = overview.transfer_of(name) {
             transfer_advice(name, transfer)
         } else if reason.contains(PULL_FAILED) || reason.contains(NO_IMAGE) {
-            "correct the image's name, add AttachLogin=REGISTRY to [X-Fleet], or send the image with `corediscover \
-             fleet push IMAGE`".to_owned()
+            "correct the image's name, or send the image with `corediscover fleet push IMAGE`. For a private registry, \
+             run `docker login`, make sure that [X-Fleet] has AttachLogin=REGISTRY, and use `start --replace`".to_owned()
         } else if reason.contains("(fleet push)") {
             "send the image with `corediscover fleet push IMAGE`; the unit starts as soon as a machine fits"
                 .to_owned()

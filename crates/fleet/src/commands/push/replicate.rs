@@ -68,7 +68,7 @@ pub(super) fn replicate(
         } else {
             output.note(&format!(
                 "warning: none of the listed machines can provide {reference}; list a machine that has it, run \
-                 `corediscover fleet push {reference}` where it was built, or add --forget if it is no longer needed"
+                 `corediscover fleet push {reference}` where it was built, or add --forget if no unit needs it"
             ));
         }
     }
