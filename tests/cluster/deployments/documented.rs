@@ -10,7 +10,7 @@ const SERVER: &str =
     r#"CMD ["/bin/sh","-c","echo $VERSION >/index.html; trap exit TERM; /bin/httpd -f & wait"]"#;
 
 /// The lines of each code block in a section.
-fn code_lines<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
+pub(super) fn code_lines<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
     let section =
         include_str!("../../../docs/fleet.md").split("\n## ").find(|text| text.starts_with(heading));
     let blocks = section.unwrap().split("```").skip(1).step_by(2);

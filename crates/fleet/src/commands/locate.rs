@@ -171,6 +171,7 @@ fn nodes<'a>(overview: &'a Overview, units: &[String], hosts: &[String]) -> BTre
     for unit in units.iter().filter_map(|name| overview.units.get(name)) {
         found.extend(unit.current().map(|(node, _)| node));
     }
+    found.extend(units.iter().filter_map(|name| Some(&overview.transfer_of(name)?.from)));
     for (node, view) in &overview.machines {
         if hosts
             .iter()

@@ -72,6 +72,9 @@ pub(super) fn progress(overview: &Overview, name: &str, only: Option<&str>, need
             Health::Refused => Progress::Failed(format!("{node} refuses it: {}", state.detail)),
             _ if has_started && !needs_checks => Progress::Done,
             Health::Failed => Progress::Failed(on(&state.detail)),
+            Health::Pending if cause == PULLING => {
+                Progress::Waiting(on("its image is being checked or pulled"))
+            }
             Health::Pending => Progress::Waiting(on(&state.detail)),
             Health::Ready => Progress::Done,
         }

@@ -54,7 +54,7 @@ pub fn run(
         ));
     }
     let versions = Versions { current: cluster.files(&names)?, previous: previous_files(cluster, &names)? };
-    let (mut updates, mut others) = (Vec::new(), Vec::new());
+    let (mut updates, mut others, mut returns) = (Vec::new(), Vec::new(), Vec::new());
     for name in &names {
         let Some(current) = versions.current.get(name) else { return Err(unknown(name)) };
         let is_implied = is_template(name) || !requested.contains(name);
@@ -75,7 +75,7 @@ pub fn run(
             }
             Some(target) => {
                 verify(&overview, target)?;
-                describe(&overview, current, target, output);
+                returns.push((current, target));
                 let update = update(&overview, current, target);
                 if update.next.desired == Phase::Launched {
                     updates.push(update);
@@ -90,6 +90,9 @@ pub fn run(
     pins::before_deployment(cluster, &overview, &versions.current, &files, Phase::Inactive, output)?;
     pins::before_submission(cluster, &overview, &files, output)?;
     preflight::run(cluster, &overview, &mut updates, others.iter(), options.stop_first)?;
+    for group in returns.chunk_by(|one, next| one.0.text == next.0.text && one.1.text == next.1.text) {
+        describe(&overview, group, output);
+    }
     let all =
         updates.iter_mut().flat_map(|update| std::iter::once(&mut update.next).chain(&mut update.fallback));
     signers::sign(keys, &overview, all.chain(&mut others), output)?;
@@ -149,17 +152,20 @@ fn verify(overview: &Overview, unit: &SignedUnit) -> anyhow::Result<()> {
     ))
 }
 
-fn describe(overview: &Overview, current: &SignedUnit, target: &SignedUnit, output: &mut dyn Console) {
-    let name = &current.name;
-    let seconds = i64::try_from(signing_time(target) / 1000).unwrap_or_default();
-    let date = jiff::Timestamp::from_second(seconds).unwrap_or_default();
-    output.note(&format!("{name} returns to its version of {date}"));
+/// `group` has the current and the previous version of units with the same texts, so one diff describes them all.
+fn describe(overview: &Overview, group: &[(&SignedUnit, &SignedUnit)], output: &mut dyn Console) {
+    for (SignedUnit { name, .. }, target) in group {
+        let seconds = i64::try_from(signing_time(target) / 1000).unwrap_or_default();
+        let date = jiff::Timestamp::from_second(seconds).unwrap_or_default();
+        output.note(&format!("{name} returns to its version of {date}"));
+        if let Some(pin) = overview.pins.get(name) {
+            output.note(&format!("note: the data of {name} on {} is not rolled back", pin.node));
+        }
+    }
+    let Some((current, target)) = group.first() else { return };
     output.note(diff::unified("current", &current.text, "previous", &target.text).trim_end());
     if rules(current).attachments != rules(target).attachments {
-        output.note(&format!("note: the attached files and logins of {name} return to that version too"));
-    }
-    if let Some(pin) = overview.pins.get(name) {
-        output.note(&format!("note: the data of {name} on {} is not rolled back", pin.node));
+        output.note("note: the attached files and logins return to that version too");
     }
 }
 

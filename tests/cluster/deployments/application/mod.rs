@@ -9,6 +9,7 @@ mod web;
 
 use self::redis::{Counter, IMAGE, PASSWORD};
 use self::registry::Registry;
+use super::documented::code_lines;
 use super::{Workstation, assert_has, boot, holder, main_pid, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network};
@@ -28,10 +29,11 @@ fn redis_keeps_its_password_secret_and_its_writes_through_moves_and_a_dead_machi
     start_database(&operator, one);
     let counter = Counter::start(&machines);
     moves::survive_a_full_disk_and_a_killed_command(&operator, &counter, one, two);
-    commands_run_in_the_container(&operator);
     reservations_limit_placement(&operator, two);
     web::start_with_a_login(&operator, &registry);
+    commands_run_in_the_container(&operator);
     web::update_and_roll_back_without_an_outage(&operator, &machines);
+    web::logs_are_merged(&operator);
 
     // The new machine gets the image from the others, and the files and the login from the cluster.
     operator.machines.push_str(",host-4");
@@ -82,7 +84,11 @@ fn start_database(operator: &Workstation, home: &Machine) {
 }
 
 fn commands_run_in_the_container(operator: &Workstation) {
-    operator.run("head -c 300000 /dev/urandom >random; fleetctl exec db cat <random | cmp - random");
+    let [examples] = code_lines("Running a command in a container");
+    // redis-cli appends a newline.
+    operator.run(&format!(
+        "head -c 300000 /dev/urandom >logo.png\n{examples}head -c -1 copy.png | cmp - logo.png"
+    ));
     assert_eq!(operator.run("fleetctl --user core exec db echo -i --user 'a  $b'"), "-i --user a  $b\n");
     operator.expect(7, "fleetctl exec db sh -c 'exit 7'");
     assert_has(&operator.run("script -qec 'fleetctl -timeout 1m exec db tty' /dev/null"), "/dev/pts/");

@@ -2,6 +2,7 @@
 
 use super::registry::Registry;
 use super::{FILES, Workstation, assert_has, holder, main_pid};
+use crate::deployments::documented::code_lines;
 use crate::machines::Machine;
 use crate::story::RequestLoop;
 
@@ -43,15 +44,21 @@ pub(super) fn update_and_roll_back_without_an_outage(operator: &Workstation, mac
     holder(machines, UNIT);
     assert_eq!(client.run(&GET), "first");
     requests.assert_no_failures();
+}
 
-    let log = operator.run("fleetctl journal --since 1h web@");
+pub(super) fn logs_are_merged(operator: &Workstation) {
+    let [examples, _] = code_lines("Reading logs");
+    let [follow, since, single] = examples.lines().collect::<Vec<_>>().try_into().unwrap();
+    let log = operator.run(since);
     let pages: Vec<&str> = log.lines().filter_map(|line| Some(line.split_once(": serving ")?.1)).collect();
     assert_eq!(pages, ["first", "second", "first"], "{log}");
-    operator.run(
-        "touch log; ./fleetctl -timeout 1m journal --follow --since 1h web@ db >log & trap 'kill $!' EXIT
-        until_logged() { timeout 4m sh -c \"until grep -q '$1' log; do sleep 0.2; done\"; }
-        until_logged 'serving second'
+    assert_has(&log, "Ready to accept connections");
+    operator.run(&format!(
+        "touch log; ./{follow} --timeout 1m >log & trap 'kill $!' EXIT
+        until_logged() {{ timeout 4m sh -c \"until grep -q '$1' log; do sleep 0.2; done\"; }}
+        until_logged web@1
         fleetctl exec web@ sh -c 'echo new line | busybox tr a-z A-Z >/proc/1/fd/1'
-        until_logged 'NEW LINE'",
-    );
+        until_logged 'NEW LINE'"
+    ));
+    assert_has(&operator.run(single), "NEW LINE");
 }

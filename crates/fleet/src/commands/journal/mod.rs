@@ -35,7 +35,13 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let fleet = match options.units.as_slice() {
         [unit] if !is_template(unit) => {
             let fleet = reach_holders(machines, &options.units, output)?;
-            if !options.follow || holders(&fleet.known(), unit).len() < 2 {
+            let is_merged = match holders(&fleet.known(), unit).len() {
+                // A scheduled unit has no machine while it moves, or while none fits, but it has left logs.
+                0 => fleet.has_scheduler() && unit_name::fault(unit).is_none(),
+                1 => false,
+                _ => options.follow,
+            };
+            if !is_merged {
                 return single::print(&fleet, &options, since, output);
             }
             fleet

@@ -106,3 +106,23 @@ fn mistakes_are_reported_without_the_files_content() {
         assert!(found.contains(expected) && !found.contains("hunter2"), "{found}");
     }
 }
+
+#[test]
+fn script_that_cannot_start_gets_a_warning() {
+    for (command, script, mode, expected) in [
+        ("-", "#!/bin/sh\n", 0o444, Some("is not executable")),
+        ("", "#!/bin/sh\r\n", 0o555, Some("Windows line endings")),
+        ("", "#!/bin/sh\n", 0o555, None),
+        ("/bin/sh ", "#!/bin/sh\n", 0o444, None),
+    ] {
+        let file = AttachedFile { content: Content(script.into()), mode, ..AttachedFile::default() };
+        let attachments = Attachments { files: [("run".into(), file)].into(), ..Attachments::default() };
+        let text = format!("[Service]\nExecStart={command}/run/corediscover-files/%n/run");
+        let warnings = check("a.service", &text, &attachments).unwrap();
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{text}");
+        assert!(
+            warnings.iter().zip(expected).all(|(warning, part)| warning.reason.contains(part)),
+            "{warnings:?}"
+        );
+    }
+}

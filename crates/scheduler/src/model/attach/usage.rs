@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use corediscover_base::unit_file::{self, UnitOption, command_words, resolve_specifiers};
 use corediscover_base::unit_name::{self, is_template};
-use corediscover_catalog::schedule::attachments::{Attachments, DIRECTORY, FILE_KEY};
+use corediscover_catalog::schedule::attachments::{AttachedFile, Attachments, DIRECTORY, FILE_KEY};
 use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::services::COMMAND_PREFIXES;
 use corediscover_catalog::schedule::validation::{Options, UnitError, is_yes};
 
 use super::environment::{Parser, assignments, expanded_variables, mistakes};
@@ -23,6 +24,8 @@ struct Reference {
     rest: String,
     /// Whether the unit certainly cannot work without the file.
     is_required: bool,
+    /// Whether systemd executes the file.
+    is_program: bool,
     parser: Option<Parser>,
 }
 
@@ -50,6 +53,9 @@ pub fn check(name: &str, text: &str, attachments: &Attachments) -> Result<Vec<Un
             if is_file || whole.match_indices('/').any(|(at, _)| reference.names(&whole[..at])) {
                 is_attached = true;
                 unused.remove(first_component(file));
+            }
+            if is_file {
+                warnings.extend(script_mistake(file, attached, reference.is_program).map(warning));
             }
             let Some(parser) = reference.parser.filter(|_| is_file) else { continue };
             warnings.extend(mistakes(file, &attached.content.0, parser).into_iter().map(warning));
@@ -127,10 +133,30 @@ fn references(name: &str, line: usize, UnitOption { section, key, value }: &Unit
                 parser.is_some() || ["-v", "--volume", "source", "src", "LoadCredential"].contains(&user);
             // A shell script may test for the file first.
             let is_required = is_opened && !value.starts_with('-') && !before.contains(' ');
-            found.push(Reference { line, rest: word[at + prefix.len()..].to_owned(), is_required, parser });
+            let is_program =
+                is_command && previous == key && before.trim_start_matches(COMMAND_PREFIXES).is_empty();
+            found.push(Reference {
+                line,
+                rest: word[at + prefix.len()..].to_owned(),
+                is_required,
+                is_program,
+                parser,
+            });
         }
     }
     found
+}
+
+/// systemd reports both mistakes only as `status=203/EXEC`.
+fn script_mistake(name: &str, file: &AttachedFile, is_program: bool) -> Option<String> {
+    let first_line = file.content.0.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    if first_line.starts_with(b"#!") && first_line.ends_with(b"\r") {
+        return Some(format!(
+            "the script {name:?} has Windows line endings, so it cannot run: convert it with dos2unix"
+        ));
+    }
+    (is_program && file.mode & 0o111 == 0)
+        .then(|| format!("{name:?} is not executable: add mode=0555 to its AttachFile="))
 }
 
 fn exposed_variables(options: &Options, secrets: &BTreeSet<&str>) -> impl Iterator<Item = UnitError> {
