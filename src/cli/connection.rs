@@ -204,8 +204,8 @@ pub(super) fn explain_error(error: ClientError, what: &str) -> anyhow::Error {
         return advise(
             error,
             "pass the CA that signed the agent's certificate with -ca-file or CONSUL_CACERT. If the agent \
-                 requires client certificates, add -client-cert and -client-key. To skip verification, set \
-                 CONSUL_HTTP_SSL_VERIFY=false",
+                 requires client certificates, add -client-cert and -client-key (in `fleet`, --cert-file and \
+                 --key-file). To skip verification, set CONSUL_HTTP_SSL_VERIFY=false",
         );
     }
     if unreachable {

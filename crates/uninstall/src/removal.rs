@@ -82,7 +82,8 @@ pub(crate) fn remove_data(data: &Path, purge: bool, console: &mut dyn Console) -
     if data.join(INCARNATION_FILE).exists() {
         let aside = reset_data(data, false, &[], None)?;
         console.note(&format!(
-            "the agent's data is kept in {}; remove that directory when you no longer need it",
+            "the agent's data is kept in {}; remove that directory when you no longer need it. If this machine \
+             was ever a server, the directory has the cluster's tokens and the units' attached files",
             aside.display()
         ));
     }

@@ -72,7 +72,7 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
         let place = options.machine.as_ref().map(|machine| format!(" on {machine}")).unwrap_or_default();
         fault(
             format!("{name} is not running{place}"),
-            "`corediscover fleet list-units` shows where units run, and `corediscover fleet start` starts one",
+            "`corediscover fleet status` shows where units run or why they do not, and `corediscover fleet start` starts one",
         )
     }))
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use corediscover_base::shell::command_line;
-use corediscover_host::hint::fault;
-use corediscover_ssh::Stream;
+use corediscover_host::hint::{causes, fault};
+use corediscover_ssh::{Lost, Stream};
 use serde::de::DeserializeOwned;
 
 use super::request::Request;
@@ -64,6 +64,13 @@ pub(super) fn stream(
     let code = machine
         .connection
         .follow_until(&command, header.as_bytes(), body.unwrap_or(idle.as_fd()), stop, &mut collect)
+        .map_err(|error| {
+            if error.is::<Lost>() {
+                fault(causes(&error), format!("repeat the move when {name} is reachable again"))
+            } else {
+                error
+            }
+        })
         .with_context(|| format!("the request to {name} did not finish"))?;
     match refusal(&String::from_utf8_lossy(&errors)) {
         _ if code == 0 => Ok(()),

@@ -12,6 +12,8 @@ const STORES_MAX: usize = 64;
 impl Layout {
     /// Checks that all data is known, and that the source can give it up.
     pub fn check_source(&self, plan: &MovePlan) -> Result<(), Refusal> {
+        const NAME_DATA: &str = "name all of the data with `corediscover fleet move UNIT HOST --volume NAME --path \
+            DIR`, or pass --without-data to that command if there is none";
         // No signature covers these names, so only the operator may choose what root copies.
         if !plan.missing_flags.is_empty() {
             return refuse(
@@ -23,8 +25,6 @@ impl Layout {
                 "add these flags to `corediscover fleet move`",
             );
         }
-        const NAME_DATA: &str = "name all of the data with `corediscover fleet move UNIT HOST --volume NAME --path \
-            DIR`, or pass --without-data to that command if there is none";
         let from = &plan.transfer.from;
         for name in plan.transfer.units.keys() {
             if let Some(problem) = self.overview.pins.get(name).and_then(|pin| pin.problem.as_ref()) {
