@@ -41,7 +41,7 @@ pub(super) fn survive_a_full_disk_and_a_killed_command(
     operator.run(&format!("kill -KILL {pid}"));
     target.run(&["rm", "/run/copying"]);
     assert_has(&operator.expect(1, "fleetctl start db"), "fleet move");
-    assert_has(&operator.run("fleetctl journal -n 100 db"), "Redis is now ready to exit");
+    assert_has(&operator.run("fleetctl journal -n 100 db"), "Ready to accept connections");
     assert_has(&source.shell("corediscover status 2>&1 || true"), "fleet move");
     assert_eq!([source, target].map(|machine| main_pid(machine, "db")), [None, None]);
 
