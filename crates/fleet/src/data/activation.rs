@@ -65,7 +65,9 @@ fn put_in_place(location: &Location, copy: &Staging) -> Result<()> {
         fs::rename(copy.data(), &location.path)?;
         staging::discard(location)?;
     }
-    copy.sync()
+    copy.sync(&location.path)?;
+    // The rename is recorded in this directory, which is not part of the copy.
+    Ok(File::open(location.work_directory())?.sync_all()?)
 }
 
 /// Stands in for a rename, which a mount point does not allow. Returns the metadata that `from` had before.

@@ -94,12 +94,18 @@ impl Staging {
 
     pub(super) fn receive(&self, input: Stdio) -> Result<()> {
         archive::extract(&self.0.join(if self.data().is_dir() { DATA } else { "." }), input)?;
-        self.sync()
+        self.sync(&self.data())
     }
 
-    /// Syncs the whole file system, which also reports the write errors since [`Self::open`].
-    pub(super) fn sync(&self) -> Result<()> {
-        rustix::fs::syncfs(&self.0.0).context("cannot write the copy to the disk")
+    /// Writes the copy, which is now at `path`, to the disk.
+    ///
+    /// One `syncfs` is much faster than an `fsync` for each file. But it reports the last write error of any file on
+    /// the file system, even an old one. After an error, the copy's own files therefore decide the result.
+    pub(super) fn sync(&self, path: &Path) -> Result<()> {
+        rustix::fs::syncfs(&self.0.0)
+            .or_else(|_| tree::sync(path))
+            .context("cannot write the copy to the disk")
+            .hint("check that disk and its free space (`dmesg` shows disk errors), or choose another machine")
     }
 
     pub(super) fn mark_verified(&self) -> Result<()> {

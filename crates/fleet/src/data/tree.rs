@@ -1,4 +1,4 @@
-//! Measures a tree of files, and computes its digest without relying on tar.
+//! Measures and syncs a tree of files, and computes its digest without relying on tar.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
@@ -65,7 +65,7 @@ fn walk(top: &Path, is_live: bool, visit: &mut dyn FnMut(&Path, &Metadata) -> io
         match result {
             Err(error) if is_live && error.kind() == ErrorKind::NotFound => {}
             result => {
-                result.with_context(|| format!("cannot read {}", path.to_string_lossy().escape_debug()))?;
+                result.with_context(|| format!("cannot access {}", path.to_string_lossy().escape_debug()))?;
             }
         }
     }
@@ -84,6 +84,18 @@ pub(super) fn usage(top: &Path) -> Result<Usage> {
         Ok(())
     })?;
     Ok(usage)
+}
+
+/// Calls `fsync` for every file and directory. Links and special files are written with their directory.
+pub(super) fn sync(top: &Path) -> Result<()> {
+    walk(top, false, &mut |path, metadata| {
+        if metadata.is_file() || metadata.is_dir() { open(path)?.sync_all() } else { Ok(()) }
+    })
+}
+
+/// Neither follows a link nor blocks on a FIFO, in case one has replaced the file.
+fn open(path: &Path) -> io::Result<File> {
+    Ok(rustix::fs::open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
 /// A digest of names, types, owners, modes, modification times, attributes, links and contents.
@@ -130,11 +142,7 @@ pub(super) fn digest(top: &Path) -> Result<String> {
 
 /// Skips holes and blocks of zeros alike, because two file systems can place the holes differently.
 fn content_digest(path: &Path, length: u64, buffer: &mut [u8]) -> io::Result<Digest> {
-    let file = File::from(rustix::fs::open(
-        path,
-        OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC,
-        Mode::empty(),
-    )?);
+    let file = open(path)?;
     let mut context = Context::new(&SHA256);
     context.update(&length.to_le_bytes());
     let mut offset = 0;

@@ -8,6 +8,7 @@ mod engine;
 mod floods;
 mod gossip_firewall;
 mod hoarders;
+mod moved_data;
 mod scarcity;
 
 use std::net::TcpStream;
