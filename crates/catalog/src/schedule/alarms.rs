@@ -165,6 +165,11 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
             };
             alarms.push(alarm(format!("{name} is not running"), cause, explain_command(name)));
         }
+        if let Some(reasons) = overview.skip_reasons(name) {
+            let fix = fleet("cat", name)
+                + " # give those machines what they lack, or exclude them with MachineMetadata=";
+            alarms.push(alarm(format!("{name} is missing on some machines"), &reasons, fix));
+        }
         if unit.copies.values().any(|copy| copy.held && copy.role != Role::Released) {
             let cause = format!(
                 "its rolling update is in progress or was interrupted. To finish it, {}",

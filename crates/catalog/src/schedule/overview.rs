@@ -59,6 +59,9 @@ pub struct Overview {
     /// By id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub transfers: BTreeMap<String, Transfer>,
+    /// The machines that a global unit leaves out although its rules allow them: the reasons by unit and node name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub skipped: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +121,15 @@ impl Overview {
     pub fn transfer_of(&self, name: &str) -> Option<&Transfer> {
         self.transfers.values().find(|transfer| transfer.units.contains_key(name))
     }
+
+    /// The reasons why a global unit leaves out machines, as one line.
+    pub fn skip_reasons(&self, name: &str) -> Option<String> {
+        self.skipped.get(name).map(reason_line)
+    }
+}
+
+fn reason_line(reasons: &BTreeMap<String, String>) -> String {
+    reasons.iter().map(|(node, why)| format!("{node}: {why}")).collect::<Vec<_>>().join("; ")
 }
 
 impl UnitView {
@@ -128,11 +140,10 @@ impl UnitView {
 
     /// The reasons why no machine fits, as one line.
     pub fn exclusions(&self) -> Option<String> {
-        let reasons: Vec<String> =
-            self.excluded.as_ref()?.iter().map(|(node, why)| format!("{node}: {why}")).collect();
+        let reasons = reason_line(self.excluded.as_ref()?);
         let other = if self.current().next().is_some() { " other" } else { "" };
         let colon = if reasons.is_empty() { "" } else { ": " };
-        Some(format!("no{other} machine can run it{colon}{}", reasons.join("; ")))
+        Some(format!("no{other} machine can run it{colon}{reasons}"))
     }
 }
 
@@ -180,6 +191,7 @@ impl Schedule {
                 self.machines.keys().take_while(|_| explained <= EXPLAINED_MAX).map(reason).collect();
         }
         let mut overview = Overview {
+            skipped: self.skipped_machines(&board, &units),
             cluster: self.cluster.clone(),
             unplanned: self.unplanned,
             outage: is_outage(self, |_, machine| machine.presence != Presence::Online),
@@ -216,6 +228,24 @@ impl Schedule {
         };
         overview.alarms = super::alarms::of(&overview);
         overview
+    }
+
+    fn skipped_machines(
+        &self,
+        board: &Board<'_>,
+        units: &BTreeMap<String, UnitView>,
+    ) -> BTreeMap<String, BTreeMap<String, String>> {
+        let is_placed = |view: &UnitView| view.desired > Phase::Inactive && view.excluded.is_none();
+        let reasons = |(name, view): (&String, &UnitView)| {
+            let rules = &self.units[name].parsed.rules;
+            let without_copy = self.machines.keys().filter(|node| !view.copies.contains_key(*node));
+            let reasons: BTreeMap<String, String> = without_copy
+                .filter_map(|node| Some((node.clone(), board.sole_shortage(name, rules, node)?.to_string())))
+                .collect();
+            (!reasons.is_empty()).then(|| (name.clone(), reasons))
+        };
+        let global = units.iter().filter(|(_, view)| view.global && is_placed(view) && !self.unplanned);
+        global.filter_map(reasons).take(EXPLAINED_MAX).collect()
     }
 
     fn unit_view(&self, name: &str, unit: &Unit) -> UnitView {

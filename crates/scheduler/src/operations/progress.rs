@@ -170,6 +170,9 @@ fn note_caveats(cluster: &Cluster<'_>, overview: &Overview, name: &str, output: 
             ));
         }
     }
+    if let Some(reasons) = overview.skip_reasons(name) {
+        output.note(&format!("WARNING: {name} is missing on some machines, until they fit: {reasons}"));
+    }
     // systemd starts a socket with `Accept=yes` even without its template, and then fails at the first connection.
     if unit.desired == Phase::Launched
         && name.rsplit('.').next() == Some("socket")

@@ -252,6 +252,16 @@ impl<'a> Board<'a> {
 
     /// The reason why this machine cannot receive a new copy.
     pub fn objection(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
+        self.obstacle(name, rules, node).or_else(|| Some(self.shortage(name, node)?.to_string()))
+    }
+
+    /// The shortage of a machine that would otherwise take the unit.
+    pub(super) fn sole_shortage(&self, name: &str, rules: &Requirements, node: &str) -> Option<Shortage> {
+        self.shortage(name, node).filter(|_| self.obstacle(name, rules, node).is_none())
+    }
+
+    /// The objections that do not depend on the machine's memory or software.
+    fn obstacle(&self, name: &str, rules: &Requirements, node: &str) -> Option<String> {
         let machine = &self.table.machines[node];
         if machine.presence != Presence::Online {
             return Some(format!("its state is {}", machine.presence.word()));
@@ -282,9 +292,6 @@ impl<'a> Board<'a> {
             return Some("the update would displace one of its units (Replaces)".to_owned());
         }
         let problem = machine.report.problem.clone();
-        problem
-            .or_else(|| self.pressure(name, rules, node))
-            .or_else(|| self.violation(name, rules, node))
-            .or_else(|| Some(self.shortage(name, node)?.to_string()))
+        problem.or_else(|| self.pressure(name, rules, node)).or_else(|| self.violation(name, rules, node))
     }
 }

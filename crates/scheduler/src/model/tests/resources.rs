@@ -98,6 +98,25 @@ fn global_and_outgoing_copies_count_and_a_smaller_report_evicts_nothing() {
 }
 
 #[test]
+fn global_unit_raises_an_alarm_only_for_machines_that_its_rules_allow() {
+    let mut cluster = Cluster::with_memory(&[4, 1, 1]);
+    for node in ["a", "b"] {
+        cluster.amend_report(node, |report| report.metadata = [("role".into(), "app".into())].into());
+    }
+    cluster.start("log", "Global=true\nMachineMetadata=role=app\nReserveMemory=2G");
+    let causes = |cluster: &Cluster| -> Vec<String> {
+        let alarms = cluster.table().overview().alarms.into_iter();
+        alarms.filter(|alarm| alarm.message.contains("is missing")).map(|alarm| alarm.cause).collect()
+    };
+    assert_eq!(
+        causes(&cluster),
+        ["b: it has 1 GiB of unreserved memory, and the unit needs 2 GiB (ReserveMemory)"]
+    );
+    cluster.amend_report("b", |report| equip(report, 4 << 30));
+    assert_eq!((cluster.nodes("log"), causes(&cluster)), ("a b".to_owned(), Vec::new()));
+}
+
+#[test]
 fn pinned_unit_keeps_its_reservation_and_returns_to_slightly_less_memory() {
     let mut cluster = Cluster::with_memory(&[4]);
     cluster.start("db", "Pinned=true\nReserveMemory=4G");
