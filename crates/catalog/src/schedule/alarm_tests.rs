@@ -1,10 +1,10 @@
 //! Every launched unit that is not known to work has an alarm.
 
-use crate::schedule::alarms;
 use crate::schedule::detail::{FINISHED, with_log};
 use crate::schedule::messages::{Health, UnitState};
 use crate::schedule::overview::{CopyView, MachineView, Overview, UnitView};
 use crate::schedule::rows::{Phase, Presence};
+use crate::schedule::{Schedule, alarms};
 
 fn launched(hash: &str, health: Health) -> UnitView {
     let state = UnitState { health, ..UnitState::default() };
@@ -18,7 +18,11 @@ fn messages(presence: Presence, units: Vec<UnitView>) -> String {
         units: units.into_iter().enumerate().map(|(at, unit)| (format!("web@{at}.service"), unit)).collect(),
         ..Overview::default()
     };
-    alarms::of(&overview).into_iter().map(|alarm| alarm.message).collect::<Vec<_>>().join("; ")
+    alarms::of(&overview, &Schedule::default())
+        .into_iter()
+        .map(|alarm| alarm.message)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 #[test]

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use corediscover_base::shell::{command_line, quote};
 use corediscover_base::unit_file::template_of;
 
+use super::Schedule;
+use super::attachments::{DIGEST_KEY, depends_on_instance};
 use super::messages::Health;
 use super::overview::{Alarm, Overview, UnitView};
 use super::pins::PinView;
@@ -50,7 +52,7 @@ fn replace_advice(names: &[&str]) -> String {
     )
 }
 
-pub(super) fn of(overview: &Overview) -> Vec<Alarm> {
+pub(super) fn of(overview: &Overview, table: &Schedule) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     if overview.outage {
         let silent = overview.machines.iter().filter(|(_, machine)| machine.presence != Presence::Online);
@@ -63,7 +65,7 @@ pub(super) fn of(overview: &Overview) -> Vec<Alarm> {
     }
     of_machines(overview, &mut alarms);
     of_units(overview, &mut alarms);
-    of_templates(overview, &mut alarms);
+    of_templates(overview, table, &mut alarms);
     alarms
 }
 
@@ -216,20 +218,21 @@ fn of_copies(overview: &Overview, name: &str, unit: &UnitView, alarms: &mut Vec<
 
 /// Reports the templates whose launched instances have different files. The table has no other trace of an
 /// interrupted update, because the operator's command replaces the instances one by one.
-fn of_templates(overview: &Overview, alarms: &mut Vec<Alarm>) {
+fn of_templates(overview: &Overview, table: &Schedule, alarms: &mut Vec<Alarm>) {
     let mut templates: BTreeMap<String, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired == Phase::Launched) {
         if let Some(template) = template_of(name) {
-            templates.entry(template).or_default().entry(&unit.hash).or_default().push(name);
+            let version = shared_text(table, name).unwrap_or(&unit.hash);
+            templates.entry(template).or_default().entry(version).or_default().push(name);
         }
     }
-    for (template, by_hash) in templates.into_iter().filter(|(_, by_hash)| by_hash.len() > 1) {
-        let mut groups: Vec<String> = by_hash
-            .iter()
-            .map(|(hash, names)| format!("{}: {hash:.HASH_CHARS$}", names.join(", ")))
+    for (template, versions) in templates.into_iter().filter(|(_, versions)| versions.len() > 1) {
+        let mut groups: Vec<String> = versions
+            .values()
+            .map(|names| format!("{}: {:.HASH_CHARS$}", names.join(", "), overview.units[names[0]].hash))
             .collect();
         groups.sort();
-        let mut names: Vec<&str> = by_hash.into_values().flatten().collect();
+        let mut names: Vec<&str> = versions.into_values().flatten().collect();
         names.sort_unstable();
         alarms.push(alarm(
             format!("the instances of {template} run in {} versions", groups.len()),
@@ -242,4 +245,11 @@ fn of_templates(overview: &Overview, alarms: &mut Vec<Alarm>) {
             COMPARE_INSTANCES.to_owned(),
         ));
     }
+}
+
+/// The text before the digest, if the unit's file gives each instance its own attachments and thus its own hash.
+fn shared_text<'a>(table: &'a Schedule, name: &str) -> Option<&'a str> {
+    let unit = table.units.get(name).filter(|unit| unit.parsed.rules.attachments.is_some())?;
+    let (text, _) = unit.signed.text.rsplit_once(DIGEST_KEY)?;
+    depends_on_instance(text).then_some(text)
 }

@@ -194,6 +194,21 @@ pub(super) fn check_digest(text: &str, digest: Option<&str>) -> Result<(), Strin
     Ok(())
 }
 
+/// The values of `AttachFile=` and `AttachLogin=`.
+fn declarations(text: &str) -> impl Iterator<Item = String> {
+    let options = unit_options(text).into_iter().filter(|option| option.section == "X-Fleet");
+    options.filter(|option| [FILE_KEY, LOGIN_KEY].contains(&option.key.as_str())).map(|option| option.value)
+}
+
+pub fn has_declarations(text: &str) -> bool {
+    declarations(text).next().is_some()
+}
+
+/// Whether each instance of this template has its own attachments.
+pub fn depends_on_instance(text: &str) -> bool {
+    declarations(text).any(|value| ["%i", "%n", "%N"].iter().any(|specifier| value.contains(specifier)))
+}
+
 impl Schedule {
     /// The attachments of a unit's current version, if the unit is assigned to this machine.
     pub fn attachments_for(&self, node: &str, name: &str) -> Option<&Arc<Attachments>> {

@@ -226,7 +226,7 @@ impl Schedule {
             pushed: self.pushed.clone().into_iter().collect(),
             transfers: self.transfers.clone().into_iter().collect(),
         };
-        overview.alarms = super::alarms::of(&overview);
+        overview.alarms = super::alarms::of(&overview, self);
         overview
     }
 

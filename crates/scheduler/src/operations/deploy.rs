@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corediscover_base::unit_file::template_of;
 use corediscover_base::unit_name::is_template;
-use corediscover_catalog::schedule::attachments::Attachments;
+use corediscover_catalog::schedule::attachments::{Attachments, depends_on_instance, has_declarations};
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{CopyView, MachineView, Overview};
@@ -23,7 +23,6 @@ use super::report::report_failure;
 use super::sealing::{Sealer, warn_if_open};
 use super::signers::{self, KeyFiles};
 use super::{pins, rollout};
-use crate::model::attach::declarations::{depends_on_instance, has_declarations};
 use crate::model::attach::seal::{digest_of, is_equal_without_digest};
 use crate::signing::signing_keys;
 
@@ -101,9 +100,14 @@ pub fn run(
     units.retain(|unit| seen.insert(unit.name.clone()));
     seen.extend(units.iter().filter_map(|unit| template_of(&unit.name)));
     let (overview, stored) = (cluster.overview()?, cluster.files(&Vec::from_iter(seen))?);
+    let sealer = if overview.extended {
+        Sealer::new(cluster, stored.values().chain(cluster.files(&siblings(&overview, &units))?.values()))?
+    } else {
+        Sealer::default()
+    };
     let mut deployment = Deployment {
         options,
-        sealer: if overview.extended { Sealer::new(cluster, &stored)? } else { Sealer::default() },
+        sealer,
         overview,
         stored,
         updates: Vec::new(),
@@ -159,6 +163,23 @@ pub fn run(
         Phase::Loaded => finish_with(cluster, &names, "load", options.wait, &ignored, output),
         Phase::Launched => finish_with(cluster, &names, "start", options.wait, &ignored, output),
     }
+}
+
+/// One stored instance for each version of the templates whose instances share their attachments. A new instance with
+/// the same files takes its salt, or it would count as another version.
+fn siblings(overview: &Overview, units: &[RequestedUnit]) -> Vec<String> {
+    let shares = |unit: &&RequestedUnit| {
+        unit.attachments.is_some() && !unit.file.as_deref().is_some_and(depends_on_instance)
+    };
+    let templates: BTreeSet<String> =
+        units.iter().filter(shares).filter_map(|unit| template_of(&unit.name)).collect();
+    let by_version: BTreeMap<(String, &String), &String> = overview
+        .units
+        .iter()
+        .filter_map(|(name, view)| Some(((template_of(name)?, &view.hash), name)))
+        .filter(|((template, _), _)| templates.contains(template))
+        .collect();
+    by_version.into_values().cloned().collect()
 }
 
 impl Deployment<'_> {

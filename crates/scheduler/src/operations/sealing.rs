@@ -33,8 +33,11 @@ fn family(name: &str) -> String {
 }
 
 impl Sealer {
-    pub(super) fn new(cluster: &Cluster<'_>, units: &BTreeMap<String, SignedUnit>) -> anyhow::Result<Self> {
-        let stored = units.iter().filter_map(|(name, unit)| Some((name.clone(), digest_of(&unit.text)?)));
+    pub(super) fn new<'a>(
+        cluster: &Cluster<'_>,
+        units: impl Iterator<Item = &'a SignedUnit>,
+    ) -> anyhow::Result<Self> {
+        let stored = units.filter_map(|unit| Some((unit.name.clone(), digest_of(&unit.text)?)));
         let mut sealer = Self { stored: stored.collect(), ..Self::default() };
         for names in sealer.stored.keys().cloned().collect::<Vec<_>>().chunks(NAMES_MAX) {
             for (name, salt) in cluster.send::<BTreeMap<String, Secret>>(&Request::Salts(names.to_vec()))? {

@@ -42,20 +42,6 @@ impl Declarations {
     }
 }
 
-fn values(text: &str) -> impl Iterator<Item = String> {
-    let options = unit_options(text).into_iter().filter(|option| option.section == "X-Fleet");
-    options.filter(|option| [FILE_KEY, LOGIN_KEY].contains(&option.key.as_str())).map(|option| option.value)
-}
-
-pub fn has_declarations(text: &str) -> bool {
-    values(text).next().is_some()
-}
-
-/// Whether each instance of this template has its own attachments.
-pub fn depends_on_instance(text: &str) -> bool {
-    values(text).any(|value| ["%i", "%n", "%N"].iter().any(|specifier| value.contains(specifier)))
-}
-
 /// The first key in the text that needs the scheduler to deliver attachments.
 pub fn first_key(text: &str) -> Option<String> {
     let options = unit_options(text).into_iter().filter(|option| option.section == "X-Fleet");

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use corediscover_base::unit_name::is_template;
-use corediscover_catalog::schedule::attachments::Attachments;
+use corediscover_catalog::schedule::attachments::{Attachments, depends_on_instance, has_declarations};
 use corediscover_catalog::schedule::validation::parse_unit;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, causes, fault};
@@ -22,7 +22,7 @@ use corediscover_host::hint::{WithHint as _, causes, fault};
 use self::logins::Logins;
 use super::cluster::Cluster;
 use super::deploy::RequestedUnit;
-use crate::model::attach::declarations::{Declarations, depends_on_instance, has_declarations};
+use crate::model::attach::declarations::Declarations;
 use crate::model::attach::usage;
 
 /// The operator's machine, as a source of attachments.

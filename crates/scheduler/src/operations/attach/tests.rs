@@ -217,6 +217,25 @@ fn attachments_that_depend_on_the_instance_need_the_local_template() {
 }
 
 #[test]
+fn instances_of_one_file_do_not_count_as_different_versions() {
+    for rules in ["AttachFile=env", "AttachFile=%i name=env"] {
+        let fixture = Fixture::new("echo one >1; echo two >2; echo shared >env");
+        let has_alarm = || {
+            let mut table = fixture.table.borrow().clone();
+            for name in ["a@1.service", "a@2.service"] {
+                table.change(&Change::SetState { name: name.to_owned(), desired: Phase::Launched }).unwrap();
+            }
+            table.overview().alarms.iter().any(|alarm| alarm.message.contains("2 versions"))
+        };
+        fixture.submit("a@1", Some(rules), false);
+        fixture.submit("a@2", Some(rules), false);
+        assert!(!has_alarm(), "{rules}");
+        fixture.submit("a@2", Some(&format!("{rules}\nConflicts=b.service")), true);
+        assert!(has_alarm(), "{rules}");
+    }
+}
+
+#[test]
 fn large_attachments_are_sent_in_separate_requests() {
     let fixture = Fixture::new("truncate -s 900K env");
     fixture.submit("a@1 a@2 b", ENV, false);
