@@ -173,7 +173,7 @@ pub fn check_file_name(name: &str) -> Result<(), String> {
 }
 
 /// Refuses a unit that names attachments but has no valid digest, because it would start without its files.
-pub(super) fn check_digest(text: &str, digest: Option<&str>) -> Result<(), String> {
+pub fn check_digest(text: &str, digest: Option<&str>) -> Result<(), String> {
     if let Some(digest) = digest {
         if digest.len() == 64 && digest.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
             return Ok(());

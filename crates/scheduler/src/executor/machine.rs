@@ -9,7 +9,6 @@ use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
 use corediscover_catalog::schedule::inventory::{ATTACHMENTS, IMAGES, Inventory};
 use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
-use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use corediscover_client::Client;
@@ -30,6 +29,7 @@ use super::observer::Observer;
 use super::trust::{Trust, read_signers};
 use super::unit_files::{self, UnitFiles};
 use super::{ErrorLog, kill, local_services, logins, markers, memory, systemd};
+use crate::model::attach::seal::attachment_digest;
 use crate::model::executor::{Availability, Executor, Fence, ImageRequest, Inputs, Installed, Observed};
 
 /// Every heartbeat contains the metadata.
@@ -152,15 +152,18 @@ impl<'a> Machine<'a> {
             if is_first && self.trust.has_accepted(name) {
                 self.executor.assume_has_run(name);
             }
-            if let Err(reason) = self.trust.accept(&assignment.unit, signers) {
-                if known.get(name) != Some(&reason) {
-                    tracing::warn!("refusing {name:?}: {reason}");
-                }
-                refusals.insert(name.clone(), reason);
-            } else if let Ok(Requirements { attachments: Some(digest), .. }) =
-                Requirements::read(name, &assignment.unit.text)
+            match self
+                .trust
+                .accept(&assignment.unit, signers)
+                .and_then(|()| attachment_digest(&assignment.unit))
             {
-                attachments.insert(name.clone(), digest);
+                Ok(digest) => attachments.extend(digest.map(|digest| (name.clone(), digest))),
+                Err(reason) => {
+                    if known.get(name) != Some(&reason) {
+                        tracing::warn!("refusing {name:?}: {reason}");
+                    }
+                    refusals.insert(name.clone(), reason);
+                }
             }
         }
         self.checked = Some(CheckedPlan {

@@ -1,7 +1,9 @@
 //! Adds the digest of a unit's attachments to its text, so that the signature covers them.
 
 use corediscover_base::unit_file;
-use corediscover_catalog::schedule::attachments::DIGEST_KEY;
+use corediscover_catalog::schedule::attachments::{DIGEST_KEY, check_digest};
+use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::schedule::rows::SignedUnit;
 
 const HEADER: &str = "[X-Fleet]";
 
@@ -15,6 +17,13 @@ fn digests(text: &str) -> impl Iterator<Item = (usize, String)> {
 
 pub fn digest_of(text: &str) -> Option<String> {
     digests(text).last().map(|(_, digest)| digest)
+}
+
+/// The digest of the attachments that a machine has to install. An agent of release 0.3 ignores `AttachFile=`, so it can
+/// store a unit without a digest, which must not replace a version that has its files.
+pub fn attachment_digest(SignedUnit { name, text, .. }: &SignedUnit) -> Result<Option<String>, String> {
+    let digest = Requirements::read(name, text).ok().and_then(|rules| rules.attachments);
+    check_digest(text, digest.as_deref()).map(|()| digest)
 }
 
 fn line_ending(text: &str) -> &'static str {
@@ -42,4 +51,24 @@ pub fn seal(text: &str, digest: &str) -> String {
 
 pub fn is_equal_without_digest(one: &str, other: &str) -> bool {
     seal(one, "") == seal(other, "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SignedUnit, attachment_digest, seal};
+
+    #[test]
+    fn machine_refuses_a_unit_whose_declared_files_are_not_sealed() {
+        let read = |text: &str| {
+            attachment_digest(&SignedUnit {
+                name: "a.service".into(),
+                text: text.into(),
+                ..SignedUnit::default()
+            })
+        };
+        let (text, digest) = ("[X-Fleet]\nAttachFile=env\n", "a".repeat(64));
+        assert!(read(text).unwrap_err().contains("nothing is attached"));
+        assert_eq!(read(&seal(text, &digest)), Ok(Some(digest)));
+        assert_eq!(read("[Service]\nExecStart=/bin/true\n"), Ok(None));
+    }
 }
