@@ -52,6 +52,11 @@ fn failures_show_their_cause(operator: &Workstation, machine: &Machine) {
     assert_has(&state, "it exited with the result");
     assert!(!state.contains("hunter2"), "{state}");
 
+    // The lines of an earlier version could quote files that were attached to that version.
+    operator.write("talker.service", "[Service]\nType=oneshot\nExecStart=sh -c 'echo second; exit 3'");
+    let errors = operator.expect(1, "fleetctl stop talker; fleetctl start --replace talker");
+    assert!(errors.contains("\n  | second") && !errors.contains("hunter2"), "{errors}");
+
     operator.write("short.service", "[Service]\nExecStart=true");
     operator.write("once.service", "[Service]\nType=oneshot\nExecStart=true");
     operator.write_unit("skipped", "[Unit]\nConditionPathExists=/missing");

@@ -10,6 +10,7 @@ use corediscover_catalog::schedule::messages::{Health, UnitState};
 use tokio::time::timeout;
 
 use super::jobs::{Jobs, query};
+use super::unit_files::installed_at;
 use crate::model::attach::usage::may_read_files;
 use crate::model::executor::{ATTACHMENTS_FAILED, Installed};
 
@@ -85,14 +86,26 @@ impl Logs {
 
 async fn read(failure: Failure, has_secrets: bool) -> anyhow::Result<String> {
     let unit = format!("--unit={}", failure.unit);
+    // An earlier version may have had attached files, and logged their content.
+    let installed = installed_at(&failure.unit)?;
+    let since = format!("--since=@{}.{:06}", installed.as_second(), installed.subsec_microsecond());
+    // With `--since`, older versions of journalctl print the first lines instead of the last, unless they run in reverse.
+    let arguments =
+        ["--reverse", "--lines=40", "--output=short", "--all", "--quiet", "--no-pager", &since, &unit];
     let reading = async {
         // This waits for the lines that journald has yet to store. systemd 219 does not have the option.
         drop(query("journalctl", &["--sync"]).await);
-        query("journalctl", &["--lines=40", "--output=short", "--all", "--quiet", "--no-pager", &unit]).await
+        query("journalctl", &arguments).await
     };
     let journal = timeout(READ_TIMEOUT, reading).await??;
-    let messages = detail::journal_messages(&failure.unit, &journal);
+    let messages = detail::journal_messages(&failure.unit, &oldest_first(&journal));
     Ok(if has_secrets { only_exit_statuses(&messages) } else { messages })
+}
+
+/// Reverses the entries, but not the indented lines within an entry.
+fn oldest_first(journal: &str) -> String {
+    let lines: Vec<&str> = journal.lines().collect();
+    lines.chunk_by(|_, next| next.starts_with(' ')).rev().collect::<Vec<_>>().concat().join("\n")
 }
 
 /// Programs and systemd itself quote the lines of a file that they reject. Masking the files' content would miss an
@@ -104,7 +117,12 @@ fn only_exit_statuses(messages: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{OMITTED, only_exit_statuses};
+    use super::{OMITTED, oldest_first, only_exit_statuses};
+
+    #[test]
+    fn entry_with_several_lines_keeps_their_order() {
+        assert_eq!(oldest_first("c\nb1\n  b2\na\n"), "a\nb1\n  b2\nc");
+    }
 
     #[test]
     fn lines_that_could_quote_an_attached_file_are_omitted() {

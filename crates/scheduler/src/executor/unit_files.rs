@@ -119,7 +119,11 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
     let settings = drop_in(assignment) + &login_settings(&assignment.unit);
     write_atomic(&drop_ins(name).join(DROP_IN), settings.as_bytes(), MODE_PUBLIC)?;
     write_atomic(&drop_ins(name).join(LAST_DROP_IN), b"[Unit]\nRefuseManualStop=no\n", MODE_PUBLIC)?;
-    write_atomic(&Path::new(DIRECTORY).join(name), text.as_bytes(), MODE_PUBLIC)?;
+    let path = Path::new(DIRECTORY).join(name);
+    // A restart of the executor must not change the result of `installed_at`.
+    if read_if_there(&path)?.as_deref() != Some(text.as_bytes()) {
+        write_atomic(&path, text.as_bytes(), MODE_PUBLIC)?;
+    }
     tracing::info!(version, "installed {name}");
     if Path::new(LOADED).join(name).exists() {
         for directory in [&format!("{SYSTEM}/{TARGET}.wants"), SYSTEM, UNITS, LOADED] {
@@ -128,6 +132,13 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
         tracing::info!("adopted {name}");
     }
     Ok(())
+}
+
+/// The time at which the unit got its current text on this machine.
+pub(super) fn installed_at(name: &str) -> anyhow::Result<jiff::Timestamp> {
+    let path = Path::new(DIRECTORY).join(name);
+    let modified = path.metadata().and_then(|metadata| metadata.modified());
+    Ok(modified.with_context(|| format!("cannot read {}", path.display()))?.try_into()?)
 }
 
 pub(super) fn is_exclusive(unit: &SignedUnit) -> bool {
