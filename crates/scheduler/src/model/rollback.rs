@@ -34,18 +34,24 @@ impl Versions {
             .or_else(|| self.previous.get(&template.name))
     }
 
-    /// Whether the unit has the file to which a newer member of its template returns, as it does after an
-    /// interrupted update or rollback.
+    /// Whether the unit has the file to which another member of its template returns. That happens after an
+    /// interrupted update or rollback, and after a change to the attachments of only some instances.
     pub fn is_already_back(&self, unit: &SignedUnit) -> bool {
         let family = |unit: &SignedUnit| template_of(&unit.name).unwrap_or_else(|| unit.name.clone());
         let has_same_file = |other: &SignedUnit| written_lines(other).eq(written_lines(unit));
         let own_family = family(unit);
-        self.current.values().any(|other| {
-            signing_time(other) > signing_time(unit)
-                && family(other) == own_family
-                && self.previous.get(&other.name).is_some_and(|target| {
-                    target.text == unit.text || (has_same_file(target) && !has_same_file(other))
-                })
+        let would_change_file = self.target(unit).is_some_and(|target| !has_same_file(target));
+        self.current.values().filter(|other| family(other) == own_family).any(|other| {
+            let Some(target) = self.previous.get(&other.name) else { return false };
+            let is_newer = signing_time(other) > signing_time(unit);
+            if has_same_file(other) {
+                // Only its attachments return. The times prove nothing here, because `--replace` also renews the
+                // versions of unchanged instances.
+                (is_newer && target.text == unit.text)
+                    || (would_change_file && self.target(other).is_some_and(has_same_file))
+            } else {
+                is_newer && has_same_file(target)
+            }
         })
     }
 }
@@ -68,5 +74,20 @@ mod tests {
             let result = if versions.is_already_back(unit) { unit } else { versions.target(unit).unwrap() };
             assert_eq!(result.text, "2", "{}", unit.name);
         }
+    }
+
+    #[test]
+    fn undoing_the_new_secret_of_one_instance_leaves_the_others_alone() {
+        let file = |(instance, image, secret, version): (&str, &str, &str, u64)| {
+            let (name, text) =
+                (format!("web@{instance}.service"), format!("{image}\nAttachmentDigest={secret}"));
+            (name.clone(), SignedUnit { name, text, version, ..SignedUnit::default() })
+        };
+        let versions = Versions {
+            current: [("", "v2", "", 4), ("1", "v2", "new", 3), ("2", "v2", "b", 2)].map(file).into(),
+            previous: [("", "v1", "", 1), ("1", "v2", "a", 2), ("2", "v1", "b", 1)].map(file).into(),
+        };
+        let returning = versions.current.values().filter(|unit| !versions.is_already_back(unit));
+        assert_eq!(returning.map(|unit| &unit.name).collect::<Vec<_>>(), ["web@1.service"]);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_base::diff;
+use corediscover_base::shell::quote;
 use corediscover_base::unit_file::template_of;
 use corediscover_base::unit_name::is_template;
 use corediscover_catalog::schedule::change::{Change, Submission};
@@ -22,12 +23,13 @@ use super::progress::finish;
 use super::signers::{self, KeyFiles};
 use super::transport::Request;
 use super::{pins, preflight, rollout};
+use crate::model::attach::seal::is_equal_without_digest;
 use crate::model::rollback::{Versions, signing_time};
 use crate::signing::signing_keys;
 
 const USE_FILE: &str = "run `corediscover fleet start --replace FILE` with the file that you want";
-const INCOMPLETE: &str = "to continue, run `corediscover fleet rollback` with the names of the units that were not \
-    changed; any other unit would go back one more version";
+const INCOMPLETE: &str = "to continue, run `corediscover fleet rollback` with the same templates, and with only those other \
+    units that were not changed; any other unit would go back one more version";
 
 pub struct Options {
     /// Stop the old copy first, even if the previous version has `StartFirst=true`.
@@ -93,6 +95,7 @@ pub fn run(
     for group in returns.chunk_by(|one, next| one.0.text == next.0.text && one.1.text == next.1.text) {
         describe(&overview, group, output);
     }
+    note_unchanged_templates(cluster, &returns, &names, output)?;
     let all =
         updates.iter_mut().flat_map(|update| std::iter::once(&mut update.next).chain(&mut update.fallback));
     signers::sign(keys, &overview, all.chain(&mut others), output)?;
@@ -101,6 +104,33 @@ pub fn run(
     }
     cluster.change(others.into_iter().map(|next| Change::Put(Box::new(next))).collect())?;
     finish(cluster, &names, "rollback", Some(options.wait), output)
+}
+
+/// `start --replace` also updates the stored template, from which later instances would get the rejected version.
+fn note_unchanged_templates(
+    cluster: &Cluster<'_>,
+    returns: &[(&SignedUnit, &SignedUnit)],
+    names: &[String],
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let of_instances = returns.iter().filter_map(|(current, _)| template_of(&current.name));
+    let unnamed: BTreeSet<String> = of_instances.filter(|template| !names.contains(template)).collect();
+    for (name, template) in cluster.files(&Vec::from_iter(unnamed))? {
+        let is_rejected = |(current, target): &(&SignedUnit, &SignedUnit)| {
+            template_of(&current.name).as_ref() == Some(&name)
+                && (template.text == current.text
+                    || (is_equal_without_digest(&template.text, &current.text)
+                        && !is_equal_without_digest(&template.text, &target.text)))
+        };
+        if returns.iter().any(is_rejected) {
+            output.note(&format!(
+                "note: {name} keeps the newer version, which new instances will get; `corediscover fleet rollback {}` \
+                 returns the template and its other instances too",
+                quote(&name)
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn unknown(name: &str) -> anyhow::Error {
