@@ -4,6 +4,7 @@ use corediscover_base::unit_file::{command_words, resolve_specifiers, unit_optio
 use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements};
 
 use super::mounts::{Mount, Origin, engine_words, mounts};
+use super::unit_data::{Store, UnitData};
 
 /// The volumes and directories that the unit would leave behind in a move. There are none if the unit cannot move,
 /// or if its author has decided the matter with `Pinned=true` or `Pinned=false`.
@@ -32,6 +33,12 @@ pub(super) fn local_data(name: &str, text: &str) -> Vec<String> {
             found.extend(of_command(words));
         }
     }
+    // Only this parser sees the mounts in a variable from `Environment=`.
+    if found.is_empty() {
+        found.extend(UnitData::read(name, text).stores.into_iter().map(|store| match store {
+            Store::Volume { name, .. } | Store::Path(name) => name,
+        }));
+    }
     found.sort();
     found.dedup();
     found
@@ -59,6 +66,7 @@ mod tests {
             ("podman run -v \"/srv/my data:/a\" -v ${DATA} -v /runner:/b db", "${DATA}|/runner|/srv/my data"),
             ("docker run --mount type=bind,src=/srv,dst=/a,ro=false --volumes-from store db", "/srv|store"),
             ("/bin/db\nStateDirectory=db", "/var/lib/db"),
+            ("podman run $OPTIONS db\nEnvironment=\"OPTIONS=--rm -v a:/a\"", "a"),
             ("docker run -v /srv:/a:z,ro -v /var/run/docker.sock:/s -v /a db -v host:80", ""),
             ("docker run --mount src=a,dst=/a,readonly --mount src=b,dst=/b,volume-opt=type=nfs db", ""),
             ("docker run -v /srv/db.sock:/s -v /run/corediscover-files/%n/a:/a db", ""),

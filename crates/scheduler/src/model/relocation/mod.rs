@@ -121,10 +121,7 @@ impl Layout {
 
     fn has_data(&self, name: &str) -> bool {
         let facts = &self.facts[name];
-        !facts.is_disposable
-            && (facts.rules.pinned
-                || !facts.data.stores.is_empty()
-                || !local_data(name, &self.files[name].text).is_empty())
+        !facts.is_disposable && (facts.rules.pinned || !local_data(name, &self.files[name].text).is_empty())
     }
 
     fn owned(&self, name: &str) -> impl Iterator<Item = &Store> {
