@@ -168,6 +168,7 @@ impl Connection {
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let begun = Instant::now();
+        let _paused = self.keepalive.pause();
         let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {

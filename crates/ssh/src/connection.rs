@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use ssh2::{ErrorCode, Session};
 
 use super::host_key::KnownFiles;
+use super::keepalive::Keepalive;
 use super::login::log_in;
 use super::offers;
 use super::settings::Settings;
@@ -35,6 +36,8 @@ static NEXT_LOGIN: AtomicUsize = AtomicUsize::new(0);
 
 /// An authenticated SSH connection.
 pub struct Connection {
+    /// This field is dropped first, so that the session is closed while its transport still exists.
+    pub(super) keepalive: Keepalive,
     pub(super) session: Session,
     /// The underlying transport.
     pub(super) transport: Transport,
@@ -135,7 +138,17 @@ impl Connection {
         let query_timeout = settings.timeout.saturating_mul(QUERY_TIMEOUT_FACTOR);
         let address = transport.address.or_else(|| route.host.parse().ok());
         let (user, token) = (route.user.clone(), settings.token.clone());
-        Ok(Self { session, transport, address, user, query_timeout, may_be_root: OnceLock::new(), token })
+        let keepalive = Keepalive::start(&session)?;
+        Ok(Self {
+            keepalive,
+            session,
+            transport,
+            address,
+            user,
+            query_timeout,
+            may_be_root: OnceLock::new(),
+            token,
+        })
     }
 }
 

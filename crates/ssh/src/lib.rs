@@ -8,7 +8,7 @@
 //! 4. `login` authenticates with ssh-agent or with the key files that `identity` finds.
 //!
 //! On an open connection, `command` runs programs, `terminal` runs an interactive shell, and `agent_api` queries the
-//! machine's corediscover agent. [`model`] is pure: it uses no I/O or clock.
+//! machine's corediscover agent. `keepalive` keeps it open in between. [`model`] is pure: it uses no I/O or clock.
 
 mod agent_api;
 mod channel;
@@ -18,6 +18,7 @@ mod connection;
 mod host_key;
 mod identity;
 mod input;
+mod keepalive;
 mod login;
 pub mod model;
 mod modes;

@@ -61,6 +61,7 @@ impl Connection {
         }
         // Pass on every key, including Ctrl-C.
         let raw = ModesGuard::new(&stdin, OptionalActions::Now, rustix::termios::Termios::make_raw)?;
+        let _paused = self.keepalive.pause();
         let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut typed: Vec<u8> = Vec::new();

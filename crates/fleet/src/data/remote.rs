@@ -2,8 +2,6 @@
 
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::OnceLock;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use corediscover_base::shell::command_line;
@@ -17,7 +15,6 @@ use crate::down::refusal;
 
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const ERROR_BYTES_MAX: usize = 16 << 10;
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) type Interrupt<'a> = &'a (dyn Fn() -> bool + Sync);
 
@@ -106,12 +103,9 @@ impl Pair<'_> {
         on_target: impl FnMut(Interrupt<'_>) -> Result<T>,
     ) -> Result<(T, T)> {
         let failure = OnceLock::new();
-        let (source_busy, source_done) = sync_channel(0);
-        let (target_busy, target_done) = sync_channel(0);
         let results = std::thread::scope(|scope| {
-            let source =
-                scope.spawn(|| self.run_side(self.source, on_source, &failure, source_busy, target_done));
-            let target = self.run_side(self.target, on_target, &failure, target_busy, source_done);
+            let source = scope.spawn(|| self.run_side(on_source, &failure));
+            let target = self.run_side(on_target, &failure);
             source.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).zip(target)
         });
         results.ok_or_else(|| failure.into_inner().expect("a side without a result has recorded an error"))
@@ -119,20 +113,11 @@ impl Pair<'_> {
 
     fn run_side<T>(
         &self,
-        machine: &Machine,
         mut work: impl FnMut(Interrupt<'_>) -> Result<T>,
         failure: &OnceLock<anyhow::Error>,
-        busy: SyncSender<()>,
-        other_done: Receiver<()>,
     ) -> Option<T> {
         let result = work(&|| failure.get().is_some() || (self.is_interrupted)());
-        let result = result.map_err(|error| failure.get_or_init(|| error)).ok();
         // Dropping `work` can close a pipe and make the other side fail, so the real cause is recorded first.
-        drop((work, busy));
-        // With `ClientAliveInterval`, sshd closes a connection that we do not read while the other machine works.
-        while other_done.recv_timeout(KEEPALIVE_INTERVAL) == Err(RecvTimeoutError::Timeout)
-            && machine.connection.look(&["true"]).is_ok()
-        {}
-        result
+        result.map_err(|error| failure.get_or_init(|| error)).ok()
     }
 }
