@@ -214,9 +214,9 @@ fn unsuitable_targets_are_refused() {
 #[test]
 fn open_file_counts_as_use() {
     let fixture = Fixture::new("mkdir to; touch to/file");
-    assert_eq!(users::process_using(&fixture.path("to"), users::Access::Any), None);
+    assert_eq!(users::process_using(&fixture.path("to"), users::Access::Any).unwrap(), None);
     let _file = File::open(fixture.path("to/file")).unwrap();
-    assert!(users::process_using(&fixture.path("to"), users::Access::Any).is_some());
+    assert!(users::process_using(&fixture.path("to"), users::Access::Any).unwrap().is_some());
 }
 
 #[test]
@@ -225,6 +225,13 @@ fn only_a_writer_on_the_source_prevents_the_copy() {
     let _reader = File::open(fixture.path("from/file")).unwrap();
     users::check_no_writer(&fixture.path("from")).unwrap();
     let _writer = File::create(fixture.path("from/file")).unwrap();
+    users::check_no_writer(&fixture.path("from")).unwrap_err();
+}
+
+#[test]
+fn writer_that_opened_the_file_under_another_path_prevents_the_copy() {
+    let fixture = Fixture::new("mkdir from; touch from/file; ln from/file other");
+    let _writer = File::create(fixture.path("other")).unwrap();
     users::check_no_writer(&fixture.path("from")).unwrap_err();
 }
 

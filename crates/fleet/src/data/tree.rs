@@ -52,7 +52,11 @@ pub(super) fn has_data(path: &Path) -> io::Result<bool> {
 }
 
 /// Visits everything but sockets in a fixed order. With `is_live`, files may disappear meanwhile.
-fn walk(top: &Path, is_live: bool, visit: &mut dyn FnMut(&Path, &Metadata) -> io::Result<()>) -> Result<()> {
+pub(super) fn walk(
+    top: &Path,
+    is_live: bool,
+    visit: &mut dyn FnMut(&Path, &Metadata) -> io::Result<()>,
+) -> Result<()> {
     let mut pending = vec![top.to_owned()];
     while let Some(path) = pending.pop() {
         let result = fs::symlink_metadata(&path).and_then(|metadata| {

@@ -1,11 +1,14 @@
 //! Finds the containers and processes that use a store.
 
+use std::collections::HashMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use corediscover_host::hint::fault;
+use rustix::fs::{AtFlags, CWD, StatxFlags};
+use rustix::io::Errno;
 
 use super::engine::{self, Container, ENGINES, Mount};
 use super::location::{Location, is_system_path};
@@ -90,31 +93,45 @@ pub(super) fn check_no_writer(path: &Path) -> Result<()> {
 }
 
 fn check_processes(path: &Path, access: Access, advice: &str) -> Result<()> {
-    let Some(id) = process_using(path, access) else { return Ok(()) };
+    let Some(id) = process_using(path, access)? else { return Ok(()) };
     let name = fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
     Err(fault(format!("process {id} ({}) uses {}", name.trim().escape_debug(), path.display()), advice))
 }
 
-/// A process that has its working directory, an open file or a mapped file in `top`.
-pub(super) fn process_using(top: &Path, access: Access) -> Option<u32> {
-    let identity = |path: &Path| fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
-    identity(top)?;
-    // The permissions of a link in /proc show how its file was opened.
-    let is_writable = |link: &Path| {
-        link.is_file() && fs::symlink_metadata(link).is_ok_and(|metadata| !metadata.permissions().readonly())
-    };
-    let is_use = |link: PathBuf| {
-        let Ok(path) = fs::read_link(&link) else { return false };
-        let Ok(rest) = path.strip_prefix(top) else { return false };
-        // In another mount namespace, the same path can name another file.
-        rest.iter().next().is_none_or(|name| tree::is_data(top, name))
-            && identity(&link).is_some_and(|open| identity(&path) == Some(open))
-            && (access == Access::Any || is_writable(&link))
-    };
+/// A process that has its working directory, an open file or a mapped file in `top`. Inodes are compared, because a
+/// process in a container, or behind a bind mount, reaches the same files through other paths.
+pub(super) fn process_using(top: &Path, access: Access) -> Result<Option<u32>> {
+    let (open, mut user) = (open_files(access), None);
+    tree::walk(top, true, &mut |_, metadata| {
+        user = user.or_else(|| open.get(&(metadata.dev(), metadata.ino())).copied());
+        Ok(())
+    })?;
+    Ok(user)
+}
+
+/// A process for each device and inode that is in use.
+fn open_files(access: Access) -> HashMap<(u64, u64), u32> {
     let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
-    entries("/proc".into()).find_map(|process| {
-        let id = process.file_name().to_str()?.parse().ok()?;
+    // The permissions of a link in /proc show how its file was opened.
+    let is_writable =
+        |link: &Path| fs::symlink_metadata(link).is_ok_and(|metadata| !metadata.permissions().readonly());
+    let mut open = HashMap::new();
+    for process in entries("/proc".into()) {
+        let Some(id) = process.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let files = ["fd", "map_files"].into_iter().flat_map(|name| entries(process.path().join(name)));
-        files.map(|file| file.path()).chain([process.path().join("cwd")]).any(is_use).then_some(id)
-    })
+        let directory = (access == Access::Any).then(|| process.path().join("cwd"));
+        let links = files.map(|file| file.path()).filter(|link| access == Access::Any || is_writable(link));
+        open.extend(links.chain(directory).filter_map(|link| Some((identity(&link)?, id))));
+    }
+    open
+}
+
+/// Uses the kernel's cached attributes, because an unrelated process may have a file on an NFS server that is down.
+fn identity(link: &Path) -> Option<(u64, u64)> {
+    match rustix::fs::statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO) {
+        Ok(found) => Some((rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino)),
+        // Linux has `statx` since 4.11.
+        Err(Errno::NOSYS) => fs::metadata(link).ok().map(|metadata| (metadata.dev(), metadata.ino())),
+        Err(_) => None,
+    }
 }
