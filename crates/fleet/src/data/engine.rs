@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use corediscover_host::hint::{WithHint as _, fault};
 use serde::Deserialize;
 
+const PODMAN_VOLUMES: &str = "{{.Store.VolumePath}}";
 pub(super) const ENGINES: [&str; 2] = ["docker", "podman"];
 pub(super) const COPY_BY_HAND: &str =
     "make the data available on the target yourself, and use --without-data";
@@ -68,8 +69,15 @@ fn exists(engine: &str, name: &str) -> Result<bool> {
 /// Describes a plain local volume. A missing volume gets the path at which the engine would create it.
 pub(super) fn volume(engine: &str, name: &str) -> Result<Volume> {
     if !exists(engine, name)? {
-        let format = if engine == "docker" { "{{.DockerRootDir}}/volumes" } else { "{{.Store.VolumePath}}" };
-        let mountpoint = Path::new(&run(engine, &["info", "--format", format])?).join(name).join("_data");
+        let info = |format| run(engine, &["info", "--format", format]);
+        // `docker` may be an alias for Podman.
+        let directory = match engine {
+            "docker" => {
+                info("{{.DockerRootDir}}/volumes").or_else(|error| info(PODMAN_VOLUMES).map_err(|_| error))
+            }
+            _ => info(PODMAN_VOLUMES),
+        };
+        let mountpoint = Path::new(&directory?).join(name).join("_data");
         return Ok(Volume { mountpoint, ..Volume::default() });
     }
     let [volume]: [Volume; 1] = serde_json::from_str(&run(engine, &["volume", "inspect", name])?)

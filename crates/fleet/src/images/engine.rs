@@ -34,15 +34,17 @@ pub(crate) struct Lookup<'a> {
 }
 
 impl<'a> Lookup<'a> {
-    /// Fails if the machine has engines, but none of them works.
+    /// Fails if the machine's first engine does not work, because the executor reports only that engine's images.
     pub(crate) fn on(machine: &'a Machine, reference: &str) -> anyhow::Result<Self> {
         machine.check_root()?;
         let mut lookup = Self::default();
         for engine in Engine::all(Some(machine)) {
             lookup.add(engine, reference)?;
-        }
-        if lookup.engines.is_empty() && !lookup.errors.is_empty() {
-            return Err(lookup.errors.remove(0)).hint("start the container engine there, and push again");
+            if lookup.engines.is_empty()
+                && let Some(error) = lookup.errors.pop()
+            {
+                return Err(error).hint("start the container engine there, and push again");
+            }
         }
         Ok(lookup)
     }
@@ -70,6 +72,14 @@ impl<'a> Engine<'a> {
         for engine in Self::all(None) {
             lookup.add(engine, reference)?;
             if let Some((_, Some(image))) = lookup.engines.last() {
+                // Docker's containerd store describes only the platform of the computer that it runs on.
+                if image.platform == "/" {
+                    return Err(fault(
+                        format!("cannot push {reference}: {} does not report its platform", engine.program),
+                        "an image that was pulled for another architecture needs a tag of its own: build one from a \
+                         Dockerfile with only a FROM line, with `docker build --platform`",
+                    ));
+                }
                 return Ok((engine, image.clone()));
             }
         }
