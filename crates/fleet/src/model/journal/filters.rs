@@ -5,6 +5,11 @@ use std::collections::BTreeSet;
 use corediscover_base::unit_file::template_of;
 use corediscover_base::unit_name::is_template;
 
+/// Keeps the command within the 32 KiB that an SSH request can hold.
+const KNOWN_BYTES_MAX: usize = 20 << 10;
+/// The length of the two matches of a unit without its name, including quotes and separators.
+const MATCH_BYTES: usize = 48;
+
 /// Whether `name` is the unit itself or its template.
 pub(crate) fn selects(name: &str, unit: &str) -> bool {
     name == unit || template_of(unit).is_some_and(|template| template == name)
@@ -21,10 +26,16 @@ pub(crate) fn for_backlog(names: &[String]) -> Vec<String> {
 /// The arguments of journalctl for future entries. They match more than `names`, so the reader must filter.
 ///
 /// journalctl expands a pattern only when it starts. Later instances are therefore matched by their template's
-/// default slice, and systemd's messages about them by its process ID. The `known` units may be in any slice.
+/// default slice, and systemd's messages about them by its process ID. The `known` units may be in any slice, so
+/// they are listed too, as far as they fit.
 pub(crate) fn for_following(names: &[String], known: &BTreeSet<String>) -> Vec<String> {
     let mut words = vec!["_PID=1".to_owned()];
-    for name in names.iter().chain(known).collect::<BTreeSet<_>>() {
+    let mut bytes = 0;
+    let fitting = known.iter().take_while(|name| {
+        bytes += MATCH_BYTES + 2 * name.len();
+        bytes <= KNOWN_BYTES_MAX
+    });
+    for name in names.iter().chain(fitting).collect::<BTreeSet<_>>() {
         let matches = match name.split_once("@.") {
             Some((prefix, _)) => {
                 let escaped = prefix.replace('\\', r"\x5c").replace('-', r"\x2d");
@@ -39,6 +50,8 @@ pub(crate) fn for_following(names: &[String], known: &BTreeSet<String>) -> Vec<S
 
 #[cfg(test)]
 mod tests {
+    use corediscover_base::shell::command_line;
+
     use super::{for_backlog, for_following, selects};
 
     #[test]
@@ -51,5 +64,12 @@ mod tests {
         );
         assert!(selects(&names[0], "a-b@1.service"));
         assert!(!selects(&names[0], "a-b@1.timer") && !selects("a@1.service", "a@10.service"));
+    }
+
+    #[test]
+    fn thousands_of_instances_fit_into_one_ssh_request() {
+        let known = (0..4096).map(|number| format!("web@{number}.service")).collect();
+        let line = command_line(&for_following(&["web@.service".to_owned()], &known));
+        assert!(line.len() < 30_000 && line.contains("_SYSTEMD_SLICE=system-web.slice"), "{line}");
     }
 }
