@@ -12,7 +12,8 @@ use self::registry::Registry;
 use super::documented::code_lines;
 use super::{Workstation, assert_has, boot, holder, main_pid, others};
 use crate::host::Host as _;
-use crate::machines::{Machine, Network};
+use crate::machines::{Machine, Network, TIMEOUT};
+use crate::wait::eventually;
 
 const FILES: &str = "/run/corediscover-files";
 
@@ -75,7 +76,12 @@ fn start_database(operator: &Workstation, home: &Machine) {
     operator.write("redis.conf", &format!("requirepass {PASSWORD}\ndir /data\nappendonly yes\n"));
 
     // The unit has no rule that selects a machine, so only the image does.
-    operator.run(&format!("fleetctl --machines {} push {IMAGE}; fleetctl start db", home.name));
+    operator.run(&format!("fleetctl --machines {} push {IMAGE}", home.name));
+    // `push` waits only 20 seconds for this report.
+    eventually(TIMEOUT, "the machine reports the image", || {
+        inventory(home)["Images"].as_array()?.contains(&IMAGE.into()).then_some(())
+    });
+    operator.run("fleetctl start db");
     let pid = main_pid(home, "db");
     assert!(pid.is_some());
     assert_has(&operator.expect(1, "fleetctl move db host-2"), "fleet push");
@@ -94,10 +100,13 @@ fn commands_run_in_the_container(operator: &Workstation) {
     assert_has(&operator.run("script -qec 'fleetctl -timeout 1m exec db tty' /dev/null"), "/dev/pts/");
 }
 
-fn reservations_limit_placement(operator: &Workstation, machine: &Machine) {
+fn inventory(machine: &Machine) -> serde_json::Value {
     let state = machine.shell(r#"echo '"State"' | corediscover scheduler request"#);
-    let state: serde_json::Value = serde_json::from_str(&state).unwrap();
-    let share = state["Inventories"][&machine.name]["Memory"].as_u64().unwrap() / 5 * 3;
+    serde_json::from_str::<serde_json::Value>(&state).unwrap()["Inventories"][&machine.name].clone()
+}
+
+fn reservations_limit_placement(operator: &Workstation, machine: &Machine) {
+    let share = inventory(machine)["Memory"].as_u64().unwrap() / 5 * 3;
     operator.write_unit("big@", &format!("ReserveMemory={share}"));
     operator.run("fleetctl load big@{1..3}");
     assert_has(&operator.expect(1, "fleetctl load big@4"), "ReserveMemory");

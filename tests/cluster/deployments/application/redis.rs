@@ -2,9 +2,9 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{FILES, Workstation};
 use crate::machines::{Machine, TIMEOUT};
@@ -41,29 +41,31 @@ pub(super) fn unit() -> String {
 pub(super) struct Counter {
     /// The address that has acknowledged each write.
     writes: Receiver<String>,
+    /// The thread ends when this is dropped.
+    stop: Sender<()>,
     thread: JoinHandle<u64>,
 }
 
 impl Counter {
     pub(super) fn start(machines: &[Machine]) -> Self {
         let addresses: Vec<String> = machines.iter().map(|machine| machine.address.clone()).collect();
-        let (sender, writes) = channel();
+        let ((sender, writes), (stop, stopped)) = (channel(), channel());
         let thread = std::thread::spawn(move || {
-            let (mut last, mut acknowledged_at) = (0, Instant::now());
+            let mut last = 0;
             for address in addresses.iter().cycle() {
                 if let Some(value) = increment(address) {
                     assert!(value > last, "{address} acknowledged {value} after {last}");
-                    (last, acknowledged_at) = (value, Instant::now());
-                    if sender.send(address.clone()).is_err() {
-                        break;
-                    }
+                    last = value;
+                    // This fails only after the test has failed.
+                    drop(sender.send(address.clone()));
                 }
-                assert!(acknowledged_at.elapsed() < TIMEOUT, "no machine acknowledges writes");
-                std::thread::park_timeout(PAUSE);
+                if stopped.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
+                    break;
+                }
             }
             last
         });
-        Self { writes, thread }
+        Self { writes, stop, thread }
     }
 
     /// Waits for a new write, which must be on this machine.
@@ -75,7 +77,7 @@ impl Counter {
 
     /// Returns the last acknowledged value.
     pub(super) fn finish(self) -> u64 {
-        drop(self.writes);
+        drop(self.stop);
         self.thread.join().unwrap()
     }
 }
