@@ -23,7 +23,17 @@ pub(super) fn mistakes(name: &str, content: &[u8], parser: Parser) -> Vec<String
     };
     if parser == Parser::Systemd {
         let reason = "begins with `export`, so systemd ignores it and may log its value: remove that word";
-        return Vec::from_iter(first(|key, _| key.starts_with("export "), reason));
+        let exported = first(|key, _| key.starts_with("export "), reason);
+        // Docker removes the mark. In front of a comment or an empty line, it also does no harm with systemd.
+        let is_marked =
+            text.strip_prefix('\u{feff}').is_some_and(|rest| !rest.starts_with(['#', '\r', '\n']));
+        let marked = is_marked.then(|| {
+            format!(
+                "{name:?} begins with a byte order mark, so systemd ignores its first line and may log the value: \
+                 save it as UTF-8 without a BOM"
+            )
+        });
+        return marked.into_iter().chain(exported).collect();
     }
     let rejected = first(
         |key, _| key.is_empty() || key.contains([' ', '\t']),

@@ -98,6 +98,7 @@ fn mistakes_are_reported_without_the_files_content() {
         (docker, "A\0=\0", "UTF-16"),
         (docker, "SERVICE_KEY=hunter2", "publishes"),
         (systemd, "export A=hunter2", "systemd ignores"),
+        (systemd, "\u{feff}B=hunter2", "byte order mark"),
         (systemd, "A=hunter2", "line 3: every user"),
         ("User=app", "", "remove User="),
         ("", "", "never mentions"),
