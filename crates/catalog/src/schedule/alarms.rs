@@ -133,8 +133,8 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
             alarms.push(alarm(
                 format!("{name} waits for {node}, to which it is pinned"),
                 &format!(
-                    "{problem}. If a machine has the data, `{0} --to HOST` starts the unit there. If the data is \
-                     gone for good, `{0}` starts the unit without it",
+                    "{problem}. If a machine has the current data, `{0} --to HOST` starts the unit there; the copy \
+                     that a move leaves behind is outdated. If the data is gone for good, `{0}` starts the unit without it",
                     fleet("unpin", name)
                 ),
                 format!(

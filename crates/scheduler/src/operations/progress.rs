@@ -238,7 +238,7 @@ pub(super) fn finish_with(
                 .to_owned()
         } else if overview.pins.get(name).is_some_and(|pin| pin.problem.is_some()) {
             format!(
-                "the unit waits for its machine. If a machine has its data, run `corediscover fleet unpin {name} --to \
+                "the unit waits for its machine. If a machine has its current data, run `corediscover fleet unpin {name} --to \
                  HOST`; omit --to if the data is gone for good"
             )
         } else if let Some(pin) = overview

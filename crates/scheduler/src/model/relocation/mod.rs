@@ -164,6 +164,12 @@ impl Layout {
     /// Finds everything that moves with a unit. The target is set only if the move has already begun.
     pub fn plan(&self, name: &str, named: &NamedData) -> Result<MovePlan, Refusal> {
         let Some(from) = home(&self.overview, name) else {
+            if !self.overview.units.contains_key(name) {
+                return refuse(
+                    format!("the cluster has no unit {name}"),
+                    "`corediscover fleet list-unit-files` lists all units",
+                );
+            }
             return refuse(
                 format!("{name} is not a unit with a single machine or a pin"),
                 "`corediscover fleet list-unit-files` shows the units and their machines. A global unit cannot move",

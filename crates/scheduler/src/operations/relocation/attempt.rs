@@ -95,7 +95,13 @@ impl<'a, 'b> Attempt<'a, 'b> {
         let Mover { hosts, output, .. } = &mut *self.mover;
         hosts.confirm_stopped(plan)?;
         output.note(&format!("copying {}", size::format(bytes)));
-        hosts.stage(plan, &self.id, &*output.progress_bar(&plan.name, bytes), self.is_interrupted)?;
+        let staged =
+            hosts.stage(plan, &self.id, &*output.progress_bar(&plan.name, bytes), self.is_interrupted);
+        // The other command removes the staging directory, which looks like an error of the file system.
+        if staged.is_err() && cluster.overview().is_ok_and(|found| !found.transfers.contains_key(&self.id)) {
+            return Err(superseded());
+        }
+        staged?;
         hosts.confirm_stopped(plan)?;
         // The copy may have taken hours, in which other units can have arrived on either machine.
         let now = layout(cluster, cluster.poll_unless(self.is_interrupted, self.mover.wait, |_| true)?)?;
@@ -131,10 +137,9 @@ impl<'a, 'b> Attempt<'a, 'b> {
     }
 
     fn check_ours(&self, overview: &Overview) -> anyhow::Result<()> {
-        ensure!(
-            overview.transfers.contains_key(&self.id),
-            "another command has cancelled the move or taken it over"
-        );
+        if !overview.transfers.contains_key(&self.id) {
+            return Err(superseded());
+        }
         for (name, version) in &self.plan.transfer.units {
             ensure!(
                 overview.units.get(name).is_some_and(|unit| unit.version == *version),
@@ -227,6 +232,13 @@ impl Mover<'_> {
         ensure!(code == EXIT_SUCCESS, "not all units have started on {node}");
         Ok(())
     }
+}
+
+fn superseded() -> anyhow::Error {
+    fault(
+        "another command has cancelled the move or taken it over",
+        "`corediscover fleet status` shows the result of that command",
+    )
 }
 
 fn is_drained(overview: &Overview, node: &str) -> bool {

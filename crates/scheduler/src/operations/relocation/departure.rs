@@ -79,7 +79,8 @@ impl Mover<'_> {
         }
         Err(fault(
             lines.join("\n  "),
-            "add a machine that fits; `corediscover fleet move UNIT HOST` gives advice for one machine",
+            "add a machine that fits; `corediscover fleet move UNIT HOST` gives advice for one machine. To remove a \
+             whole cluster, omit --move-data; the data then stays on the disks",
         ))
     }
 }

@@ -241,13 +241,14 @@ impl Hosts for &World {
     fn stage(
         &self,
         plan: &MovePlan,
-        _: &str,
+        id: &str,
         _: &(dyn Fn(u64) + Sync),
         _: &(dyn Fn() -> bool + Sync),
     ) -> Result<()> {
         self.step(|| {
             self.is_staged.set(plan.units.contains_key(DB));
             self.during_copy.take().inspect(|event| event(self));
+            anyhow::ensure!(self.table().transfers.contains_key(id), "tar: the staging directory is gone");
             Ok(())
         })
     }
