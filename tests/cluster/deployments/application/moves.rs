@@ -47,6 +47,7 @@ pub(super) fn survive_a_full_disk_and_a_killed_command(
 
     operator.run(&format!("fleetctl {arguments}"));
     counter.until_written_on(target);
+    assert_has(&operator.run("fleetctl journal db --since 2h"), &format!("{} db: ", source.name));
     assert_eq!(target.shell(LIST_UPLOADS), uploads);
     assert_eq!((source.shell(LIST_UPLOADS), main_pid(source, "db")), (uploads, None));
 }

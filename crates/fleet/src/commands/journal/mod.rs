@@ -35,10 +35,12 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let fleet = match options.units.as_slice() {
         [unit] if !is_template(unit) => {
             let fleet = reach_holders(machines, &options.units, output)?;
+            let may_have_moved = fleet.has_scheduler() && unit_name::fault(unit).is_none();
             let is_merged = match holders(&fleet.known(), unit).len() {
                 // A scheduled unit has no machine while it moves, or while none fits, but it has left logs.
-                0 => fleet.has_scheduler() && unit_name::fault(unit).is_none(),
-                1 => false,
+                0 => may_have_moved,
+                // Another format is available only from journalctl itself.
+                1 => may_have_moved && since.is_some() && options.output.is_none(),
                 _ => options.follow,
             };
             if !is_merged {
