@@ -49,13 +49,19 @@ pub(super) fn until_formed(
             continue;
         }
         let journal = machine.journal(AGENT, JOURNAL_LINES).unwrap_or_else(|error| format!("{error:#}"));
+        let advice = if journal.contains("certificate rejected") {
+            "the cluster uses certificates: install one there, with the same TLS configuration and drop-ins as on the \
+             members. Then run the command again"
+        } else {
+            "check firewalls: the machines must reach each other on ports 8300 (TCP) and 8301 (TCP and UDP). \
+             The container network also needs its UDP port, by default 8303. Then run the command again"
+        };
         let error = fault(
             format!(
                 "the agent did not join a cluster with a leader within {wait:?}; its log ends with:\n{}",
                 journal.trim_end()
             ),
-            "check firewalls: the machines must reach each other on ports 8300 (TCP) and 8301 (TCP and UDP). \
-             The container network also needs its UDP port, by default 8303. Then run the command again",
+            advice,
         );
         report_failure(&machine.target.name, &error, output);
     }
