@@ -211,9 +211,9 @@ fn works_when_sshd_allows_only_one_session() {
 fn idle_connection_outlives_the_client_alive_interval() {
     let user = User::new();
     let [strict, slow] = ["host-1", "host-2"].map(|name| Machine::new(name).authorize(&user.key()));
-    // This machine closes a connection after at most 15 seconds of silence, while the command waits for the other one.
+    // This machine closes a connection after 30 seconds of silence at the latest, while the command waits for the other one.
     strict.configure("ClientAliveInterval 5\nClientAliveCountMax 2");
-    slow.configure(r#"ForceCommand mkdir /run/slept 2>/dev/null && sleep 18; eval "$SSH_ORIGINAL_COMMAND""#);
+    slow.configure(r#"ForceCommand mkdir /run/slept 2>/dev/null && sleep 35; eval "$SSH_ORIGINAL_COMMAND""#);
     let [strict, slow] = [strict, slow].map(Machine::start);
     let file = user.home.path().join("all.service");
     put(&file, "[Service]\nExecStart=/bin/sleep 1000\n[X-Fleet]\nGlobal=true\n");
