@@ -6,6 +6,7 @@
 mod acl;
 mod address;
 mod agent;
+mod app;
 mod arguments;
 mod as_consul;
 mod bootstrap;
@@ -141,6 +142,12 @@ enum Command {
     Address(address::Args),
     /// Set up machines and manage their units.
     Fleet(Box<fleet::Args>),
+    /// Deploy a Compose file as an application.
+    ///
+    /// Exits with status 0 only if all services are healthy.
+    Deploy(Box<app::deploy::Args>),
+    /// Inspect and change deployed applications.
+    App(Box<app::Args>),
     /// Find the other machines through etcd, then run the agent.
     Bootstrap(bootstrap::Args),
     /// Run the agent.
@@ -303,6 +310,8 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::CmdRun(args) => cmd_run::run(args, output),
         Command::Address(args) => address::run(args, output),
         Command::Fleet(args) => fleet::run(*args, output),
+        Command::Deploy(args) => app::deploy::run(*args, output),
+        Command::App(args) => app::run(*args, output),
         Command::Bootstrap(args) => bootstrap::run(args, output),
         Command::Agent(args) => agent::run(*args, output),
         Command::Registrator(args) => registrator::run(&args, output),

@@ -11,8 +11,9 @@ use corediscover_host::hint::WithHint as _;
 use corediscover_host::tasks::Tasks;
 use corediscover_provision::model::SpecError;
 use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_provision::model::proxy::ONLY_ROUTES_VARIABLE;
 use corediscover_provision::model::spec::Domain;
-use corediscover_proxy::Settings;
+use corediscover_proxy::{Routing, Settings};
 use tokio::sync::Notify;
 
 use super::arguments::path_or_nothing;
@@ -33,6 +34,9 @@ pub(crate) struct Args {
     /// Serve only instances with this tag.
     #[arg(long, value_name = "TAG")]
     only_tag: Option<String>,
+    /// Derive no routes from the names of services, so that a service is private unless a tag requests a route.
+    #[arg(long, env = ONLY_ROUTES_VARIABLE)]
+    only_routes: bool,
     /// Addresses to listen on; `::` also accepts IPv4.
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', default_value = "0.0.0.0")]
     bind: Vec<IpAddr>,
@@ -100,12 +104,14 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
     };
     let launcher = corediscover_lock::ending_with_us();
     let settings = Settings { site, image: args.image, folder: dir.clone(), launcher, options };
+    let routing = if args.only_routes { Routing::OnlyTags } else { Routing::NamesAndTags };
     let ended = block_on(async {
         let tasks = Tasks::default();
         let reread = Arc::new(Notify::new());
         let hangup = Arc::clone(&reread);
         let stop_request = signals::stop_request(move || hangup.notify_one())?;
-        tasks.start("proxy", corediscover_proxy::run(settings, client, reread, tasks.spawner()));
+        tasks
+            .start("proxy", corediscover_proxy::run_with(settings, routing, client, reread, tasks.spawner()));
         tasks.run_until(stop_request).await
     });
     if is_temporary && let Err(error) = std::fs::remove_dir_all(&dir) {

@@ -1,7 +1,9 @@
-//! Reads the changes that an operator has made to corediscover's units on a machine.
+//! Reads the changes that an operator has made to corediscover's units on a machine, and sets the proxy's mode.
 
 use corediscover_doctor::model::proxy_exposure::ProxyCommand;
-use corediscover_provision::model::proxy::PROXY;
+use corediscover_host::hint::fault;
+use corediscover_provision::model::proxy::{ONLY_ROUTES_DROP_IN, PROXY, only_routes_drop_in};
+use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
 use crate::model::formation::Customisation;
@@ -22,6 +24,21 @@ impl Machine {
     /// If the connection is lost.
     pub fn proxy_command(&self) -> anyhow::Result<Option<ProxyCommand>> {
         Ok(ProxyCommand::of(&[&self.connection.look(&["systemctl", "cat", PROXY])?.text()]))
+    }
+
+    /// Makes the machine's future proxy derive no routes from the names of services.
+    pub(crate) fn restrict_proxy(&self, keeps_binary: bool) -> anyhow::Result<()> {
+        // An older binary would ignore the variable, and make every service public.
+        if keeps_binary
+            && !self.connection.look(&[self.program(), "proxy", "--help"])?.text().contains("--only-routes")
+        {
+            return Err(fault(
+                "the machine's binary is too old for applications",
+                "upgrade it: run the command again with --binary FILE",
+            ));
+        }
+        let path = format!("{SYSTEM}/{PROXY}.d/{ONLY_ROUTES_DROP_IN}");
+        self.put_file_if_other(&path, only_routes_drop_in().as_bytes(), "0644").map(drop)
     }
 
     /// Reads the operator's drop-ins and optional units.

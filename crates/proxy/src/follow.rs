@@ -26,6 +26,17 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// HTTP status for keys that do not exist.
 const NOT_FOUND: u16 = 404;
 
+/// The sources of routes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Routing {
+    /// Every service is served under its name, and tags add routes.
+    #[default]
+    NamesAndTags,
+    /// A service is private unless a tag requests a route.
+    OnlyTags,
+}
+
 /// The catalog as reported by the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Catalog {
@@ -104,9 +115,10 @@ impl Query {
 pub(super) async fn follow(
     client: &Client,
     options: &[(String, String)],
+    routing: Routing,
     publisher: &watch::Sender<Option<Catalog>>,
 ) {
-    let mut known = WatchState::default();
+    let mut known = WatchState { routing, ..WatchState::default() };
     let mut open = FuturesUnordered::new();
     for subject in [Subject::Names, Subject::Limits] {
         open.push(Query::new(subject).fetch(client, options));
@@ -150,6 +162,7 @@ pub(super) async fn follow(
 /// The state accumulated from the responses.
 #[derive(Default)]
 struct WatchState {
+    routing: Routing,
     catalog: Catalog,
     /// Whether the catalog has changed since it was last published.
     has_news: bool,
@@ -188,7 +201,11 @@ impl WatchState {
                 }
             }
             Subject::Service(name) => {
-                let found: Arc<[Instance]> = instances(&reply.body)?.into();
+                let mut found = instances(&reply.body)?;
+                if self.routing == Routing::OnlyTags {
+                    found.iter_mut().for_each(Instance::drop_named_routes);
+                }
+                let found: Arc<[Instance]> = found.into();
                 // The list of names needs no `node:read`, so only this response shows that it is missing.
                 if reply.is_filtered() && !std::mem::replace(&mut self.has_hidden_instances, true) {
                     tracing::warn!(

@@ -29,6 +29,7 @@ use corediscover_host::hint::fault;
 use corediscover_host::tasks::Spawner;
 use tokio::sync::{Notify, watch};
 
+pub use self::follow::Routing;
 use self::program::Program;
 use self::supervisor::Supervisor;
 use crate::model as proxy;
@@ -58,6 +59,20 @@ pub async fn run(
     reread: Arc<Notify>,
     spawner: Spawner,
 ) -> anyhow::Result<()> {
+    run_with(settings, Routing::NamesAndTags, client, reread, spawner).await
+}
+
+/// Like [`run`], with a choice of routes.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn run_with(
+    settings: Settings,
+    routing: Routing,
+    client: Client,
+    reread: Arc<Notify>,
+    spawner: Spawner,
+) -> anyhow::Result<()> {
     // Each service needs a connection to the agent.
     descriptors::raise_limit();
     let dir = settings.folder.display().to_string();
@@ -76,7 +91,7 @@ pub async fn run(
     let following = stop.clone();
     spawner.start("catalog", async move {
         tokio::select! {
-            () = follow::follow(&client, &options, &publisher) => {}
+            () = follow::follow(&client, &options, routing, &publisher) => {}
             () = following.cancelled() => {}
         }
         Ok(())

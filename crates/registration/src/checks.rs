@@ -89,6 +89,12 @@ pub(crate) enum Reach<'a> {
 }
 
 impl Check {
+    /// A check that passes soon after the port begins to accept connections.
+    pub(crate) fn tcp(address: &str, port: u16) -> Self {
+        let tcp = Some(format!("{}:{port}", bracketed(address)));
+        Self { tcp, interval: Some("2s".to_owned()), ..Self::default() }
+    }
+
     pub(crate) fn reach(&self) -> Reach<'_> {
         if !self.args.is_empty() {
             return Reach::Script;

@@ -15,12 +15,14 @@
 //!
 //! systemd units are treated as containers on the host network ([`corediscover_base::container::unit`]).
 //! Containers in the cluster's networks are registered with their own addresses ([`network`]).
+//! The containers of `corediscover deploy` have their own rules ([`application`]).
 //! In secure mode, [`confinement`] restricts the services and checks that a container may register.
 //!
 //! This crate is pure: it uses no async code, I/O, clock, environment, random source or log. Time, randomness and
 //! the order of events are passed in as values.
 
 pub mod address;
+pub mod application;
 pub mod check_keys;
 pub mod checks;
 pub mod confinement;

@@ -8,6 +8,7 @@ use corediscover_base::meta_limits::{
 };
 
 use crate::address::{Publication, address, is_reachable, publication, shares_the_machines};
+use crate::application;
 use crate::check_keys;
 use crate::checks::{Target, check_of};
 use crate::drain::{hidden, wanted_drain};
@@ -74,6 +75,9 @@ pub(crate) fn read_with_ports(facts: &Facts, rules: &Rules) -> (Vec<(Port, Desir
     let mut remarks = Vec::new();
     if !facts.state.offers_services() {
         return (Vec::new(), remarks);
+    }
+    if let Some(services) = application::services(facts, rules) {
+        return (services, remarks);
     }
     if rules.explicit && !names_a_service(facts) {
         return (Vec::new(), vec![Remark::NotNamed]);
@@ -217,6 +221,7 @@ fn tags(facts: &Facts, metadata: &Metadata, rules: &Rules, port: Port) -> Vec<St
         common.reverse();
     }
     own.extend(common);
+    own.retain(|tag| !tag.eq_ignore_ascii_case(application::TAG));
     if port.protocol == Protocol::Udp {
         own.push("udp".to_owned());
     }

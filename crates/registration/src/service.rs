@@ -28,7 +28,7 @@ pub struct Service {
     pub name: String,
     /// Tags, in order.
     pub tags: Vec<String>,
-    /// The port; never 0.
+    /// The port. It is 0 only for a container of an application.
     pub port: u16,
     /// An address that other machines can reach.
     pub address: String,

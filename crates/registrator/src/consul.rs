@@ -1,13 +1,16 @@
 //! The registry of a Consul-compatible agent: translates commands into HTTP requests.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use async_trait::async_trait;
 use corediscover_catalog::acl::{SECURITY_PATH, SecurityMode, SecurityStatus};
 use corediscover_client::{Client, ClientError};
 use corediscover_registration::confinement::RegistryState;
-use corediscover_registration::{Command, Registered, RegisteredCheck, RegisteredService};
+use corediscover_registration::{
+    Command, Registered, RegisteredCheck, RegisteredService, Service, application,
+};
 
 use super::registry::{CommandError, Registry};
 
@@ -18,11 +21,27 @@ const SCRIPTS_REFUSED: &str = "Scripts are disabled on this agent";
 /// The services of one agent.
 pub struct Consul {
     client: Client,
+    /// Whether the agent was in secure mode at the last read of its state.
+    is_secured: AtomicBool,
 }
 
 impl Consul {
     pub fn new(client: Client) -> Self {
-        Self { client }
+        Self { client, is_secured: AtomicBool::new(false) }
+    }
+
+    /// Whether a foreign container asks for the name of an application's service.
+    async fn takes_name_of_application(&self, service: &Service) -> Result<bool, ClientError> {
+        if !self.is_secured.load(Ordering::Relaxed) || application::is_marked(&service.tags) {
+            return Ok(false);
+        }
+        let query = [("tag", application::TAG), ("stale", "")];
+        match self.client.catalog_service(&service.name, &query).await {
+            Ok(instances) => Ok(!instances.is_empty()),
+            // The agent cannot read a catalog, for example before it has joined. That must not stop all registrations.
+            Err(ClientError::Status { .. } | ClientError::Name(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn security_mode(&self) -> Result<SecurityMode, ClientError> {
@@ -115,6 +134,7 @@ impl Registry for Consul {
         });
         let mut state = RegistryState::default();
         state.mode = mode;
+        self.is_secured.store(mode == SecurityMode::On, Ordering::Relaxed);
         state.check_services =
             checks.iter().map(|(id, check)| (id.clone(), check.service_id.clone())).collect();
         let checks = checks
@@ -129,11 +149,20 @@ impl Registry for Consul {
     }
 
     async fn carry_out(&self, command: &Command) -> Result<(), CommandError> {
-        self.request(command).await.map_err(|error| {
+        let convert = |error: ClientError| {
             let is_final = is_final(&error);
             let text = format!("{:#}", anyhow::Error::from(error));
             if is_final { CommandError::Refused(text) } else { CommandError::Failed(text) }
-        })
+        };
+        if let Command::Register(wanted) = command
+            && self.takes_name_of_application(&wanted.service).await.map_err(convert)?
+        {
+            return Err(CommandError::Refused(
+                "the name belongs to an application of `corediscover deploy`; choose another SERVICE_NAME"
+                    .to_owned(),
+            ));
+        }
+        self.request(command).await.map_err(convert)
     }
 }
 

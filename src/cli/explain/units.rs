@@ -1,8 +1,10 @@
 //! Finds the scheduler's units that belong to the name being explained.
 
 use corediscover_base::unit_name::is_template;
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
+use corediscover_catalog::schedule::rows::Phase;
 use corediscover_client::{Client, ClientError};
 use corediscover_doctor::status::{read_scheduler, units};
 use corediscover_fleet::model::schedule::whole_name;
@@ -18,6 +20,11 @@ pub(super) async fn related(client: &Client, name: &str, subject: &str) -> Resul
     overview.units.retain(|unit, view| {
         if name.is_empty() {
             return has_problem(view);
+        }
+        if let Some(own) = UnitName::parse(unit) {
+            let is_named =
+                [own.application, &own.catalog_name()].iter().any(|name| name.eq_ignore_ascii_case(subject));
+            return view.desired == Phase::Launched && (is_named || *unit == whole_name(name));
         }
         let mut services = view.services.iter().map(String::as_str).chain(unit.split(['@', '.']).next());
         !is_template(unit)

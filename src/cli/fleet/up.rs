@@ -39,6 +39,14 @@ pub(super) struct Args {
     /// 8600].
     #[arg(long, value_name = "PORT")]
     dns_port: Option<DnsPort>,
+    /// Prepare the machines for `corediscover deploy`. This means --secure, --scheduler, --network and a proxy that
+    /// serves only the ports and routes that services request.
+    #[arg(long, conflicts_with_all = ["no_encrypt", "no_network"])]
+    apps: bool,
+    /// Name under which this computer remembers the machines for `deploy` and `app` [default: the cluster's previous
+    /// name, or `default`].
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
     /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
     /// This makes every service public unless it has the tag `no-proxy`. Machines that are added later get the
     /// proxy without this flag.
@@ -87,18 +95,22 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
     let mut network = NetworkOptions::from(args.network);
     if args.no_network {
         network.enabled = Some(false);
+    } else if args.apps {
+        network.enabled = Some(true);
     }
     let options = Options {
         hosts: args.hosts,
         settings,
         binary: args.binary,
-        proxy: args.proxy,
+        proxy: args.proxy || args.apps,
+        apps: args.apps,
+        cluster: args.cluster,
         encrypt: args.encrypt,
         no_encrypt: args.no_encrypt,
         key,
         wan: args.wan.into(),
-        secure: args.secure,
-        scheduler: args.scheduler,
+        secure: args.secure || args.apps,
+        scheduler: args.scheduler || args.apps,
         network,
         wait,
     };

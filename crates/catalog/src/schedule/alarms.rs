@@ -3,12 +3,13 @@
 //! Every fix runs on a member, which has neither a list of machines nor a signing key. A step that needs one of
 //! them is described in the cause.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_base::shell::{command_line, quote};
 use corediscover_base::unit_file::template_of;
 
 use super::Schedule;
+use super::application::UnitName;
 use super::attachments::{DIGEST_KEY, depends_on_instance};
 use super::messages::Health;
 use super::overview::{Alarm, Overview, UnitView};
@@ -19,11 +20,12 @@ use super::transfers::Transfer;
 /// The length of a hash in `fleet list-unit-files`.
 const HASH_CHARS: usize = 7;
 const COMPARE_INSTANCES: &str = "corediscover fleet list-unit-files # shows the hash of each instance";
+const COMPARE_REPLICAS: &str = "corediscover fleet list-units # shows the replicas of each version";
 
 impl Alarm {
     /// Whether the operator may want this state: as in fleet, an instance can have its own file.
     pub fn may_be_intended(&self) -> bool {
-        self.fix == COMPARE_INSTANCES
+        self.fix == COMPARE_INSTANCES || self.fix == COMPARE_REPLICAS
     }
 }
 
@@ -46,6 +48,9 @@ pub fn explain_command(name: &str) -> String {
 }
 
 fn replace_advice(names: &[&str]) -> String {
+    if let Some(name) = names.first().and_then(|name| UnitName::parse(name)) {
+        return format!("run `corediscover deploy` for the application {}", name.application);
+    }
     format!(
         "run `corediscover fleet start --replace {}` on the workstation that has the unit file and your signing key",
         command_line(names)
@@ -66,6 +71,7 @@ pub(super) fn of(overview: &Overview, table: &Schedule) -> Vec<Alarm> {
     of_machines(overview, &mut alarms);
     of_units(overview, &mut alarms);
     of_templates(overview, table, &mut alarms);
+    of_applications(overview, &mut alarms);
     alarms
 }
 
@@ -151,6 +157,10 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
                 _ if reasons.contains("(fleet push)") => {
                     explain_command(name) + " # send the image with `fleet push` from your workstation"
                 }
+                _ if UnitName::parse(name).is_some() => {
+                    explain_command(name)
+                        + " # add or undrain a machine, or change `deploy:` in the Compose file"
+                }
                 _ if reasons.contains("(MachineOf)") => {
                     fleet("cat", name) + " # start the units in its MachineOf= on a machine that it can use"
                 }
@@ -221,7 +231,7 @@ fn of_copies(overview: &Overview, name: &str, unit: &UnitView, alarms: &mut Vec<
 fn of_templates(overview: &Overview, table: &Schedule, alarms: &mut Vec<Alarm>) {
     let mut templates: BTreeMap<String, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired == Phase::Launched) {
-        if let Some(template) = template_of(name) {
+        if let Some(template) = template_of(name).filter(|_| UnitName::parse(name).is_none()) {
             let version = shared_text(table, name).unwrap_or(&unit.hash);
             templates.entry(template).or_default().entry(version).or_default().push(name);
         }
@@ -243,6 +253,29 @@ fn of_templates(overview: &Overview, table: &Schedule, alarms: &mut Vec<Alarm>) 
                 replace_advice(&names)
             ),
             COMPARE_INSTANCES.to_owned(),
+        ));
+    }
+}
+
+/// Reports the services of applications whose replicas have different versions.
+fn of_applications(overview: &Overview, alarms: &mut Vec<Alarm>) {
+    let mut services: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
+    for (name, _) in overview.application_units() {
+        services
+            .entry((name.application, name.service))
+            .or_default()
+            .extend(name.replica().map(|found| found.0));
+    }
+    for ((application, service), versions) in services.into_iter().filter(|(_, versions)| versions.len() > 1)
+    {
+        alarms.push(alarm(
+            format!("the service {service} of the application {application} runs in {} versions", versions.len()),
+            &format!(
+                "a deployment is in progress or was interrupted. On your workstation, `corediscover deploy` finishes \
+                 it, and `corediscover app -p {} rollback` undoes it",
+                quote(application)
+            ),
+            COMPARE_REPLICAS.to_owned(),
         ));
     }
 }

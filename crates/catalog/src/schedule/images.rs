@@ -4,6 +4,7 @@
 
 use corediscover_base::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
 
+use super::application::Declaration;
 use super::services::COMMAND_PREFIXES;
 use super::validation::is_yes;
 
@@ -114,6 +115,9 @@ impl<'a> Call<'a> {
 
 /// The images that the unit's containers name literally, regardless of how the unit obtains them.
 pub fn named_references(name: &str, text: &str) -> Vec<String> {
+    if let Some(declared) = Declaration::read(name, text) {
+        return declared.all(Declaration::IMAGE).map(str::to_owned).collect();
+    }
     let options = unit_options(text);
     let all = |key: &str| values(&options, name, key);
     let settings = if all("EnvironmentFile").is_empty() { all("Environment") } else { Vec::new() };
@@ -145,6 +149,14 @@ fn names_other_service(options: &[UnitOption], keys: &str) -> bool {
 
 /// The images of a unit's containers; `None` if the unit's text does not show how to obtain all of them.
 pub fn images(name: &str, text: &str) -> Option<Vec<Image>> {
+    if let Some(declared) = Declaration::read(name, text) {
+        let image = |reference: &str| Image {
+            engine: "docker".to_owned(),
+            reference: reference.to_owned(),
+            is_always_pulled: false,
+        };
+        return Some(declared.all(Declaration::IMAGE).map(image).collect());
+    }
     let options = unit_options(text);
     let all = |key: &str| values(&options, name, key);
     let mut environment: Vec<String> =

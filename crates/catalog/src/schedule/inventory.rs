@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const ATTACHMENTS: &str = "attachments";
 /// The ability of an executor to report images.
 pub const IMAGES: &str = "images";
+/// The ability of a machine to run the units of `corediscover deploy`.
+pub const APPLICATIONS: &str = "applications";
 /// The number of images in a machine's report, and of pushed images in a cluster.
 pub const IMAGES_MAX: usize = 1024;
 

@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod alarm_tests;
 pub mod alarms;
+pub mod application;
 pub mod attachments;
 pub mod board;
 pub mod change;

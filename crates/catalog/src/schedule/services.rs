@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use corediscover_base::container::{parts_of, unit};
 use corediscover_base::unit_file::{UnitOption, command_words, resolve_specifiers, unit_options};
 
+use super::application::{Declaration, UnitName};
+
 /// The characters that systemd allows before the program of a command.
 pub const COMMAND_PREFIXES: [char; 5] = ['-', '@', ':', '+', '!'];
 
@@ -21,6 +23,13 @@ pub struct Container {
 
 /// Finds `docker run` in the unit's main command, and `docker create` in any of its start commands.
 pub fn containers(unit: &str, text: &str) -> Vec<Container> {
+    if let Some(name) = application_unit(unit, text) {
+        return vec![Container {
+            engine: "docker".to_owned(),
+            name: Some(name.container()),
+            arguments: Vec::new(),
+        }];
+    }
     let is_plain =
         |word: &str| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.-".contains(&byte));
     let container = |option: UnitOption| {
@@ -49,6 +58,10 @@ pub fn containers(unit: &str, text: &str) -> Vec<Container> {
         .filter(|option| option.key.starts_with("ExecStart"))
         .filter_map(container)
         .collect()
+}
+
+fn application_unit<'a>(unit: &'a str, text: &str) -> Option<UnitName<'a>> {
+    UnitName::parse(unit).filter(|_| Declaration::read(unit, text).is_some())
 }
 
 /// A service of the local agent.
@@ -103,7 +116,9 @@ impl ServiceMatcher {
             words.iter().any(|word| word.starts_with("--publish") || ["-p", "-P"].contains(&word.as_str()));
         let is_identified =
             !matcher.containers.is_empty() || !matcher.ids.is_empty() || !matcher.names.is_empty();
-        matcher.expects_service = !declared.exposed.is_empty() || (publishes && is_identified && is_certain);
+        let is_replica = application_unit(name, text).is_some_and(|name| name.replica().is_some());
+        matcher.expects_service =
+            is_replica || !declared.exposed.is_empty() || (publishes && is_identified && is_certain);
         matcher
     }
 

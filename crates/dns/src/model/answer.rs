@@ -9,6 +9,7 @@ use corediscover_base::names::is_dns_label;
 use corediscover_base::shuffle::shuffle;
 use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery};
 use corediscover_catalog::state::{CONSUL_SERVICE, Catalog, Instance, NodeRow, Status, key_of};
+use corediscover_registration::application;
 
 use super::policy::{Policy, seconds};
 use super::prepared_query::prepared_query;
@@ -208,9 +209,30 @@ fn healthy<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'
     instances
 }
 
+/// The healthy replicas of an application's service, or else all that run. Programs such as nginx exit if a name does
+/// not resolve when they start.
+fn replicas<'a>(view: &View<'a>, name: &str, tag: Option<&str>) -> Vec<Instance<'a>> {
+    let is_running = |instance: &Instance<'_>| {
+        instance.checks().all(|check| !check.service_id.is_empty() || check.status != Status::Critical)
+            && !view.hidden.contains(&key_of(&instance.node().node))
+    };
+    let mut instances: Vec<_> = view
+        .catalog
+        .instances(name)
+        .filter(|instance| tag.is_some_and(|tag| instance.has_tag(tag)) && instance.has_tag(application::TAG))
+        .filter(is_running)
+        .collect();
+    if instances.iter().any(|instance| is_healthy(view, instance)) {
+        instances.retain(|instance| is_healthy(view, instance));
+    }
+    shuffle(&mut instances, view.seed);
+    instances
+}
+
 fn service(view: &View<'_>, question: &Question, name: &str, tag: Option<&str>, depth: usize) -> Answer {
     let scope = Scope::new(question.container_network());
-    let mut instances = healthy(view, name, tag);
+    let mut instances =
+        if question.is_for_application() { replicas(view, name, tag) } else { healthy(view, name, tag) };
     if scope != Scope::Cluster {
         instances.retain(|instance| scope.endpoint(instance).is_some());
     }

@@ -4,6 +4,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use corediscover_base::dns::{Name, RecordType};
+use corediscover_registration::application::names_service;
+
+/// The last label of the search domain of an application's containers.
+const APPLICATION: &str = "app";
 
 /// The zones that we serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,13 +113,22 @@ impl Question {
     /// The container network in `[TAG.]SERVICE.NETWORK.network.consul`, in lower case. It is read from the name
     /// because [`Target`] is a released type that cannot get new fields.
     pub(crate) fn container_network(&self) -> Option<String> {
+        self.network_suffix().map(|(network, _)| String::from_utf8_lossy(network).to_ascii_lowercase())
+    }
+
+    /// Whether the name has the form `NAME.NETWORK.app.consul`.
+    pub(crate) fn is_for_application(&self) -> bool {
+        self.network_suffix().is_some_and(|(_, word)| word.eq_ignore_ascii_case(APPLICATION.as_bytes()))
+    }
+
+    fn network_suffix(&self) -> Option<(&[u8], &[u8])> {
         let count = self.name.label_count().checked_sub(self.zone.label_count())?;
         if count < 3 || !matches!(self.target, Target::Service { .. }) {
             return None;
         }
         let mut labels = self.name.labels().skip(count - 2);
         let (network, word) = (labels.next()?, labels.next()?);
-        is_network_suffix(network, word).then(|| String::from_utf8_lossy(network).to_ascii_lowercase())
+        is_network_suffix(network, word).then_some((network, word))
     }
 }
 
@@ -129,13 +142,21 @@ pub(super) fn is_keyword(label: &[u8]) -> bool {
 /// Whether the two labels in front of the zone name a container network. In `web.service.network.consul` and
 /// `_web._tcp.network.consul`, `network` is a datacenter.
 fn is_network_suffix(network: &[u8], word: &[u8]) -> bool {
-    word.eq_ignore_ascii_case(b"network") && !is_keyword(network) && !network.starts_with(b"_")
+    let is_word = word.eq_ignore_ascii_case(b"network") || word.eq_ignore_ascii_case(APPLICATION.as_bytes());
+    is_word && !is_keyword(network) && !network.starts_with(b"_")
 }
 
 /// Interprets the labels as a name in a container network, or as a parent of such a name.
 fn in_network(labels: &[String]) -> Target {
     match labels {
-        [word] if word == "network" => Target::Between,
+        [word] if word == "network" || word == APPLICATION => Target::Between,
+        [names @ .., network, word]
+            if word == APPLICATION
+                && !names.is_empty()
+                && is_network_suffix(network.as_bytes(), word.as_bytes()) =>
+        {
+            Target::Service { name: names_service(network), tag: Some(names.join(".")) }
+        }
         [parts @ .., network, word] if is_network_suffix(network.as_bytes(), word.as_bytes()) => {
             parts.split_last().map_or(Target::Between, |(last, first)| service(first, last))
         }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use corediscover_base::container::unit::OPTION;
-use corediscover_base::unit_file::unit_options;
+use corediscover_base::unit_file::{command_words, unit_options};
+use corediscover_provision::model::proxy::ONLY_ROUTES_VARIABLE;
 use corediscover_registration::address::is_loopback;
 use corediscover_registration::metadata::is_no;
 use serde_json::Value;
 
-use crate::model::command_line::commands;
+use crate::model::command_line::{commands, values};
 use crate::model::one_line;
 
 /// The beginning of every notice, by which `fleet doctor` finds it among a machine's notes.
@@ -20,20 +21,31 @@ const NAMES_MAX: usize = 20;
 
 /// The command line of a proxy's unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProxyCommand(Vec<String>);
+pub struct ProxyCommand {
+    words: Vec<String>,
+    only_routes: bool,
+}
 
 impl ProxyCommand {
     /// Reads the unit and its drop-ins. Returns `None` if they start nothing.
     pub fn of(texts: &[&str]) -> Option<Self> {
-        commands(texts)
-            .into_iter()
-            .find(|command| command.option == "ExecStart")
-            .map(|start| Self(start.words))
+        let words = commands(texts).into_iter().find(|command| command.option == "ExecStart")?.words;
+        let variables = values(texts, |key| key == "Environment");
+        let pairs: Vec<String> = variables.iter().flat_map(|(_, line)| command_words(line)).collect();
+        let value =
+            pairs.iter().rev().find_map(|pair| pair.strip_prefix(ONLY_ROUTES_VARIABLE)?.strip_prefix('='));
+        let only_routes = value == Some("true") || words.iter().any(|word| word == "--only-routes");
+        Some(Self { words, only_routes })
+    }
+
+    /// Whether the proxy derives no routes from the names of services.
+    pub fn has_only_routes(&self) -> bool {
+        self.only_routes
     }
 
     fn values(&self, flag: &'static str) -> impl Iterator<Item = &str> {
-        self.0.iter().enumerate().filter_map(move |(at, word)| match word.strip_prefix(flag)? {
-            "" => self.0.get(at + 1).map(String::as_str),
+        self.words.iter().enumerate().filter_map(move |(at, word)| match word.strip_prefix(flag)? {
+            "" => self.words.get(at + 1).map(String::as_str),
             rest => rest.strip_prefix('='),
         })
     }
@@ -45,7 +57,7 @@ impl ProxyCommand {
 
     /// Whether the command has no flags besides those of the generated unit.
     pub fn is_default(&self) -> bool {
-        self.0.iter().skip(2).step_by(2).all(|flag| matches!(flag.as_str(), "--http-addr" | "--run-dir"))
+        self.words.iter().skip(2).step_by(2).all(|flag| matches!(flag.as_str(), "--http-addr" | "--run-dir"))
     }
 
     /// Says that `subject` is public, and how to stop that. Returns `None` if the proxy listens only on loopback.
@@ -57,6 +69,7 @@ impl ProxyCommand {
         let port = self.values("--http-port").last().unwrap_or("80");
         let remedy = match self.only_tag() {
             Some(tag) => format!("remove its tag `{tag}`"),
+            None if self.only_routes => "remove its `ports:`, `x-routes:` or `urlprefix-` tags".to_owned(),
             None => format!(
                 "give it the tag `{NO_PROXY}` (`-e SERVICE_TAGS={NO_PROXY}`). To serve only chosen services, add \
                  `--only-tag public` with `systemctl edit corediscover-proxy` on every machine"
@@ -72,6 +85,7 @@ impl ProxyCommand {
     pub fn general_notice(&self) -> Option<String> {
         match self.only_tag() {
             Some(tag) => self.notice(&format!("every service with the tag `{tag}`")),
+            None if self.only_routes => self.notice("the services that request a route"),
             None => self.notice("every service, including databases"),
         }
     }
@@ -82,7 +96,10 @@ impl ProxyCommand {
             list.as_array().into_iter().flatten().filter_map(Value::as_str)
         }
         let open = report["Routes"].as_array()?.iter().filter(|route| {
-            route["Closed"] == false && !strings(&route["Options"]).any(|option| option.starts_with("allow="))
+            let is_by_name = route["Match"].as_str().is_some_and(|route| route.ends_with(".*/"));
+            route["Closed"] == false
+                && !(self.only_routes && is_by_name)
+                && !strings(&route["Options"]).any(|option| option.starts_with("allow="))
         });
         let names: BTreeSet<&str> = open.flat_map(|route| strings(&route["Services"])).collect();
         let shown =
@@ -111,6 +128,7 @@ impl ProxyCommand {
             (is_service || (option.key.starts_with("ExecStart") && publishes_port(&words)))
                 && values("SERVICE_IGNORE=").all(is_no)
                 && !tags.any(|tag| tag == NO_PROXY)
+                && (!self.only_routes || text.contains("urlprefix-"))
                 && self.only_tag().is_none_or(|tag| text.contains(tag))
         })
     }

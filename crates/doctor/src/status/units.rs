@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use corediscover_base::count::counted;
 use corediscover_base::table::{indented, lay_out, visible};
+use corediscover_catalog::schedule::application::Tally;
 use corediscover_catalog::schedule::detail::expanded;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
@@ -52,7 +53,18 @@ pub fn headline(overview: &Overview) -> String {
     format!("The scheduler reports {}; see the warnings below\n", counted(overview.alarms.len(), "problem"))
 }
 
-/// The table of units, and the machines that receive none.
+/// The table of applications; empty if there are none.
+fn applications(overview: &Overview) -> String {
+    let mut rows = vec![["Application", "Service", "Ready"].map(str::to_owned)];
+    for (application, services) in overview.applications() {
+        rows.extend(services.into_iter().map(|(service, Tally { ready, total })| {
+            [application.to_owned(), service.to_owned(), format!("{ready} of {total}")]
+        }));
+    }
+    if rows.len() == 1 { String::new() } else { format!("\n{}", lay_out(&rows)) }
+}
+
+/// The tables of applications and units, and the machines that receive no units.
 pub fn table(overview: &Overview) -> Result<String, std::fmt::Error> {
     let mut rows = vec![["Unit", "Machine", "State", "Last move"].map(str::to_owned)];
     for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive) {
@@ -66,7 +78,7 @@ pub fn table(overview: &Overview) -> Result<String, std::fmt::Error> {
     let mut text = if rows.len() == 1 {
         "\nThe scheduler runs no units\n".to_owned()
     } else {
-        format!("\n{}", lay_out(&rows))
+        format!("{}\n{}", applications(overview), lay_out(&rows))
     };
     for (node, machine) in &overview.machines {
         let presence = (machine.presence != Presence::Online).then(|| machine.presence.word());

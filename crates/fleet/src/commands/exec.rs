@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal as _;
 
-use corediscover_base::shell::{command_line, quote};
+use corediscover_base::shell::quote;
 use corediscover_base::unit_name::is_template;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
@@ -58,8 +58,7 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
                 if is_template(&name) {
                     output.note(&format!("note: using {place}"));
                 }
-                let code = execute(machine, &engine, &container, options, output);
-                return ssh::exit_status(machine, code, output);
+                return execute(machine, &engine, &container, options, output);
             }
             Err(error) if error.is::<Lost>() => return ssh::exit_status(machine, Err(error), output),
             Err(error) => failure = failure.or(Some(error.context(place))),
@@ -177,22 +176,14 @@ fn execute(
     container: &str,
     options: &Options,
     output: &mut dyn Console,
-) -> anyhow::Result<i32> {
+) -> anyhow::Result<u8> {
     let has_terminal = !options.no_tty && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let mut words = machine.words_as_root(&[engine, "exec", "--interactive"]);
+    let mut words = vec![engine, "exec", "--interactive"];
     words.extend(has_terminal.then_some("--tty"));
     for (flag, value) in [("--user", &options.container_user), ("--workdir", &options.workdir)] {
         words.extend(value.iter().flat_map(|value| [flag, value]));
     }
     words.extend(["--", container]);
     words.extend(options.command.iter().map(String::as_str));
-    let command = command_line(&words);
-    if has_terminal {
-        let terminal = std::env::var("TERM").ok();
-        machine
-            .connection
-            .run_in_terminal(Some(&command), terminal.as_deref(), &mut |bytes| output.bytes(bytes))
-    } else {
-        ssh::stream(machine, &command, true, output)
-    }
+    machine.run_interactively(&words, has_terminal, output)
 }

@@ -120,7 +120,8 @@ fn read_overview(fleet: &Fleet, options: &MachineOptions) -> anyhow::Result<Opti
     }))
 }
 
-fn connect(
+/// Adds the machines that have one of `units`, or whose name, address or ID is in `hosts`.
+pub(super) fn connect(
     fleet: &mut Fleet,
     options: &MachineOptions,
     overview: &Overview,

@@ -7,6 +7,17 @@ use super::spec::Spec;
 use super::units::{Manager, UnitFile};
 
 pub const PROXY: &str = "corediscover-proxy.service";
+/// The variable that stands for the flag `--only-routes`.
+pub const ONLY_ROUTES_VARIABLE: &str = "COREDISCOVER_PROXY_ONLY_ROUTES";
+/// The drop-in with which `fleet up --apps` sets that variable.
+pub const ONLY_ROUTES_DROP_IN: &str = "corediscover-only-routes.conf";
+
+pub fn only_routes_drop_in() -> String {
+    format!(
+        "# Written by `corediscover fleet up --apps`. A service is private unless a tag requests a route.\n\
+         [Service]\nEnvironment={ONLY_ROUTES_VARIABLE}=true\n"
+    )
+}
 
 /// Generates the unit for `spec`.
 ///

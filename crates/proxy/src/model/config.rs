@@ -93,11 +93,12 @@ fn write(
     }
     if !tcp.is_empty() {
         let Limits { connect, .. } = limits;
-        // The algorithm is named because HAProxy 3.3 changed its default to `random`.
+        // The algorithm is named because HAProxy 3.3 changed its default to `random`. Clients of databases
+        // keep idle connections, so the timeouts are HAProxy's maximum, and keepalives find the dead peers.
         write!(
             text,
             "\ndefaults\n    mode tcp\n    balance roundrobin\n    option redispatch 1\n    retries 3\n    timeout connect {connect}\n    \
-             timeout client 1h\n    timeout server 1h\n"
+             option tcpka\n    timeout client 24d\n    timeout server 24d\n"
         )?;
     }
     for (name, backend, port) in tcp {

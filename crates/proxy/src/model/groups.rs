@@ -222,6 +222,22 @@ mod tests {
     }
 
     #[test]
+    fn application_has_only_its_tagged_routes_and_shares_them_with_no_other_service() {
+        let own = tagged(&["corediscover-app", "urlprefix-shop.test/", "urlprefix-:5432 proto=tcp"]);
+        let other = |tags| Instance { node: "m2".to_owned(), ..tagged(tags) };
+        let foreign = other(&["urlprefix-shop.test:80/pay", "urlprefix-:5432 proto=tcp", "test"]);
+        let all = services(&[
+            ("shop-web", vec![own, other(&["urlprefix-shop.test/"])]),
+            ("thief", vec![foreign]),
+            ("hidden", vec![other(&["only-routes"])]),
+        ]);
+        let found = groups(&all, &settings());
+        assert_eq!(urls(&found.groups), ["shop.test: shop.test./", "tcp:5432: ", "thief: thief-80. thief."]);
+        assert!(["shop.test", "tcp:5432"].iter().all(|name| found.groups[*name].members.len() == 1));
+        assert_eq!(found.faults.len(), 2, "{:?}", found.faults);
+    }
+
+    #[test]
     fn rejects_routes_on_ports_of_the_proxy() {
         let mail =
             tagged(&["urlprefix-:80 proto=tcp", "urlprefix-:443 proto=tcp", "urlprefix-:1936 proto=tcp"]);

@@ -1,9 +1,11 @@
 //! Reads instances from `GET /v1/health/service/NAME`, or from an agent's own catalog.
 
 use corediscover_catalog::state::{self, Catalog, SERF_HEALTH, Status};
+use corediscover_registration::application;
 use serde::Deserialize;
 
 use super::groups::Services;
+use super::tags::ONLY_ROUTES;
 
 /// An instance of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,6 +33,20 @@ impl Instance {
             [_, _, port] => port.parse().ok(),
             _ => None,
         }
+    }
+
+    pub(super) fn is_of_application(&self) -> bool {
+        application::is_marked(&self.tags)
+    }
+
+    /// Whether the instance is served under the name of its service.
+    pub(super) fn has_named_routes(&self) -> bool {
+        !self.is_of_application() && !self.has_tag(ONLY_ROUTES)
+    }
+
+    /// Leaves the instance only the routes that its tags request.
+    pub(crate) fn drop_named_routes(&mut self) {
+        self.tags.push(ONLY_ROUTES.to_owned());
     }
 
     pub(super) fn has_tag(&self, tag: &str) -> bool {

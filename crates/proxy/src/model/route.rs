@@ -36,6 +36,14 @@ impl Route {
         Self::Url { host, port: None, path: String::new() }
     }
 
+    /// The route without the path and the port of its URL.
+    pub(super) fn origin(&self) -> Self {
+        match self {
+            Self::Url { host, .. } => Self::host(host.clone()),
+            other => other.clone(),
+        }
+    }
+
     pub(super) fn is_wildcard(&self) -> bool {
         matches!(self, Self::Url { host, .. } if host.contains('*'))
     }

@@ -50,6 +50,8 @@ pub(super) struct Table<'a> {
     pub(super) closed: BTreeMap<Route, Target<'a>>,
     pub(super) problems: BTreeSet<Problem<'a>>,
     pub(super) claims: Vec<Claim<'a>>,
+    /// The hosts and ports of applications, which no other service may share.
+    reserved: BTreeSet<Route>,
 }
 
 /// A route that a service asks for, whether or not it gets the route.
@@ -69,6 +71,12 @@ struct Service<'a> {
     instances: Vec<&'a Instance>,
 }
 
+impl Service<'_> {
+    fn is_of_application(&self) -> bool {
+        self.instances.iter().any(|instance| instance.is_of_application())
+    }
+}
+
 impl<'a> Table<'a> {
     pub(super) fn new(services: &'a Services, scope: &Scope<'_>) -> Self {
         let mut served = BTreeMap::new();
@@ -79,8 +87,15 @@ impl<'a> Table<'a> {
         }
         served.retain(|_, service| !service.instances.is_empty());
         let mut table = Self::default();
+        for service in served.values_mut().filter(|service| service.is_of_application()) {
+            service.instances.retain(|instance| instance.is_of_application());
+            let routes = by_tag(&service.instances).into_keys().filter_map(tags::without_options);
+            table.reserved.extend(routes.map(|wish| wish.route.origin()));
+        }
         for (name, service) in &served {
-            let named = named_routes(name, &service.instances, scope, |alias| !served.contains_key(alias));
+            let mut by_name = service.instances.clone();
+            by_name.retain(|instance| instance.has_named_routes());
+            let named = named_routes(name, &by_name, scope, |alias| !served.contains_key(alias));
             table.report_unusable(service);
             table.add_service(service, named, scope);
         }
@@ -110,6 +125,7 @@ impl<'a> Table<'a> {
     fn add_service(&mut self, service: &Service<'a>, named: NamedRoutes<'a>, scope: &Scope<'_>) {
         let tagged = by_tag(&service.instances);
         let (mut wishes, mut is_closed) = (Vec::new(), false);
+        let is_foreign = !self.reserved.is_empty() && !service.is_of_application();
         let is_restricted = tagged.keys().any(|tag| tags::route(tag).is_some() && tags::restricts(tag));
         for (&tag, instances) in &tagged {
             match tags::route(tag) {
@@ -139,6 +155,11 @@ impl<'a> Table<'a> {
             }
         };
         for (tag, TagRoute { route, kind, wire, share, rewrite, .. }, instances) in &wishes {
+            if is_foreign && self.reserved.contains(&route.origin()) {
+                let reason = "an application of `corediscover deploy` uses this host or port";
+                self.report(ProblemKind::IgnoredTag, service, tag, reason.to_owned());
+                continue;
+            }
             if matches!(route, Route::Port(port) if scope.own_ports.contains(port)) {
                 self.report(
                     ProblemKind::IgnoredTag,
@@ -159,6 +180,12 @@ impl<'a> Table<'a> {
         }
         let explicit: BTreeSet<&Route> = wishes.iter().map(|(_, wish, _)| &wish.route).collect();
         for (label, route, instances) in named {
+            if is_foreign && self.reserved.contains(&route.origin()) {
+                let reason =
+                    format!("{route} is not served for {:?}, because an application uses it", service.name);
+                self.report(ProblemKind::NotServed, service, "", reason);
+                continue;
+            }
             // If one of the service's tags has the same route, the tag's options take precedence.
             let is_explicit = explicit.contains(&route);
             let rules = access.as_ref().map(|access| Rules {

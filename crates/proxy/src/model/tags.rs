@@ -12,6 +12,8 @@ use super::weights;
 
 /// Instances with this tag are not served.
 pub(super) const HIDDEN: &str = "no-proxy";
+/// Instances with this tag get no routes from the name of their service.
+pub(super) const ONLY_ROUTES: &str = "only-routes";
 /// The tag that registrators put on UDP ports, which HAProxy does not serve.
 pub(super) const UDP: &str = "udp";
 /// Instances with this tag speak HTTP/2 without TLS.

@@ -19,7 +19,7 @@ use crate::address::labelled_address;
 use crate::checks::{Reach, health_check_id, user_check_id};
 use crate::service::{META_CONTAINER, META_OWNER};
 use crate::violation::Violation;
-use crate::{DesiredService, Ownership, Registered, Remark, Rules, Service, naming};
+use crate::{DesiredService, Ownership, Registered, Remark, Rules, Service, application, naming};
 
 /// The restrictions that `-trust` lifts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -57,16 +57,18 @@ pub fn wanted(
         for (port, mut desired) in found {
             let service = &mut desired.service;
             let has_default_id = service.id == naming::id(facts, rules, port);
+            // The image has no influence on the services of an application.
+            let is_trusted = is_unit || application::is_marked(&service.tags);
             let mut verdict = Ok(());
-            if !is_unit && !trust.services {
+            if !is_trusted && !trust.services {
                 verdict = check_service(facts, rules, port, service)
                     .and_then(|()| foreign.check(&service.id, has_default_id));
             }
-            if !is_unit && !trust.checks {
+            if !is_trusted && !trust.checks {
                 verdict = verdict.and_then(|()| confine_check(facts, rules, service));
             }
             match verdict {
-                Ok(()) => candidates.push((is_unit || has_default_id, port, desired)),
+                Ok(()) => candidates.push((is_trusted || has_default_id, port, desired)),
                 Err(violation) => own_remarks.push(Remark::Confined { port, violation }),
             }
         }

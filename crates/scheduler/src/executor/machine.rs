@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
-use corediscover_catalog::schedule::inventory::{ATTACHMENTS, IMAGES, Inventory};
+use corediscover_catalog::schedule::inventory::{APPLICATIONS, ATTACHMENTS, IMAGES, Inventory};
 use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
@@ -77,7 +77,7 @@ impl<'a> Machine<'a> {
         let saved = unit_files::read_records()?;
         let machine_id = machine_id::read(Path::new(machine_id::MACHINE_ID_FILE))?.to_string();
         let inventory = Inventory {
-            abilities: [ATTACHMENTS, IMAGES].map(str::to_owned).into(),
+            abilities: [APPLICATIONS, ATTACHMENTS, IMAGES].map(str::to_owned).into(),
             memory: memory::read(),
             ..Inventory::default()
         };

@@ -17,6 +17,7 @@ pub mod restore;
 pub mod rollback;
 #[cfg(test)]
 mod tests;
+pub mod trial;
 mod unit_commands;
 pub mod unit_data;
 pub mod update_check;

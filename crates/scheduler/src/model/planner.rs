@@ -334,7 +334,8 @@ impl<'a> Planner<'a> {
         self.choose_among(name, |_| true)
     }
 
-    /// The machine with the fewest units among those that fit. As over SSH, ties go to the lowest machine-id.
+    /// Among the machines that fit, the one with the fewest replicas of the same service, and then with the fewest
+    /// units. As over SSH, ties go to the lowest machine-id.
     fn choose_among(&self, name: &'a str, is_candidate: impl Fn(&str) -> bool) -> Option<&'a str> {
         let (rules, placement) = (self.wanted[name], &self.placements[name]);
         let followers = self.followers.get(name).map_or(&[][..], Vec::as_slice);
@@ -352,6 +353,7 @@ impl<'a> Planner<'a> {
                 !failures.is_worth_trying(&self.board, node),
                 replaces != placement.moves.is_empty(),
                 prefers_image && !self.board.has_images(name, node),
+                self.board.siblings(name, node),
                 self.board.load(node),
                 &machine.report.machine_id,
             )

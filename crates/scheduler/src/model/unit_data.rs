@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use corediscover_base::unit_file::command_words;
+use corediscover_catalog::schedule::application::{Declaration, UnitName};
 use corediscover_catalog::schedule::validation::is_yes;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +51,11 @@ impl fmt::Display for Store {
 }
 
 impl Store {
+    /// Parses the source of a mount in Docker.
+    pub fn of_source(source: &str) -> Option<Self> {
+        Self::path(source).or_else(|| Self::volume("docker", source))
+    }
+
     pub(super) fn volume(engine: &str, name: &str) -> Option<Self> {
         let is_valid = name.len() <= NAME_BYTES_MAX
             && name.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -65,7 +71,8 @@ impl Store {
         is_valid.then(|| Self::Path(format!("/{}", parts.join("/"))))
     }
 
-    pub(super) fn is_system(&self) -> bool {
+    /// Whether the path belongs to the machine, and not to a unit.
+    pub fn is_system(&self) -> bool {
         let Self::Path(path) = self else { return false };
         !is_data(path)
             || is_in(SYSTEM_DIRECTORIES, path)
@@ -81,7 +88,7 @@ impl Store {
         }
     }
 
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
+    pub fn overlaps(&self, other: &Self) -> bool {
         self.contains(other) || other.contains(self)
     }
 }
@@ -102,6 +109,9 @@ pub(super) struct UnitData {
 
 impl UnitData {
     pub(super) fn read(name: &str, text: &str) -> Self {
+        if let Some(declared) = Declaration::read(name, text) {
+            return Self::of_application(name, &declared);
+        }
         let (service, mut data) = (Service::read(name, text), Self::default());
         let is_dynamic = service.values("DynamicUser").pop().is_some_and(is_yes);
         let parent = if is_dynamic { PRIVATE_STATE } else { "/var/lib" };
@@ -151,6 +161,17 @@ impl UnitData {
         }
         if starts && (!removes || data.containers.is_empty()) {
             data.doubts.insert("it starts an existing container, which may hold data".to_owned());
+        }
+        data
+    }
+
+    fn of_application(name: &str, declared: &Declaration) -> Self {
+        let mut data = Self { engines: ["docker".to_owned()].into(), ..Self::default() };
+        data.containers.extend(UnitName::parse(name).map(|name| Some(name.container())));
+        for (key, is_writable) in [(Declaration::WRITES, true), (Declaration::READS, false)] {
+            for source in declared.all(key) {
+                data.add("docker", source, is_writable);
+            }
         }
         data
     }

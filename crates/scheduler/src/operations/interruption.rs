@@ -7,7 +7,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
 
 #[derive(Default)]
-pub(super) struct Interruption {
+pub struct Interruption {
     /// The number of the deferred signal, or 0.
     signal: Arc<AtomicUsize>,
     /// Whether the next signal terminates the process at once.
@@ -16,7 +16,7 @@ pub(super) struct Interruption {
 
 impl Interruption {
     /// Defers the first signal. A second one terminates the process, even if a request hangs.
-    pub(super) fn defer() -> anyhow::Result<Self> {
+    pub fn defer() -> anyhow::Result<Self> {
         let this = Self::default();
         for signal in [SIGINT, SIGTERM] {
             flag::register_conditional_default(signal, this.is_fatal.clone())?;
@@ -26,12 +26,12 @@ impl Interruption {
         Ok(this)
     }
 
-    pub(super) fn is_pending(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         self.signal.load(Ordering::SeqCst) != 0
     }
 
     /// Lets a deferred signal terminate the process, so that a calling script stops too.
-    pub(super) fn deliver(self) -> anyhow::Result<()> {
+    pub fn deliver(self) -> anyhow::Result<()> {
         self.is_fatal.store(true, Ordering::SeqCst);
         if self.is_pending() {
             low_level::emulate_default_handler(i32::try_from(self.signal.load(Ordering::SeqCst))?)?;

@@ -27,14 +27,14 @@ const QUIET_TIME: Duration = Duration::from_secs(10);
 
 /// The two later variants have the reason.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Progress {
+pub enum Progress {
     Done,
     Waiting(String),
     Failed(String),
 }
 
 /// The state of a unit, or only of its copy on `only`. Unless `needs_checks` is set, it is enough that it has started.
-pub(super) fn progress(overview: &Overview, name: &str, only: Option<&str>, needs_checks: bool) -> Progress {
+pub fn progress(overview: &Overview, name: &str, only: Option<&str>, needs_checks: bool) -> Progress {
     let waiting = |reason: &str| Progress::Waiting(reason.to_owned());
     let Some(unit) = overview.units.get(name).filter(|unit| unit.desired > Phase::Inactive) else {
         let has_copies = overview.units.get(name).is_some_and(|unit| !unit.copies.is_empty());

@@ -18,7 +18,7 @@ use crate::model::attach::seal::{digest_of, seal, unseal};
 
 /// Seals the units of one command.
 #[derive(Default)]
-pub(super) struct Sealer {
+pub struct Sealer {
     /// The digests of the stored units, by name.
     stored: BTreeMap<String, String>,
     /// The salts by [`family`] and digest. Other units share no digest, which would reveal that their files are equal.
@@ -33,7 +33,7 @@ fn family(name: &str) -> String {
 }
 
 impl Sealer {
-    pub(super) fn new<'a>(
+    pub fn new<'a>(
         cluster: &Cluster<'_>,
         units: impl Iterator<Item = &'a SignedUnit>,
     ) -> anyhow::Result<Self> {
@@ -49,7 +49,7 @@ impl Sealer {
     }
 
     /// The text to sign. A salt is reused only for the same content, so an old salt reveals nothing about new secrets.
-    pub(super) fn seal(
+    pub fn seal(
         &mut self,
         name: &str,
         text: &str,
@@ -73,13 +73,13 @@ impl Sealer {
     }
 
     /// The attachments of a text that this command has sealed.
-    pub(super) fn attachments(&self, text: &str) -> Option<Arc<Attachments>> {
+    pub fn attachments(&self, text: &str) -> Option<Arc<Attachments>> {
         self.sealed.get(&digest_of(text)?).cloned()
     }
 }
 
 /// Warns unless the cluster denies requests without a token.
-pub(super) fn warn_if_open(cluster: &Cluster<'_>, output: &mut dyn Console) {
+pub fn warn_if_open(cluster: &Cluster<'_>, output: &mut dyn Console) {
     let risk = "anyone with API access could obtain the attached files and logins";
     match cluster.send::<SecurityStatus>(&Request::Security) {
         Ok(status) if status.default_policy == Level::Deny => {}

@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::resources::Shortage;
+use super::application::UnitName;
 use super::pins::NO_MARKER;
 use super::requirements::Requirements;
 use super::rivals::Rivals;
@@ -134,6 +135,14 @@ impl<'a> Board<'a> {
     /// The number of units on a machine that are not global.
     pub fn load(&self, node: &str) -> usize {
         self.hosts[node].load
+    }
+
+    /// The number of replicas on a machine that belong to the same version of an application's service as this unit.
+    pub fn siblings(&self, name: &str, node: &str) -> usize {
+        let Some(own) = UnitName::parse(name) else { return 0 };
+        let others =
+            self.hosts[node].copies.keys().filter_map(|number| UnitName::parse(self.units[*number].0));
+        others.filter(|other| own.is_sibling_of(other)).count()
     }
 
     pub fn is_pinned(&self, name: &str) -> bool {

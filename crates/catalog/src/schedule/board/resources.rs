@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use corediscover_base::size;
 
 use super::Board;
+use crate::schedule::application::{Declaration, PREFIX};
 use crate::schedule::images::named_references;
-use crate::schedule::inventory::{ATTACHMENTS, IMAGES, Inventory, normalize_reference};
+use crate::schedule::inventory::{APPLICATIONS, ATTACHMENTS, IMAGES, Inventory, normalize_reference};
 use crate::schedule::rows::Role;
 
 /// A pinned unit returns to a machine that has lost up to one part in this many of its memory, as with a new kernel.
@@ -56,6 +57,12 @@ impl Board<'_> {
         let (rules, inventory) = (self.units[self.number(name)?].1, self.inventory(node));
         if rules.attachments.is_some() && !inventory.abilities.contains(ATTACHMENTS) {
             return Some(Shortage::OldRelease("attached files and logins"));
+        }
+        if name.starts_with(PREFIX)
+            && !inventory.abilities.contains(APPLICATIONS)
+            && Declaration::read(name, &self.table.units[name].signed.text).is_some()
+        {
+            return Some(Shortage::OldRelease("applications"));
         }
         if self.table.pushed.is_empty() {
             return None;

@@ -109,7 +109,7 @@ impl<'a> LargeService<'a> {
             })
         };
         let (catalog, search, ttl) = match &question.target {
-            Target::Service { name, tag } => {
+            Target::Service { name, tag } if !question.is_for_application() => {
                 let search = search(view.catalog, name)?;
                 let scope = Scope::new(question.container_network());
                 (view.catalog, Search { tag: tag.clone(), scope, ..search }, view.policy.ttl_of_service(name))

@@ -15,6 +15,7 @@ use serde_json::Value;
 use super::binaries::Binaries;
 use super::connected::Fleet;
 use super::machines::MachineOptions;
+use super::remembered;
 use super::scheduled::hosts::SshHosts;
 use crate::Machine;
 use crate::model::departure::{Leaving, order};
@@ -94,6 +95,7 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
             Ok(log) => {
                 log.lines().for_each(|line| output.note(&format!("{name}: {line}")));
                 note_remaining_units(machine, output);
+                remembered::forget(&machine.survey.machine_id, output);
                 output.data(&format!("Removed {name}\n"))?;
             }
             Err(error) => {

@@ -35,6 +35,7 @@ use super::exposure;
 use super::formed::{print_members, until_formed, until_units_have_tokens, until_units_run};
 use super::machines::MachineOptions;
 use super::push::supply_new_machines;
+use super::remembered::remember;
 use super::scheduled::setup;
 use crate::Machine;
 use crate::model::formation::{
@@ -51,6 +52,10 @@ pub struct Options {
     pub settings: RequestedSettings,
     pub binary: Vec<PathBuf>,
     pub proxy: bool,
+    /// Whether `--apps` has turned on the proxy, secure mode, the scheduler and the network.
+    pub apps: bool,
+    /// The name under which the machines are remembered.
+    pub cluster: Option<String>,
     pub encrypt: bool,
     pub no_encrypt: bool,
     /// The key from `--key-file`.
@@ -128,6 +133,11 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
         &all,
         |number, machine| {
             federation.prepare(number, machine)?;
+            // An existing proxy keeps its mode, because clients may depend on the routes by name.
+            let is_new_proxy = wants_proxy(number) && !facts[number].units.contains(&PROXY);
+            if is_new_proxy && (options.apps || inherited.only_routes) {
+                machine.restrict_proxy(keeps[number])?;
+            }
             machine.set_up(binaries.content_for(machine), keeps[number], &units[number], &facts[number])
         },
         |done| Some(summary(done)).filter(|line| line != UNCHANGED || !may_change_later),
@@ -150,16 +160,26 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     }
     // The network comes first, because the scheduler's units may use it.
     network.apply(&mut fleet, &facts, protection.mode == SecurityMode::On, wait, output);
+    let mut remembered = None;
     if let Some(signers) = signers {
         let added: Vec<_> = all.into_iter().filter(|at| !fleet.machines[*at].survey.has_scheduler).collect();
         setup::start(&mut fleet, &facts, &signers, &unchanged(&done, &federation, &network), wait, output)?;
         supply_new_machines(&mut fleet, &added, output);
+        // The addresses of Vagrant's machines are valid only in its directory.
+        if fleet.has_scheduler() && !machines.vagrant {
+            remembered = remember(&fleet, machines, options.cluster.as_deref(), output);
+        }
     }
     print_members(&fleet, &machines.command_for(&options.hosts, &["status"]), output)?;
     federation.report(&fleet, output);
     exposure::note_proxies(&fleet, |at| wants_proxy(at) || facts[at].enabled.contains(&PROXY), output);
     if let Some(line) = protection.summary(&facts) {
         output.note(&line);
+    }
+    if let Some(name) = remembered.filter(|_| options.apps || options.cluster.is_some()) {
+        output.note(&format!(
+            "this computer remembers the cluster as `{name}`; `corediscover deploy` deploys to it"
+        ));
     }
     Ok(fleet.code())
 }

@@ -22,6 +22,8 @@ pub struct Customisation {
 #[non_exhaustive]
 pub struct Inheritance {
     pub proxy: bool,
+    /// Whether a member's proxy derives no routes from the names of services.
+    pub only_routes: bool,
     /// The addresses for HTTP and DNS; empty for the default.
     pub client: Vec<IpAddr>,
     /// Messages about the differences that remain, and about inherited settings that open a port.
@@ -37,6 +39,9 @@ impl Inheritance {
         }
         let mut inherited = Self::default();
         let Some((_, first)) = members.first().filter(|_| !new.is_empty()) else { return inherited };
+        inherited.only_routes = members
+            .iter()
+            .any(|(_, custom)| custom.proxy.as_ref().is_some_and(ProxyCommand::has_only_routes));
         if !has_proxy_flag {
             inherited.choose_proxy(&members);
         }

@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use corediscover_base::unit_name::is_template;
-use corediscover_catalog::schedule::attachments::{Attachments, depends_on_instance, has_declarations};
+use corediscover_catalog::schedule::attachments::{
+    Attachments, Login, depends_on_instance, has_declarations,
+};
 use corediscover_catalog::schedule::validation::parse_unit;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, causes, fault};
@@ -40,6 +42,11 @@ impl Workstation {
 
     fn new(variable: impl Fn(&str) -> Option<PathBuf>) -> Self {
         Self { home: variable("HOME"), logins: Logins::new(variable), cache: Vec::new() }
+    }
+
+    /// The operator's login for a registry, and the key under which engines look it up.
+    pub fn login(&mut self, registry: &str) -> anyhow::Result<(String, Login)> {
+        self.logins.find(registry).map(|found| (found.key, found.login))
     }
 
     /// Adds the attachments to the units that have a local file, and warns about mistakes in their use.

@@ -1,0 +1,43 @@
+//! Deploys Compose files as applications, on the scheduler and the container network.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`model`] | the pure parts: the table of Compose keys, the translation into units, the plan and the rollout |
+//! | [`workstation`] | runs Compose, and reads the files that travel with an application |
+//! | [`operations`] | `deploy` and the subcommands of `app`, which work over SSH |
+//! | [`container`] | creates a unit's container on its machine, through Docker's API |
+//! | [`relay`] | forwards the requests of the operations to a machine's agent |
+//!
+//! # A deployment
+//!
+//! `docker compose config` → `model::translate` → one unit file for each service → `model::plan` chooses the replicas
+//! and the machines of their data → images are built, pushed or resolved → all units are signed → the lease →
+//! `model::rollout` starts and stops replicas, and the same code undoes a failed deployment.
+//!
+//! # Where the state is
+//!
+//! | state | place |
+//! |---|---|
+//! | a version of a service | the inactive unit `app.APP.SERVICE@VERSION.service`, which keeps its attachments for a rollback |
+//! | a replica | a copy of that unit, named `…@VERSION-NUMBER.service`, or `…@NUMBER.service` if it is updated in place |
+//! | the machine of a volume | the pin of the inactive unit `app-data.APP@DIGEST.service`, which outlives the services |
+//! | revisions, finished jobs and the lease | the KV entry `corediscover/apps/APP`, which has no secrets |
+//!
+//! # Design decisions
+//!
+//! - The version is part of a stateless replica's name, so its successor can start on the same machine.
+//! - The KV entry changes many times in a deployment, so it is not signed. It can only select among signed versions.
+//!   Images, mounts and the volumes to delete always come from units whose signatures were verified.
+//! - The lease uses compare-and-swap instead of a session, which would end with the machine that relays the requests.
+//! - Containers are created through the API, because neither a command line nor an environment file can hold every value.
+//!
+//! # Adding a Compose key
+//!
+//! Add a row to `model/keys.rs`, translate the key in `model/translate`, add it to `tests/fixtures/apps-1/keys.yaml`,
+//! and run `make regenerate`.
+
+pub mod container;
+pub mod model;
+pub mod operations;
+pub mod relay;
+pub mod workstation;

@@ -1,0 +1,224 @@
+//! Finds the names, routes, ports and networks that an application cannot have, because they are taken.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use corediscover_catalog::network::Topology;
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_registration::application::is_marked;
+
+use super::Problem;
+use super::exposure::Exposure;
+use super::plan::Plan;
+use super::snapshot::Snapshot;
+use super::target::Target;
+
+/// The facts about one machine.
+#[derive(Debug, Clone, Default)]
+pub struct MachineFacts {
+    /// The protocol, the address and the port of each listening socket.
+    pub sockets: BTreeSet<(&'static str, IpAddr, u16)>,
+    /// The Docker networks that do not belong to the cluster.
+    pub local_networks: BTreeSet<String>,
+    pub has_proxy: bool,
+}
+
+impl MachineFacts {
+    /// Prints the text that [`MachineFacts::parse`] reads. `ss` is not installed everywhere.
+    pub const SCRIPT: &'static str = r#"cd /proc/net || exit
+        grep -hs ' 0A ' tcp tcp6 | sed 's/^/tcp /'
+        grep -hs ' 07 ' udp udp6 | sed 's/^/udp /'
+        docker network ls --format 'network {{.Name}} {{.Label "corediscover.network"}}'"#;
+
+    pub fn parse(text: &str) -> Self {
+        let mut facts = Self::default();
+        for line in text.lines() {
+            match line.split_whitespace().collect::<Vec<_>>()[..] {
+                ["network", name] => drop(facts.local_networks.insert(name.to_owned())),
+                ["tcp", _, local, ..] => facts.sockets.extend(socket("tcp", local)),
+                ["udp", _, local, ..] => facts.sockets.extend(socket("udp", local)),
+                _ => {}
+            }
+        }
+        facts
+    }
+
+    fn occupies(&self, exposure: &Exposure) -> bool {
+        let wanted = if let Exposure::Host { address, .. } = exposure { *address } else { None };
+        self.sockets.iter().any(|(protocol, address, port)| {
+            exposure.socket() == Some((*port, protocol))
+                && (address.is_unspecified() || wanted.is_none_or(|wanted| wanted == *address))
+        })
+    }
+}
+
+/// The kernel prints an address as little-endian words, on all architectures that corediscover supports.
+fn socket(protocol: &'static str, text: &str) -> Option<(&'static str, IpAddr, u16)> {
+    let (address, port) = text.split_once(':')?;
+    let bits = u128::from_str_radix(address, 16).ok()?;
+    let address: IpAddr = if address.len() == 8 {
+        Ipv4Addr::from_bits(u32::try_from(bits).ok()?.swap_bytes()).into()
+    } else {
+        let mut bytes = bits.to_be_bytes();
+        bytes.chunks_mut(4).for_each(<[u8]>::reverse);
+        Ipv6Addr::from(bytes).to_canonical()
+    };
+    Some((protocol, address, u16::from_str_radix(port, 16).ok()?))
+}
+
+/// The state of the cluster outside the scheduler's table.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    /// The tags of each service in the catalog.
+    pub catalog: BTreeMap<String, Vec<String>>,
+    pub topology: Topology,
+    /// By node name.
+    pub machines: BTreeMap<String, MachineFacts>,
+}
+
+/// The clashes among the application's own services, and with other applications.
+pub fn with_applications(target: &Target, snapshot: &Snapshot) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let foreign = snapshot
+        .all_units()
+        .filter(|(name, _)| name.application != target.application && name.replica().is_some());
+    let mut others: Vec<_> =
+        foreign.map(|(name, description)| (UnitName { instance: "", ..name }, description)).collect();
+    others.dedup();
+    for (service, description) in target.services.iter().map(|(name, service)| (name, &service.description)) {
+        let own = target.unit(service, "");
+        for (other, theirs) in &others {
+            let owner = format!("the service {} of {}", other.service, other.application);
+            if other.catalog_name() == own.catalog_name() {
+                let reason = format!("{owner} already has the name {} in the catalog", own.catalog_name());
+                problems.push(Problem::new(
+                    format!("services.{service}"),
+                    reason,
+                    "rename the service, or the project with -p",
+                ));
+            }
+            // Ports of single machines are a matter of placement.
+            let is_taken = |own: &&Exposure| {
+                theirs
+                    .exposures
+                    .iter()
+                    .any(|other| own.collides_with(other) && !(own.is_host() && other.is_host()))
+            };
+            for exposure in description.exposures.iter().filter(is_taken) {
+                let fix = "choose another port, or give each HTTP service its own host name with x-routes instead of `ports`";
+                problems.push(Problem::in_service(
+                    service,
+                    exposure.key(),
+                    format!("{owner} already has {exposure}"),
+                    fix,
+                ));
+            }
+            for (network, is_shared) in
+                description.networks.iter().filter(|_| other.application != own.application)
+            {
+                if !is_shared && theirs.networks.get(network) == Some(&false) {
+                    let reason = format!("{owner} already has a private network with the name {network}");
+                    problems.push(Problem::in_service(
+                        service,
+                        "networks",
+                        reason,
+                        "rename the network, or the project with -p",
+                    ));
+                }
+            }
+        }
+        others.push((own, description));
+    }
+    problems
+}
+
+/// The clashes with everything else that runs in the cluster.
+pub fn with_surroundings(
+    target: &Target,
+    plan: &Plan,
+    snapshot: &Snapshot,
+    found: &Surroundings,
+) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(check_networks(target, found).err());
+    let running = || {
+        snapshot
+            .all_units()
+            .filter(|(name, _)| name.replica().is_some())
+            .flat_map(|(_, other)| &other.exposures)
+    };
+    for (service, part) in &plan.services {
+        let Some(description) = target.services.get(service).map(|service| &service.description) else {
+            continue;
+        };
+        let name = target.unit(service, "").catalog_name();
+        if found.catalog.get(&name).is_some_and(|tags| !is_marked(tags)) {
+            let reason = format!("the catalog already has a service {name}, which belongs to no application");
+            let fix =
+                "stop its containers, for example with `docker compose down`, or rename the project with -p";
+            problems.push(Problem::new(format!("services.{service}"), reason, fix));
+        }
+        for exposure in
+            description.exposures.iter().filter(|own| !running().any(|other| own.collides_with(other)))
+        {
+            let problem = |reason: String, fix| Problem::in_service(service, exposure.key(), reason, fix);
+            if !exposure.is_host() && !found.machines.values().any(|machine| machine.has_proxy) {
+                problems.push(problem(
+                    "no machine has the proxy".to_owned(),
+                    "run `corediscover fleet up --apps HOST...`",
+                ));
+            }
+            let may_run_on = |node: &String| {
+                part.replicas.iter().any(|wanted| wanted.home.as_ref().is_none_or(|home| home == node))
+            };
+            let mut machines = found.machines.iter().filter(|(node, _)| {
+                !exposure.is_host() || (may_run_on(node) && snapshot.meets_constraints(description, node))
+            });
+            if let Some(((node, _), (port, protocol))) =
+                machines.find(|(_, facts)| facts.occupies(exposure)).zip(exposure.socket())
+            {
+                let fix = "publish another port, or stop that program; `ss -lntup` on the machine shows it";
+                problems.push(problem(format!("port {port}/{protocol} is already in use on {node}"), fix));
+            }
+        }
+    }
+    problems
+}
+
+fn check_networks(
+    target: &Target,
+    Surroundings { topology, machines, .. }: &Surroundings,
+) -> Result<(), Problem> {
+    let missing: Vec<&str> =
+        target.networks().into_iter().filter(|name| !topology.networks.contains_key(*name)).collect();
+    let Some(settings) = topology.settings else {
+        let fix = "run `corediscover fleet up --apps HOST...`";
+        return if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(Problem::new("networks", "the cluster has no container network", fix))
+        };
+    };
+    if (topology.networks.len() + missing.len()) as u64 > u64::from(settings.max_networks()) {
+        let reason = format!(
+            "the cluster is limited to {} networks, and has {}",
+            settings.max_networks(),
+            topology.networks.len()
+        );
+        return Err(Problem::new(
+            "networks",
+            reason,
+            "use fewer networks, or run `corediscover network delete NAME` on a machine",
+        ));
+    }
+    for (node, facts) in machines {
+        if let Some(name) = missing.iter().find(|name| facts.local_networks.contains(**name)) {
+            let reason = format!("{node} has a Docker network {name}, which does not span the cluster");
+            return Err(Problem::new(
+                "networks",
+                reason,
+                "remove it there, with `docker compose down` or `docker network rm`",
+            ));
+        }
+    }
+    Ok(())
+}

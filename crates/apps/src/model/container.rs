@@ -1,0 +1,105 @@
+//! The attached file from which a machine creates a unit's container.
+
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_registration::application::{LABEL, Registration};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::compose::texts;
+
+/// The name of the file among the unit's attachments.
+pub const FILE: &str = "container.json";
+/// The number of the file's format.
+pub const FORMAT: u64 = 1;
+
+/// The sources of mounts may contain systemd's specifiers `%n` and `%i`. Nothing else is expanded.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ContainerFile {
+    #[serde(rename = "format")]
+    pub format: u64,
+    /// The body of Docker's `POST /containers/create`, without the networks.
+    pub create: Value,
+    /// The cluster's networks. The first one has the default route.
+    pub networks: Vec<Membership>,
+    /// The bodies of `POST /volumes/create`.
+    pub volumes: Vec<Value>,
+    /// The paths to create if they are missing, because Docker would create a directory in place of a file, and
+    /// attachments cannot contain empty directories.
+    pub directories: Vec<String>,
+    pub files: Vec<String>,
+    /// Whether the image may come from a registry.
+    pub may_pull: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Membership {
+    pub network: String,
+    pub aliases: Vec<String>,
+}
+
+/// The differences between a service's container and that of `app run`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct OneOff {
+    pub command: Vec<String>,
+    pub entrypoint: Option<Vec<String>>,
+    /// `NAME=VALUE`
+    pub environment: Vec<String>,
+    pub user: Option<String>,
+    pub workdir: Option<String>,
+    pub has_terminal: bool,
+}
+
+impl ContainerFile {
+    /// Replaces the specifiers.
+    pub fn resolve(&mut self, name: &UnitName<'_>) {
+        let resolve = |path: &str| path.replacen("/%n/", &format!("/{}/", name.unit()), 1);
+        let bind = |bind: &String| {
+            let (source, rest) = bind.split_once(':').unwrap_or((bind, ""));
+            format!("{}:{rest}", resolve(source).replace("_%i", &format!("_{}", name.instance)))
+        };
+        // An empty list is not the same as none for Docker.
+        if let Some(binds) = self.create["HostConfig"].get_mut("Binds") {
+            *binds = texts(binds).iter().map(bind).collect();
+        }
+        for path in &mut self.directories {
+            *path = resolve(path);
+        }
+    }
+
+    /// As in Compose, such a container has neither the service's ports, nor its names, nor its anonymous volumes.
+    pub fn make_one_off(&mut self, name: &UnitName<'_>, one_off: OneOff) {
+        let OneOff { command, entrypoint, environment, user, workdir, has_terminal } = one_off;
+        let create = &mut self.create;
+        if !command.is_empty() || entrypoint.is_some() {
+            create["Cmd"] = json!(command);
+        }
+        for (field, value) in
+            [("Entrypoint", json!(entrypoint)), ("User", json!(user)), ("WorkingDir", json!(workdir))]
+        {
+            if !value.is_null() {
+                create[field] = value;
+            }
+        }
+        let key = |variable: &str| variable.split('=').next().map(str::to_owned);
+        let mut variables = texts(&create["Env"]);
+        variables.retain(|old| environment.iter().all(|new| key(new) != key(old)));
+        create["Env"] = variables.into_iter().chain(environment).collect();
+        for field in ["OpenStdin", "StdinOnce", "AttachStdin", "AttachStdout", "AttachStderr"] {
+            create[field] = true.into();
+        }
+        create["Tty"] = has_terminal.into();
+        create["Healthcheck"] = json!({"Test": ["NONE"]});
+        let (application, service) = (name.application.to_owned(), name.service.to_owned());
+        create["Labels"][LABEL] =
+            json!(Registration { application, service, ..Registration::default() }).to_string().into();
+        let host = &mut create["HostConfig"];
+        host["Binds"] = texts(&host["Binds"]).into_iter().filter(|bind| !bind.contains("_%i:")).collect();
+        (host["PortBindings"], host["AutoRemove"]) = (Value::Null, true.into());
+        for membership in &mut self.networks {
+            membership.aliases.clear();
+        }
+    }
+}

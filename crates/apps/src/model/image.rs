@@ -1,0 +1,122 @@
+//! Chooses the reference under which all replicas run the same image.
+
+use std::collections::BTreeSet;
+
+use corediscover_catalog::schedule::inventory::normalize_reference;
+use serde_json::Value;
+
+use super::compose::{entries, texts};
+use super::short_digest;
+
+/// The registry of the images that `deploy` pushes. RFC 2606 reserves the name, so no stranger can serve them.
+const PUSHED_PREFIX: &str = "app.invalid/";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Image {
+    /// The name in the Compose file.
+    pub source: String,
+    /// The reference that the machines use.
+    pub reference: String,
+    /// A digest of the content, if the reference does not determine it.
+    pub content: Option<String>,
+    /// The paths of the image's `VOLUME` instructions.
+    pub volumes: BTreeSet<String>,
+    /// The registry whose login travels with the service.
+    pub login: Option<String>,
+}
+
+impl Image {
+    /// Stands for an image that has not been built or pulled yet.
+    pub fn unresolved(source: &str) -> Self {
+        Self { source: source.to_owned(), reference: normalize_reference(source), ..Self::default() }
+    }
+
+    /// An image of the workstation, from the output of `docker image inspect`.
+    pub fn to_push(source: &str, service: &str, inspection: &Value) -> Self {
+        let words = service.split(|one: char| !one.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        let name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
+        let reference = format!("{PUSHED_PREFIX}{name}:{}", content(inspection));
+        Self { reference, volumes: volumes(inspection), ..Self::unresolved(source) }
+    }
+
+    /// An image of a machine. It has a digest if it has come from a registry.
+    pub fn on_machine(source: &str, inspection: &Value) -> Self {
+        let image = Self { volumes: volumes(inspection), ..Self::unresolved(source) };
+        let own = repository(source);
+        // Docker omits its default registry and namespace from the names that it lists.
+        let is_own =
+            |digest: &String| own == repository(digest) || own.ends_with(&format!("/{}", repository(digest)));
+        match texts(&inspection["RepoDigests"]).into_iter().find(is_own) {
+            _ if source.contains('@') => image,
+            Some(reference) => Self { reference, ..image },
+            None => Self { content: Some(content(inspection)), ..image },
+        }
+    }
+
+    pub fn is_pushed(&self) -> bool {
+        is_pushed(&self.reference)
+    }
+
+    pub fn has_digest(&self) -> bool {
+        self.reference.contains('@')
+    }
+}
+
+/// Whether `deploy` has pushed the image.
+pub fn is_pushed(reference: &str) -> bool {
+    reference.starts_with(PUSHED_PREFIX)
+}
+
+/// Whether a reference can be written into a unit file and a command line.
+pub fn is_valid(reference: &str) -> bool {
+    reference.len() <= 400
+        && reference.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && reference.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.:@-".contains(&byte))
+}
+
+/// The registry that a reference names; `None` for the engine's default.
+pub fn registry(reference: &str) -> Option<&str> {
+    let (first, _) = reference.split_once('/')?;
+    (first.contains(['.', ':']) || first == "localhost").then_some(first)
+}
+
+fn repository(reference: &str) -> &str {
+    let name = reference.split('@').next().unwrap_or_default();
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository)
+}
+
+fn volumes(inspection: &Value) -> BTreeSet<String> {
+    entries(&inspection["Config"]["Volumes"]).map(|(path, _)| path.to_owned()).collect()
+}
+
+/// The id of an image differs between Docker's two image stores, and includes the time of the build.
+fn content(inspection: &Value) -> String {
+    let settings =
+        "Cmd Entrypoint Env ExposedPorts Healthcheck Labels Shell StopSignal User Volumes WorkingDir";
+    let values = settings.split(' ').map(|key| &inspection["Config"][key]);
+    let parts = values.chain([&inspection["RootFS"]["Layers"], &inspection["Architecture"]]);
+    let part = |value: &Value| if value == "" { "null\n".to_owned() } else { format!("{value}\n") };
+    short_digest(&parts.map(part).collect::<String>(), 16)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::Image;
+
+    #[test]
+    fn tag_is_replaced_only_by_a_digest_of_the_same_repository() {
+        let inspection = json!({"RepoDigests": ["a.test:5000/other@sha256:1", "web@sha256:2"]});
+        for (source, wanted) in [
+            ("web:1", "web@sha256:2"),
+            ("hub.test/library/web", "web@sha256:2"),
+            ("a.test:5000/other", "a.test:5000/other@sha256:1"),
+            ("web@sha256:3", "web@sha256:3"),
+            ("local", "local:latest"),
+        ] {
+            let image = Image::on_machine(source, &inspection);
+            assert_eq!((image.reference.as_str(), image.content.is_some()), (wanted, source == "local"));
+        }
+    }
+}

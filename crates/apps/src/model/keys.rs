@@ -1,0 +1,245 @@
+//! The table of Compose keys. A key that is not in it is refused, so that none is dropped silently.
+
+use serde_json::Value;
+
+use super::Problem;
+use super::compose::{Project, entries, is_unset, items};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Support {
+    /// The key applies, with everything below it. The text describes any difference from Compose.
+    Used(&'static str),
+    /// The key has no meaning in a cluster, for this reason.
+    Ignored(&'static str),
+    /// The reason, and the fix.
+    Refused(&'static str, &'static str),
+}
+
+use Support::{Ignored, Refused, Used};
+
+const REMOVE: &str = "remove the key";
+
+/// Each row has paths, separated by spaces. `*` stands for any name, and lists are transparent.
+const SERVICE_KEYS: &[(&str, Support)] = &[
+    (
+        "annotations cap_add cap_drop cgroup cgroup_parent command cpu_period cpu_quota cpu_rt_period cpu_rt_runtime \
+         cpu_shares cpus cpuset device_cgroup_rules devices dns_opt dns_search domainname entrypoint env_file \
+         environment expose extends extra_hosts gpus group_add hostname init label_file labels logging mem_limit \
+         mem_swappiness memswap_limit oom_kill_disable oom_score_adj pids_limit privileged profiles read_only runtime \
+         security_opt shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits user \
+         userns_mode uts working_dir",
+        Used("As in Compose."),
+    ),
+    ("image pull_policy", Used("The tag is resolved to a digest, which all replicas run.")),
+    ("build", Used("The image is built on your computer, and sent to the machines over SSH.")),
+    ("platform", Used("It applies to the build and to the first pull.")),
+    ("healthcheck", Used("It is also the service's check in the catalog.")),
+    ("container_name links networks.*.aliases", Used("These are further names of the service in DNS.")),
+    ("dns", Used("If the application has several services, the cluster's resolver is asked first.")),
+    ("depends_on", Used("The order holds during a deployment. A dependent service is not restarted.")),
+    (
+        "restart deploy.restart_policy.condition deploy.restart_policy.delay",
+        Used("The default is to restart always."),
+    ),
+    (
+        "ports.target ports.published ports.protocol ports.host_ip ports.mode ports.name ports.app_protocol",
+        Used(
+            "A TCP port without an address opens on every machine. Other ports open on the replica's machine.",
+        ),
+    ),
+    (
+        "volumes.type volumes.source volumes.target volumes.read_only volumes.consistency volumes.tmpfs \
+         volumes.bind.selinux volumes.bind.propagation volumes.bind.create_host_path volumes.volume.nocopy",
+        Used("Data pins the service to its machine. Small local files travel with the service."),
+    ),
+    (
+        "secrets configs",
+        Used("They travel with the service. `uid`, `gid` and `mode` apply, and the default mode is 0444."),
+    ),
+    ("network_mode", Used("`host`, `none`, `bridge` and `service:NAME` work.")),
+    ("ipc pid", Used("They cannot name another service or container.")),
+    ("scale deploy.replicas deploy.mode", Used("Replicas are spread over the machines.")),
+    ("deploy.placement.constraints", Used("`node.hostname == NAME` and `node.labels.KEY == VALUE` work.")),
+    ("deploy.placement.max_replicas_per_node", Used("The only supported value is 1.")),
+    (
+        "mem_reservation deploy.resources.reservations.memory",
+        Used("The machine also needs that much unreserved memory."),
+    ),
+    (
+        "deploy.resources.limits.cpus deploy.resources.limits.memory deploy.resources.limits.pids \
+         deploy.resources.reservations.devices",
+        Used("As in Compose."),
+    ),
+    (
+        "deploy.update_config.order deploy.update_config.parallelism",
+        Used("By default, one new replica starts before an old one stops."),
+    ),
+    ("x-routes x-job x-pinned", Used("These are corediscover's extensions.")),
+    ("attach develop", Ignored("it is for development with `docker compose up`")),
+    (
+        "deploy.labels deploy.endpoint_mode deploy.placement.preferences deploy.resources.reservations.cpus",
+        Ignored("only Swarm applies it"),
+    ),
+    (
+        "deploy.rollback_config deploy.update_config.delay deploy.update_config.failure_action \
+         deploy.update_config.monitor deploy.update_config.max_failure_ratio",
+        Ignored("an update waits for each replica's health, and is undone at the first failure"),
+    ),
+    (
+        "deploy.restart_policy.max_attempts deploy.restart_policy.window",
+        Ignored("a failing replica is restarted without a limit"),
+    ),
+    ("cpu_count cpu_percent credential_spec isolation", Ignored("it is for Windows containers")),
+    ("networks.*.priority", Ignored("networks are connected in the order of their names")),
+    (
+        "networks.*.ipv4_address networks.*.ipv6_address networks.*.link_local_ips networks.*.mac_address mac_address",
+        Refused("a replica's address depends on its machine", "remove the key, and use the service's name"),
+    ),
+    (
+        "volumes_from",
+        Refused(
+            "the other container may be on another machine",
+            "list the same named volume in both services",
+        ),
+    ),
+    (
+        "external_links",
+        Refused(
+            "the other container may be on another machine",
+            "put both services into an external network",
+        ),
+    ),
+    (
+        "post_start pre_stop",
+        Refused("lifecycle hooks are not supported", "run the command in the entrypoint, or in a job"),
+    ),
+    (
+        "volumes.volume.subpath",
+        Refused("Docker before 26 would mount the whole volume", "use a separate volume"),
+    ),
+    ("blkio_config", Refused("device names differ between machines", REMOVE)),
+    ("models provider use_api_socket", Refused("it needs Compose on the machine", REMOVE)),
+];
+
+const OTHER_KEYS: &[(&str, Support)] = &[
+    ("name version include", Used("As in Compose.")),
+    (
+        "networks.*.name networks.*.external networks.*.driver networks.*.attachable",
+        Used(
+            "Each network spans the cluster. The driver is `bridge` or `overlay`. An external network is created if necessary.",
+        ),
+    ),
+    (
+        "volumes.*.name volumes.*.external volumes.*.driver volumes.*.driver_opts volumes.*.labels",
+        Used("A volume on NFS or CIFS, or of another driver than `local`, does not pin its service."),
+    ),
+    (
+        "secrets.*.name secrets.*.file secrets.*.environment configs.*.name configs.*.file configs.*.environment \
+         configs.*.content",
+        Used("The content is read on your computer."),
+    ),
+    (
+        "networks.*.ipam networks.*.driver_opts networks.*.labels networks.*.enable_ipv4 networks.*.enable_ipv6",
+        Ignored("the cluster configures its networks, with IPv4 addresses from its own range"),
+    ),
+    ("secrets.*.labels configs.*.labels", Ignored("only Swarm applies it")),
+    (
+        "networks.*.internal",
+        Refused(
+            "containers in the cluster's networks can connect to the outside",
+            "remove the key; other containers and hosts still cannot connect to the network",
+        ),
+    ),
+    (
+        "secrets.*.external configs.*.external",
+        Refused("the cluster has no store of Swarm's objects", "use `file:` or `environment:`"),
+    ),
+];
+
+/// Returns a note for each key that has no effect, and adds a problem for each key that is refused.
+pub fn check(project: &Project, problems: &mut Vec<Problem>) -> Vec<String> {
+    let mut walk = Walk { rows: SERVICE_KEYS, notes: Vec::new(), problems };
+    for (name, service) in project.services() {
+        walk.visit(&format!("services.{name}."), &[], service);
+    }
+    walk.rows = OTHER_KEYS;
+    for (key, value) in entries(&project.model).filter(|(key, _)| *key != "services") {
+        walk.visit_key("", &[key], value);
+    }
+    walk.notes.dedup();
+    walk.notes
+}
+
+struct Walk<'a> {
+    rows: &'static [(&'static str, Support)],
+    notes: Vec<String>,
+    problems: &'a mut Vec<Problem>,
+}
+
+impl Walk<'_> {
+    fn visit(&mut self, root: &str, path: &[&str], value: &Value) {
+        for item in items(value) {
+            self.visit(root, path, item);
+        }
+        for (key, value) in entries(value) {
+            self.visit_key(root, &[path, &[key]].concat(), value);
+        }
+    }
+
+    fn visit_key(&mut self, root: &str, path: &[&str], value: &Value) {
+        if is_unset(value) {
+            return;
+        }
+        let place = format!("{root}{}", path.join("."));
+        let patterns =
+            self.rows.iter().flat_map(|(paths, support)| paths.split(' ').map(move |one| (one, *support)));
+        let matches = |pattern: &str| {
+            pattern.split('.').count() >= path.len()
+                && pattern.split('.').zip(path).all(|(wanted, key)| wanted == "*" || wanted == *key)
+        };
+        let found = patterns.into_iter().find(|(pattern, _)| matches(pattern));
+        match found {
+            Some((pattern, _)) if pattern.split('.').count() > path.len() => self.visit(root, path, value),
+            Some((_, Used(_))) => {}
+            Some((_, Ignored(reason))) => self.notes.push(format!("{place} has no effect, because {reason}")),
+            Some((_, Refused(reason, fix))) => self.problems.push(Problem::new(place, reason, fix)),
+            None if path == ["x-route"] => {
+                self.problems.push(Problem::new(place, "there is no such key", "write x-routes"))
+            }
+            None if path == ["x-routes"] => {
+                self.problems.push(Problem::new(
+                    place,
+                    "routes belong to a service",
+                    "move the key into the service",
+                ));
+            }
+            None if path.last().is_some_and(|key| key.starts_with("x-")) => {}
+            None => self.problems.push(Problem::new(place, "this key is not supported", REMOVE)),
+        }
+    }
+}
+
+/// The page `docs/compose-keys.md`.
+pub fn reference() -> String {
+    let table = |rows: &[(&str, Support)]| -> String {
+        let row = |(paths, support): &(&str, Support)| {
+            let keys: Vec<String> = paths.split(' ').map(|path| format!("`{path}`")).collect();
+            let (status, text) = match support {
+                Used(text) => ("used", (*text).to_owned()),
+                Ignored(reason) => ("no effect", format!("It has no effect, because {reason}.")),
+                Refused(reason, fix) => {
+                    ("refused", format!("It is refused, because {reason}. To continue, {fix}."))
+                }
+            };
+            format!("| {} | {status} | {text} |\n", keys.join(", "))
+        };
+        format!("| key | status | details |\n|---|---|---|\n{}", rows.iter().map(row).collect::<String>())
+    };
+    format!(
+        "# Compose keys\n\n`make regenerate` writes this page from the table that [`corediscover deploy`](applications.md) \
+         uses.\nA key without effect gets a note. A key that is not listed is refused, unless it begins with `x-`.\n\n\
+         ## Keys of a service\n\n{}\n## Other keys\n\n{}",
+        table(SERVICE_KEYS),
+        table(OTHER_KEYS)
+    )
+}

@@ -1,0 +1,278 @@
+//! Compares a target with the scheduler's table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
+use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
+use corediscover_scheduler::model::trial::Trial;
+use corediscover_scheduler::model::unit_data::Store;
+use serde::Serialize;
+
+use super::Problem;
+use super::homes::{self, Findings, Group};
+use super::record::Revision;
+use super::snapshot::Snapshot;
+use super::target::{Service, Target};
+use super::unit::{self, Description};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Action {
+    Create,
+    Update,
+    Scale,
+    /// A job runs.
+    Run,
+    Remove,
+    Keep,
+}
+
+/// A unit that has to be in the table.
+#[derive(Debug, Clone, Default)]
+pub struct Wanted {
+    pub unit: SignedUnit,
+    /// The machine of a pinned unit.
+    pub home: Option<String>,
+    /// Whether the table already has it in this form.
+    pub is_stored: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct ServicePlan {
+    pub action: Action,
+    pub replicas: Vec<Wanted>,
+    /// The units to destroy.
+    pub obsolete: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Plan {
+    pub services: BTreeMap<String, ServicePlan>,
+    /// The versions and anchors that the table lacks. They never run.
+    pub inactive: Vec<Wanted>,
+}
+
+fn unsigned(name: String, text: String) -> SignedUnit {
+    SignedUnit { name, text, ..SignedUnit::default() }
+}
+
+impl Plan {
+    /// Plans the services that `is_selected` accepts. [`Plan::place`] completes the result.
+    pub fn new(
+        target: &Target,
+        revision: &Revision,
+        snapshot: &Snapshot,
+        is_selected: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, Problem> {
+        let mut plan = Self::default();
+        for (name, service) in target.services.iter().filter(|(name, _)| is_selected(name)) {
+            let holder = target.unit(name, &service.state.version).unit();
+            if snapshot.trusted_text(&holder) != Some(&service.text) {
+                plan.inactive
+                    .push(Wanted { unit: unsigned(holder, service.text.clone()), ..Wanted::default() });
+            }
+            let text = unit::with_conflicts(&service.text, &conflicts(target, name, snapshot));
+            let replicas = instances(name, service, revision).into_iter().map(|instance| {
+                let name = target.unit(name, &instance).unit();
+                let is_launched = snapshot.overview.units.get(&name).is_some_and(|unit| {
+                    unit.desired == Phase::Launched && unit.copies.values().all(|copy| !copy.held)
+                });
+                let is_stored = is_launched && snapshot.trusted_text(&name) == Some(&service.text);
+                Wanted { unit: unsigned(name, text.clone()), home: None, is_stored }
+            });
+            plan.services.insert(
+                name.clone(),
+                ServicePlan { action: Action::Keep, replicas: replicas.collect(), obsolete: Vec::new() },
+            );
+        }
+        for (name, _) in snapshot.units(&target.application).filter(|(name, _)| is_selected(name.service)) {
+            plan.compare(&name, snapshot)?;
+        }
+        for (name, part) in &mut plan.services {
+            part.action = action(target, name, part, snapshot);
+        }
+        Ok(plan)
+    }
+
+    /// Marks a stored unit as obsolete, unless it is wanted.
+    fn compare(&mut self, name: &UnitName<'_>, snapshot: &Snapshot) -> Result<(), Problem> {
+        let (unit, place) = (name.unit(), format!("services.{}", name.service));
+        if let Some(transfer) = snapshot.overview.transfer_of(&unit) {
+            let fix =
+                format!("wait for the move, or repeat it, or run `corediscover fleet move {unit} --cancel`");
+            return Err(Problem::new(place, format!("it is being moved to {}", transfer.to), fix));
+        }
+        let is_job = name.instance.starts_with(JOB_PREFIX);
+        let is_wanted = self.wanted().any(|wanted| wanted.unit.name == unit);
+        if is_wanted || (name.replica().is_none() && !is_job) {
+            return Ok(());
+        }
+        let mut copies = snapshot.overview.units[&unit].current();
+        if is_job
+            && copies
+                .any(|(_, copy)| copy.state.active == "activating" && copy.state.health == Health::Pending)
+        {
+            let fix = format!("wait for it, or stop it with `corediscover fleet destroy {unit}`");
+            return Err(Problem::new(place, "the job of an earlier deployment is still running", fix));
+        }
+        let removed = || ServicePlan { action: Action::Remove, replicas: Vec::new(), obsolete: Vec::new() };
+        self.services.entry(name.service.to_owned()).or_insert_with(removed).obsolete.push(unit);
+        Ok(())
+    }
+
+    pub fn wanted(&self) -> impl Iterator<Item = &Wanted> {
+        self.services.values().flat_map(|service| &service.replicas)
+    }
+
+    pub fn changes_nothing(&self) -> bool {
+        self.inactive.is_empty()
+            && self
+                .services
+                .values()
+                .all(|service| service.action == Action::Keep && service.obsolete.is_empty())
+    }
+
+    fn groups(&self, target: &Target) -> Vec<Group> {
+        let described = self
+            .services
+            .iter()
+            .filter_map(|(name, part)| Some((part, &target.services.get(name)?.description)));
+        let pinned = described.filter(|(_, description)| description.rules.pinned);
+        homes::groups(pinned.flat_map(|(part, description)| {
+            part.replicas.iter().map(|wanted| (wanted.unit.clone(), description.clone()))
+        }))
+    }
+
+    /// The stores for which [`Plan::place`] needs findings.
+    pub fn unrecorded_stores(&self, target: &Target, snapshot: &Snapshot) -> BTreeSet<Store> {
+        let mut stores = BTreeSet::new();
+        for group in self.groups(target) {
+            stores.extend(group.unrecorded(snapshot).cloned());
+            if group.recorded_home(snapshot) == Ok(None) {
+                stores.extend(group.inputs);
+            }
+        }
+        stores
+    }
+
+    /// Chooses the machines of the pinned units, and checks that all units fit.
+    pub fn place(
+        &mut self,
+        target: &Target,
+        snapshot: &Snapshot,
+        findings: &Findings,
+    ) -> Result<(), Problem> {
+        let mut trial = Trial::new(&snapshot.overview, &snapshot.files);
+        self.services.values().flat_map(|service| &service.obsolete).for_each(|name| trial.destroy(name));
+        let groups =
+            self.groups(target).into_iter().map(|group| Ok((group.home(snapshot, findings)?, group)));
+        let mut groups = groups.collect::<Result<Vec<_>, Problem>>()?;
+        // The groups without a choice come first.
+        groups.sort_by_key(|(home, _)| home.is_none());
+        let mut homes = BTreeMap::new();
+        for (home, group) in groups {
+            let home = home.or_else(|| group.new_home(snapshot, findings, &trial));
+            for (unit, _) in &group.members {
+                trial.launch(unit, home.as_deref());
+                homes.insert(unit.name.clone(), home.clone());
+            }
+            let Some(home) = home else {
+                let names: Vec<&str> = group.members.iter().map(|(unit, _)| unit.name.as_str()).collect();
+                let together =
+                    || (names[0], "no machine has room for all services that share its data".to_owned());
+                return Err(misfit(trial.misfit(&names).unwrap_or_else(together)));
+            };
+            self.add_anchors(&target.application, &group, &home, snapshot);
+        }
+        for part in self.services.values_mut() {
+            for wanted in &mut part.replicas {
+                wanted.home = homes.get(&wanted.unit.name).cloned().flatten();
+                let pin = snapshot.overview.pins.get(&wanted.unit.name).map(|pin| &pin.node);
+                if wanted.is_stored && wanted.home.is_some() && pin != wanted.home.as_ref() {
+                    (wanted.is_stored, part.action) = (false, Action::Update);
+                }
+                if wanted.home.is_none() && !wanted.is_stored {
+                    trial.launch(&wanted.unit, None);
+                }
+            }
+        }
+        let names: Vec<&str> = self.wanted().map(|wanted| wanted.unit.name.as_str()).collect();
+        trial.misfit(&names).map(misfit).map_or(Ok(()), Err)
+    }
+
+    fn add_anchors(&mut self, application: &str, group: &Group, home: &str, snapshot: &Snapshot) {
+        for store in &group.stores {
+            let (name, text) = unit::anchor(application, store, group.is_external(store));
+            let is_pinned = snapshot
+                .overview
+                .pins
+                .get(&name)
+                .is_some_and(|pin| pin.node == home && pin.problem.is_none());
+            if !is_pinned || snapshot.trusted_text(&name) != Some(&text) {
+                self.inactive.push(Wanted {
+                    unit: unsigned(name, text),
+                    home: Some(home.to_owned()),
+                    is_stored: false,
+                });
+            }
+        }
+    }
+}
+
+fn misfit((unit, reason): (&str, String)) -> Problem {
+    let service = UnitName::parse(unit).map_or(unit, |name| name.service);
+    let fix = "change its constraints, replicas, host ports or memory reservation, or add a machine. \
+               A service with data stays on its machine until `corediscover app move`";
+    Problem::new(format!("services.{service}"), reason, fix)
+}
+
+fn instances(name: &str, Service { state, description, .. }: &Service, revision: &Revision) -> Vec<String> {
+    if description.is_job {
+        let is_due = state.replicas > 0 && !revision.finished_jobs.contains(name);
+        return is_due.then(|| format!("{JOB_PREFIX}{}", revision.number)).into_iter().collect();
+    }
+    let prefix = if description.is_in_place { String::new() } else { format!("{}-", state.version) };
+    (1..=state.replicas).map(|number| format!("{prefix}{number}")).collect()
+}
+
+/// The patterns of the replicas that cannot share a machine with this service's.
+fn conflicts(target: &Target, service: &str, snapshot: &Snapshot) -> BTreeSet<String> {
+    let own = &target.services[service].description;
+    let siblings = target.services.iter().map(|(name, other)| (target.unit(name, ""), &other.description));
+    let foreign = snapshot
+        .all_units()
+        .filter(|(name, _)| name.application != target.application && name.replica().is_some());
+    let collides = |(name, other): &(UnitName<'_>, &Description)| {
+        if *name == target.unit(service, "") {
+            return own.is_one_per_machine && !own.rules.global;
+        }
+        let mut ports = own.exposures.iter().filter(|exposure| exposure.is_host());
+        ports.any(|port| other.exposures.iter().any(|theirs| port.collides_with(theirs)))
+    };
+    siblings
+        .chain(foreign)
+        .filter(collides)
+        .map(|(name, _)| UnitName { instance: "[0-9]*", ..name }.unit())
+        .collect()
+}
+
+fn action(target: &Target, name: &str, part: &ServicePlan, snapshot: &Snapshot) -> Action {
+    let Some(service) = target.services.get(name) else { return Action::Remove };
+    let running = snapshot.replicas(&target.application).filter(|(unit, _)| unit.service == name);
+    let versions: BTreeSet<Option<String>> = running.map(|(unit, _)| snapshot.version_of(&unit)).collect();
+    let is_replaced = |wanted: &Wanted| !wanted.is_stored && snapshot.files.contains_key(&wanted.unit.name);
+    if service.description.is_job && versions.is_empty() {
+        if part.replicas.is_empty() { Action::Keep } else { Action::Run }
+    } else if part.obsolete.is_empty() && part.replicas.iter().all(|wanted| wanted.is_stored) {
+        Action::Keep
+    } else if versions.is_empty() {
+        Action::Create
+    } else if versions == [Some(service.state.version.clone())].into()
+        && !part.replicas.iter().any(is_replaced)
+    {
+        Action::Scale
+    } else {
+        Action::Update
+    }
+}

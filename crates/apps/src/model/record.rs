@@ -1,0 +1,135 @@
+//! An application's entry in the KV store. It has no secrets and no log lines, because templates can read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The key of an application is this prefix and its name.
+pub const PREFIX: &str = "corediscover/apps/";
+/// The number of the entry's format.
+pub const FORMAT: u64 = 1;
+/// The number of successful revisions to which an application can return.
+pub const KEPT: usize = 5;
+const ENTRIES_MAX: usize = 10;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Record {
+    /// The oldest comes first.
+    pub revisions: Vec<Revision>,
+    pub lease: Option<Lease>,
+}
+
+/// Marks the command that is changing the application.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Lease {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The user who runs the command.
+    pub holder: String,
+    /// Seconds since 1970. Only displays rely on it, because the clocks of workstations differ.
+    pub renewed: i64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Revision {
+    pub number: u64,
+    /// Seconds since 1970.
+    pub time: i64,
+    /// The command, such as `deploy` or `scale web=3`.
+    pub action: String,
+    pub outcome: Outcome,
+    /// The cause of a failure.
+    pub reason: String,
+    pub services: BTreeMap<String, ServiceState>,
+    pub finished_jobs: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    /// The command is still running, or was interrupted.
+    #[default]
+    Unfinished,
+    Succeeded,
+    Failed,
+    RolledBack,
+}
+
+impl Outcome {
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Unfinished => "unfinished",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::RolledBack => "rolled back",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceState {
+    /// The instance of the unit that stores the version.
+    pub version: String,
+    pub replicas: u32,
+    /// The number of replicas to update at a time; 0 for all.
+    pub parallelism: u32,
+    pub depends_on: BTreeMap<String, Condition>,
+    /// The remaining fields are for displays, whose tokens may not read units.
+    pub image: String,
+    pub is_job: bool,
+    pub endpoints: Vec<String>,
+}
+
+/// The state that a dependency must reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Condition {
+    Started,
+    /// A service is healthy, or a job has finished.
+    Ready,
+}
+
+impl Record {
+    /// The last revision that has succeeded.
+    pub fn current(&self) -> Option<&Revision> {
+        self.successes().next()
+    }
+
+    /// The newest comes first.
+    pub fn successes(&self) -> impl Iterator<Item = &Revision> {
+        self.revisions.iter().rev().filter(|revision| revision.outcome == Outcome::Succeeded)
+    }
+
+    /// The revision for these services. A repeated command continues the last one, so that its jobs do not run twice.
+    pub fn next(&self, action: &str, services: BTreeMap<String, ServiceState>, time: i64) -> Revision {
+        match self.revisions.last() {
+            Some(last) if last.services == services && last.outcome == Outcome::Succeeded => last.clone(),
+            Some(last) if last.services == services => {
+                Revision { time, outcome: Outcome::Unfinished, reason: String::new(), ..last.clone() }
+            }
+            last => Revision {
+                number: last.map_or(1, |last| last.number.saturating_add(1)),
+                time,
+                action: action.to_owned(),
+                services,
+                ..Revision::default()
+            },
+        }
+    }
+
+    /// Adds or replaces a revision. Failures never displace the successful revisions.
+    pub fn store(&mut self, revision: Revision) {
+        self.revisions.retain(|other| other.number != revision.number);
+        self.revisions.push(revision);
+        let oldest = self.successes().nth(KEPT - 1).map_or(0, |revision| revision.number);
+        self.revisions.retain(|revision| revision.number >= oldest);
+        while self.revisions.len() > ENTRIES_MAX {
+            let failure = self.revisions.iter().position(|revision| revision.outcome != Outcome::Succeeded);
+            self.revisions.remove(failure.unwrap_or_default());
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Orders the changes of one service.
+
+use std::collections::VecDeque;
+
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_scheduler::operations::progress::{Progress, progress};
+
+use crate::model::plan::{ServicePlan, Wanted};
+use crate::model::snapshot::Snapshot;
+use crate::model::target::{Service, Target};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Launches the units that the table lacks, and waits until all are ready.
+    Start(Vec<String>),
+    /// Stores a new version of a global unit, which no machine installs yet.
+    Hold(String),
+    Advance {
+        unit: String,
+        node: String,
+    },
+    Restart(String),
+    Stop(Vec<String>),
+}
+
+fn names<'a>(replicas: impl IntoIterator<Item = &'a Wanted>) -> Vec<String> {
+    replicas.into_iter().map(|wanted| wanted.unit.name.clone()).collect()
+}
+
+pub(super) fn of_service(
+    part: &ServicePlan,
+    service: Option<&Service>,
+    snapshot: &Snapshot,
+) -> VecDeque<Step> {
+    let Some(Service { state, description, .. }) = service else {
+        return [Step::Stop(part.obsolete.clone())].into();
+    };
+    let overview = &snapshot.overview;
+    // An old replica goes first if it does not serve, or if it may hold data or ports.
+    let (first, mut serving): (Vec<String>, Vec<String>) = part.obsolete.iter().cloned().partition(|unit| {
+        let old = &snapshot.descriptions[unit];
+        old.is_in_place || old.is_job || progress(overview, unit, None, true) != Progress::Done
+    });
+    let size = if state.parallelism == 0 { usize::MAX } else { state.parallelism as usize };
+    let (replaced, others): (Vec<&Wanted>, Vec<&Wanted>) = part
+        .replicas
+        .iter()
+        .partition(|wanted| !wanted.is_stored && overview.units.contains_key(&wanted.unit.name));
+    let mut steps = vec![Step::Stop(first)];
+    match replaced[..] {
+        [Wanted { unit, .. }] if description.rules.global && overview.units[&unit.name].global => {
+            steps.push(Step::Hold(unit.name.clone()));
+            let nodes = overview.units[&unit.name].current().map(|(node, _)| node.clone());
+            steps.extend(nodes.map(|node| Step::Advance { unit: unit.name.clone(), node }));
+            steps.push(Step::Start(vec![unit.name.clone()]));
+        }
+        _ if serving.is_empty() || !replaced.is_empty() => {
+            steps.push(Step::Start(names(others)));
+            steps.extend(replaced.chunks(size).map(|chunk| Step::Start(names(chunk.iter().copied()))));
+        }
+        _ => {
+            let mut missing = others.len();
+            for chunk in others.chunks(size) {
+                missing -= chunk.len();
+                steps.push(Step::Start(names(chunk.iter().copied())));
+                // Ready replicas of both versions together never drop below the wanted number.
+                steps.push(Step::Stop(serving.split_off(missing.min(serving.len()))));
+            }
+        }
+    }
+    steps.push(Step::Stop(serving));
+    steps.retain(|step| !matches!(step, Step::Start(units) | Step::Stop(units) if units.is_empty()));
+    steps.into()
+}
+
+/// Whether a service that is being removed has data or a port that another service needs.
+pub(super) fn is_in_the_way(part: &ServicePlan, target: &Target, snapshot: &Snapshot) -> bool {
+    part.obsolete.iter().any(|unit| {
+        let (old, instance) =
+            (&snapshot.descriptions[unit], UnitName::parse(unit).map_or("", |name| name.instance));
+        target.services.values().map(|service| &service.description).any(|new| {
+            let mut pairs =
+                old.exposures.iter().flat_map(|own| new.exposures.iter().map(move |other| (own, other)));
+            pairs.any(|(own, other)| (own.is_host() || other.is_host()) && own.collides_with(other))
+                || old.stores(instance).any(|(own, writes)| {
+                    writes && new.stores(instance).any(|(other, _)| own.overlaps(&other))
+                })
+                || (old.is_one_per_machine && new.is_one_per_machine)
+                || (old.rules.exclusive && new.rules.exclusive)
+        })
+    })
+}

@@ -1,0 +1,201 @@
+//! The tables and JSON documents that the commands print.
+
+use std::collections::BTreeSet;
+
+use corediscover_base::table::lay_out;
+use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
+use corediscover_catalog::schedule::detail;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_scheduler::operations::progress::{Progress, progress};
+use serde::Serialize;
+
+use super::plan::{Action, Plan};
+use super::record::{Record, Revision};
+use super::snapshot::Snapshot;
+use super::target::Target;
+
+/// A table with a header. Empty cells get a dash.
+pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows = rows.map(|row| row.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }));
+    lay_out(&std::iter::once(header.map(str::to_owned)).chain(rows).collect::<Vec<_>>())
+}
+
+/// A unit as the operator knows it, such as `web-2`.
+pub fn label(unit: &str) -> String {
+    match UnitName::parse(unit).map(|name| (name.service, name.replica())) {
+        Some((service, Some((_, number)))) => format!("{service}-{number}"),
+        Some((service, None)) => service.to_owned(),
+        None => unit.to_owned(),
+    }
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct PlanRow {
+    pub service: String,
+    pub action: Action,
+    pub replicas: u32,
+    pub image: String,
+    /// The machines of a pinned service.
+    pub pinned_to: BTreeSet<String>,
+    pub endpoints: Vec<String>,
+    #[serde(skip)]
+    is_global: bool,
+}
+
+impl PlanRow {
+    pub fn all(plan: &Plan, target: &Target) -> Vec<Self> {
+        let rows = plan.services.iter().map(|(name, part)| {
+            let service = target.services.get(name);
+            let state = service.map(|service| service.state.clone()).unwrap_or_default();
+            Self {
+                service: name.clone(),
+                action: part.action,
+                replicas: state.replicas,
+                image: state.image,
+                pinned_to: part.replicas.iter().filter_map(|wanted| wanted.home.clone()).collect(),
+                endpoints: state.endpoints,
+                is_global: service.is_some_and(|service| service.description.rules.global),
+            }
+        });
+        rows.collect()
+    }
+
+    pub fn table(rows: &[Self]) -> String {
+        let cells = rows.iter().map(|row| {
+            let replicas = if row.is_global && row.replicas > 0 {
+                "global".to_owned()
+            } else {
+                row.replicas.to_string()
+            };
+            let homes = Vec::from_iter(row.pinned_to.iter().map(String::as_str)).join(",");
+            let action = format!("{:?}", row.action).to_lowercase();
+            [row.service.clone(), action, replicas, row.image.clone(), homes, row.endpoints.join(", ")]
+        });
+        table(["SERVICE", "ACTION", "REPLICAS", "IMAGE", "PINNED TO", "PUBLIC"], cells)
+    }
+}
+
+/// One copy of a replica or job.
+#[derive(Debug, Clone, Serialize)]
+pub struct ReplicaRow {
+    pub service: String,
+    pub replica: Option<u32>,
+    pub unit: String,
+    pub machine: Option<String>,
+    /// `healthy`, `finished`, `waiting`, `failed` or `stopped`.
+    pub state: &'static str,
+    pub reason: String,
+    pub image: String,
+    pub endpoints: Vec<String>,
+}
+
+impl ReplicaRow {
+    pub fn all(application: &str, snapshot: &Snapshot) -> Vec<Self> {
+        let mut rows = Vec::new();
+        for (name, description) in snapshot.units(application) {
+            let (unit, is_job) = (name.unit(), name.instance.starts_with(JOB_PREFIX));
+            let Some(view) =
+                snapshot.overview.units.get(&unit).filter(|_| is_job || name.replica().is_some())
+            else {
+                continue;
+            };
+            let nodes: Vec<Option<&String>> = view.current().map(|(node, _)| Some(node)).collect();
+            for node in if nodes.is_empty() { vec![None] } else { nodes } {
+                let (state, reason) = state(&snapshot.overview, &unit, node.map(String::as_str));
+                rows.push(Self {
+                    service: name.service.to_owned(),
+                    replica: name.replica().map(|(_, number)| number),
+                    unit: unit.clone(),
+                    machine: node.cloned(),
+                    state: if is_job && state == "healthy" { "finished" } else { state },
+                    reason,
+                    image: description.image.source.clone(),
+                    endpoints: description.exposures.iter().map(ToString::to_string).collect(),
+                });
+            }
+        }
+        rows.sort_by(|one, other| (&one.service, one.replica).cmp(&(&other.service, other.replica)));
+        rows
+    }
+
+    pub fn table(rows: &[Self]) -> String {
+        let cells = rows.iter().map(|row| {
+            let state = if row.reason.is_empty() {
+                row.state.to_owned()
+            } else {
+                format!("{}: {}", row.state, row.reason)
+            };
+            [
+                label(&row.unit),
+                row.image.clone(),
+                row.machine.clone().unwrap_or_default(),
+                row.endpoints.join(", "),
+                state,
+            ]
+        });
+        table(["REPLICA", "IMAGE", "MACHINE", "PUBLIC", "STATE"], cells)
+    }
+}
+
+fn state(overview: &Overview, unit: &str, node: Option<&str>) -> (&'static str, String) {
+    let is_launched = overview.application_units().any(|(name, _)| name.unit() == unit);
+    let short = |reason: &str| {
+        let cause = detail::cause(reason);
+        node.and_then(|node| cause.strip_prefix(node)?.strip_prefix(": ")).unwrap_or(cause).to_owned()
+    };
+    match progress(overview, unit, node, true) {
+        _ if !is_launched => ("stopped", String::new()),
+        Progress::Done => ("healthy", String::new()),
+        Progress::Waiting(reason) => ("waiting", short(&reason)),
+        Progress::Failed(reason) => ("failed", short(&reason)),
+    }
+}
+
+/// One revision in `app history`.
+#[derive(Debug, Clone, Serialize)]
+pub struct HistoryRow {
+    pub revision: u64,
+    pub time: String,
+    pub action: String,
+    pub outcome: &'static str,
+    pub reason: String,
+    /// The services that differ from the successful revision before.
+    pub changed: BTreeSet<String>,
+    pub finished_jobs: BTreeSet<String>,
+}
+
+impl HistoryRow {
+    pub fn all(record: &Record) -> Vec<Self> {
+        let row = |revision: &Revision| {
+            let before = record.successes().find(|other| other.number < revision.number);
+            let names =
+                revision.services.keys().chain(before.into_iter().flat_map(|before| before.services.keys()));
+            let differs = |name: &&String| {
+                before.and_then(|before| before.services.get(*name)) != revision.services.get(*name)
+            };
+            Self {
+                revision: revision.number,
+                time: jiff::Timestamp::from_second(revision.time).unwrap_or_default().to_string(),
+                action: revision.action.clone(),
+                outcome: revision.outcome.word(),
+                reason: revision.reason.clone(),
+                changed: names.filter(differs).cloned().collect(),
+                finished_jobs: revision.finished_jobs.clone(),
+            }
+        };
+        record.revisions.iter().map(row).collect()
+    }
+
+    pub fn table(rows: &[Self]) -> String {
+        let cells = rows.iter().map(|row| {
+            let changed = Vec::from_iter(row.changed.iter().map(String::as_str)).join(",");
+            let outcome = if row.reason.is_empty() {
+                row.outcome.to_owned()
+            } else {
+                format!("{}: {}", row.outcome, row.reason)
+            };
+            [row.revision.to_string(), row.time.clone(), row.action.clone(), changed, outcome]
+        });
+        table(["REVISION", "TIME", "COMMAND", "CHANGED", "OUTCOME"], cells)
+    }
+}

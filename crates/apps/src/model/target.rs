@@ -1,0 +1,117 @@
+//! The services that an application is meant to run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corediscover_catalog::schedule::application::UnitName;
+
+use super::Problem;
+use super::record::{Revision, ServiceState};
+use super::snapshot::Snapshot;
+use super::translate::Translated;
+use super::unit::{Description, version_of};
+
+#[derive(Debug, Clone)]
+pub struct Service {
+    pub state: ServiceState,
+    /// The sealed unit file of the version.
+    pub text: String,
+    pub description: Description,
+}
+
+impl Service {
+    pub fn new(translated: &Translated, sealed: String) -> Self {
+        let Translated { replicas, parallelism, depends_on, .. } = translated;
+        let state = ServiceState {
+            replicas: *replicas,
+            parallelism: *parallelism,
+            depends_on: depends_on.clone(),
+            ..Default::default()
+        };
+        Self::with_text(&state, sealed)
+    }
+
+    fn with_text(state: &ServiceState, text: String) -> Self {
+        let description = Description::parse(&text);
+        let state = ServiceState {
+            version: version_of(&text),
+            image: description.image.source.clone(),
+            is_job: description.is_job,
+            endpoints: description.exposures.iter().map(ToString::to_string).collect(),
+            ..state.clone()
+        };
+        Self { state, text, description }
+    }
+
+    fn shares_data_with(&self, other: &Self) -> bool {
+        self.description
+            .stores("1")
+            .any(|(own, _)| other.description.stores("1").any(|(theirs, _)| own.overlaps(&theirs)))
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Target {
+    pub application: String,
+    pub services: BTreeMap<String, Service>,
+}
+
+impl Target {
+    /// The versions of a revision. They must be stored with a valid signature.
+    pub fn of_revision(application: &str, revision: &Revision, snapshot: &Snapshot) -> Result<Self, Problem> {
+        let mut services = BTreeMap::new();
+        for (service, state) in &revision.services {
+            let unit = UnitName { application, service, instance: &state.version }.unit();
+            let text = snapshot.trusted_text(&unit).ok_or_else(|| {
+                let reason = format!("{unit} is gone, or is not signed by an allowed key");
+                Problem::new(format!("revision {}", revision.number), reason, "deploy the Compose file again")
+            })?;
+            services.insert(service.clone(), Service::with_text(state, text.to_owned()));
+        }
+        Ok(Self { application: application.to_owned(), services })
+    }
+
+    /// Gives each pinned service the version that it runs, which a failed deployment may have left in place.
+    #[must_use]
+    pub fn with_pinned_as_they_run(mut self, snapshot: &Snapshot) -> Self {
+        for (name, _) in
+            snapshot.replicas(&self.application).filter(|(_, description)| description.rules.pinned)
+        {
+            if let Some(text) = snapshot.trusted_text(&name.unit()) {
+                let first = ServiceState { replicas: 1, parallelism: 1, ..ServiceState::default() };
+                let state = self.services.get(name.service).map_or(&first, |service| &service.state);
+                self.services.insert(name.service.to_owned(), Service::with_text(state, text.to_owned()));
+            }
+        }
+        self
+    }
+
+    /// The services to which the rollback of `failed` returns. Those in `kept` may have changed their data.
+    #[must_use]
+    pub fn fallback(&self, failed: &Self, kept: &BTreeSet<String>) -> Self {
+        let mut fallback = self.clone();
+        for (name, service) in failed.services.iter().filter(|(name, _)| kept.contains(*name)) {
+            // The service may have been renamed.
+            fallback
+                .services
+                .retain(|name, old| failed.services.contains_key(name) || !old.shares_data_with(service));
+            fallback.services.insert(name.clone(), service.clone());
+        }
+        fallback
+    }
+
+    pub fn states(&self) -> BTreeMap<String, ServiceState> {
+        self.services.iter().map(|(name, service)| (name.clone(), service.state.clone())).collect()
+    }
+
+    pub fn unit<'a>(&'a self, service: &'a str, instance: &'a str) -> UnitName<'a> {
+        UnitName { application: &self.application, service, instance }
+    }
+
+    pub fn networks(&self) -> BTreeSet<&str> {
+        self.services
+            .values()
+            .flat_map(|service| service.description.networks.keys())
+            .map(String::as_str)
+            .collect()
+    }
+}

@@ -1,0 +1,139 @@
+//! Removes the versions, images and networks that an application no longer needs.
+
+use std::collections::BTreeSet;
+
+use corediscover_catalog::schedule::application::{JOB_PREFIX, RUN_PREFIX, UnitName};
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_host::console::Console;
+use corediscover_host::hint::causes;
+use corediscover_scheduler::operations::sealing::Sealer;
+use corediscover_scheduler::operations::signers::own_key;
+use corediscover_scheduler::signing::check_signers;
+
+use super::remote::Remote;
+use super::submission::{self, Signed};
+use super::{now, probes};
+use crate::model::plan::Wanted;
+use crate::model::record::Record;
+use crate::model::snapshot::Snapshot;
+use crate::model::unit::application_of;
+use crate::relay::Request;
+
+/// After this time, the unit of an `app run` counts as abandoned.
+const RUN_SECONDS_MAX: i64 = 24 * 60 * 60;
+
+pub(super) fn prune(
+    remote: &Remote<'_>,
+    application: &str,
+    record: &Record,
+    console: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let snapshot = remote.snapshot(application)?;
+    let revisions = record.successes().chain(record.revisions.last());
+    let mut kept: BTreeSet<(&str, String)> = revisions
+        .flat_map(|revision| &revision.services)
+        .map(|(name, state)| (name.as_str(), state.version.clone()))
+        .collect();
+    kept.extend(
+        snapshot
+            .replicas(application)
+            .filter_map(|(name, _)| Some((name.service, snapshot.version_of(&name)?))),
+    );
+    let is_unused = |name: &UnitName<'_>| {
+        if name.instance.starts_with(RUN_PREFIX) {
+            // A unit's version is the time of its signature.
+            return i64::try_from(snapshot.files[&name.unit()].version / 1000)
+                .is_ok_and(|time| time < now() - RUN_SECONDS_MAX);
+        }
+        name.replica().is_none()
+            && !name.instance.starts_with(JOB_PREFIX)
+            && !kept.contains(&(name.service, name.instance.to_owned()))
+    };
+    let unused = snapshot
+        .units(application)
+        .filter(|(name, _)| is_unused(name))
+        .map(|(name, _)| name.unit())
+        .collect();
+    remove_versions(remote, &snapshot, &unused, console)
+}
+
+/// Destroys units that do not run, with the pushed images and the private networks that no other unit has.
+pub(super) fn remove_versions(
+    remote: &Remote<'_>,
+    snapshot: &Snapshot,
+    units: &BTreeSet<String>,
+    console: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let removed = || {
+        units
+            .iter()
+            .filter(|unit| !snapshot.untrusted.contains(*unit))
+            .map(|unit| &snapshot.descriptions[unit])
+    };
+    let others = || {
+        snapshot
+            .descriptions
+            .iter()
+            .filter(|(unit, _)| !units.contains(*unit))
+            .map(|(_, description)| description)
+    };
+    let images = removed().map(|description| &description.image).filter(|image| image.is_pushed());
+    let mut images: BTreeSet<&str> = images.map(|image| image.reference.as_str()).collect();
+    images.retain(|reference| others().all(|other| other.image.reference != *reference));
+    let networks =
+        removed().flat_map(|description| &description.networks).filter(|(_, is_shared)| !**is_shared);
+    let mut networks: BTreeSet<&String> = networks.map(|(name, _)| name).collect();
+    networks.retain(|name| others().all(|other| !other.networks.contains_key(*name)));
+
+    submission::destroy(remote, &snapshot.overview, units.iter().cloned())?;
+    if !images.is_empty() {
+        remote.cluster.change(
+            images
+                .iter()
+                .map(|reference| Change::SetImage { reference: (*reference).to_owned(), image: None })
+                .collect(),
+        )?;
+        // A machine may lack an image, or have a container of the operator that uses it.
+        probes::on_nodes(
+            remote,
+            &snapshot.overview,
+            r#"docker image rm -- "$@" || true"#,
+            &Vec::from_iter(images),
+        )?;
+    }
+    for network in networks {
+        let reason =
+            match remote.request(&Request::Delete { path: format!("/v1/network/networks/{network}") }) {
+                Ok(response) if response.status == 409 => response.body,
+                Ok(_) => continue,
+                Err(error) => causes(&error),
+            };
+        console.note(&format!("note: the network {network} stays: {reason}"));
+    }
+    Ok(())
+}
+
+/// Signs the application's units with the operator's key, so that an earlier key can be retired. Nothing restarts.
+pub(super) fn sign_again(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+    console: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let overview = &snapshot.overview;
+    let is_allowed =
+        |key: &Signer| overview.machines.values().any(|machine| machine.signers.contains(&key.fingerprint()));
+    let Ok(key) = own_key(&remote.session.key_files(), is_allowed) else { return Ok(()) };
+    let files = snapshot.files.values().filter(|file| {
+        application_of(&file.name) == Some(application)
+            && !snapshot.untrusted.contains(&file.name)
+            && overview.pins.get(&file.name).is_none_or(|pin| pin.problem.is_none())
+            && check_signers(file, &overview.cluster, std::slice::from_ref(&key.public)).is_err()
+    });
+    let home = |name: &String| overview.pins.get(name).map(|pin| pin.node.clone());
+    let wanted: Vec<Wanted> =
+        files.map(|file| Wanted { unit: file.clone(), home: home(&file.name), is_stored: false }).collect();
+    let states = wanted.iter().map(|wanted| (wanted, overview.units[&wanted.unit.name].desired));
+    Signed::new(remote, overview, states, &Sealer::default(), console)?.store(remote, overview, &wanted)
+}

@@ -1,0 +1,152 @@
+//! `app scale`, `rollback`, `restart` and `move`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use corediscover_fleet::commands::scheduled::{MoveRequest, move_unit};
+use corediscover_host::console::EXIT_SUCCESS;
+use corediscover_host::hint::fault;
+use corediscover_scheduler::operations::interruption::Interruption;
+use corediscover_scheduler::operations::sealing::Sealer;
+
+use super::driver::Driver;
+use super::ledger::Ledger;
+use super::remote::{Remote, connect};
+use super::revision::Request;
+use super::submission::Signed;
+use super::{Access, Reporter, UNCHANGED, diagnosis, now, refusal};
+use crate::model::REPLICAS_MAX;
+use crate::model::record::Record;
+use crate::model::rollout::Rollout;
+use crate::model::snapshot::Snapshot;
+use crate::model::target::Target;
+
+/// The application that a subcommand changes.
+pub struct Control<'a> {
+    pub access: &'a Access,
+    pub application: &'a str,
+    pub timeout: Duration,
+}
+
+impl Control<'_> {
+    /// Applies a revision that consists of stored versions.
+    fn revise(
+        &self,
+        services: &[String],
+        reporter: &mut Reporter<'_>,
+        choose: impl FnOnce(&Record, &Snapshot) -> anyhow::Result<(String, Target)>,
+    ) -> anyhow::Result<u8> {
+        let session = connect(self.access, reporter.console)?;
+        let remote = Remote::new(&session)?;
+        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
+        let snapshot = remote.existing(self.application, services)?;
+        let (action, target) = choose(&ledger.record, &snapshot).context(UNCHANGED)?;
+        let only = (!services.is_empty()).then(|| services.iter().cloned().collect());
+        let request = Request { action, target, runs_jobs: false, only, timeout: self.timeout };
+        request.check(&remote, &ledger, snapshot, reporter).context(UNCHANGED)?.apply(
+            &remote,
+            &mut ledger,
+            &Sealer::default(),
+            reporter,
+        )
+    }
+
+    pub fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        let services: Vec<String> = counts.iter().map(|(name, _)| name.clone()).collect();
+        self.revise(&services, reporter, |record, snapshot| {
+            let current = record.current().ok_or_else(|| fault("no deployment has succeeded yet", "run `corediscover deploy`"))?;
+            let mut target = Target::of_revision(self.application, current, snapshot).map_err(refusal)?.with_pinned_as_they_run(snapshot);
+            for (name, count) in counts {
+                let is_followed = target.services.values().any(|other| other.description.follows.as_ref() == Some(name));
+                let service = target.services.get_mut(name).with_context(|| format!("the current revision has no service {name}"))?;
+                let description = &service.description;
+                let is_single = description.rules.global || description.rules.exclusive || description.follows.is_some() || is_followed;
+                // A second database on the same files would destroy them.
+                let shares_data = description.mounts.iter().any(|mount| mount.is_writable && !mount.source.contains("%i"));
+                if description.is_job || (*count > 1 && (is_single || (shares_data && service.state.replicas < 2))) {
+                    return Err(fault(
+                        format!("{name} cannot be scaled to {count}: it is a job, is global, or its replicas would share data or a network namespace"),
+                        "if that is safe, set `deploy.replicas` in the Compose file, and run `corediscover deploy`",
+                    ));
+                }
+                service.state.replicas = *count;
+            }
+            if target.services.values().map(|service| u64::from(service.state.replicas)).sum::<u64>() > REPLICAS_MAX.into() {
+                return Err(fault(format!("an application is limited to {REPLICAS_MAX} replicas"), "use a smaller number"));
+            }
+            let words: Vec<String> = counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
+            Ok((format!("scale {}", words.join(" ")), target))
+        })
+    }
+
+    /// Without a number, returns to the last successful revision before the latest one.
+    pub fn rollback(&self, number: Option<u64>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        self.revise(&[], reporter, |record, snapshot| {
+            let latest = record.revisions.last().map_or(0, |revision| revision.number);
+            let found = record
+                .successes()
+                .find(|revision| number.map_or(revision.number < latest, |number| number == revision.number));
+            let revision = found.ok_or_else(|| {
+                let which =
+                    number.map_or("an earlier revision".to_owned(), |number| format!("a revision {number}"));
+                fault(
+                    format!("{} does not have {which} that has succeeded", self.application),
+                    "see `corediscover app history`",
+                )
+            })?;
+            Ok((
+                format!("rollback {}", revision.number),
+                Target::of_revision(self.application, revision, snapshot).map_err(refusal)?,
+            ))
+        })
+    }
+
+    pub fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        let session = connect(self.access, reporter.console)?;
+        let remote = &Remote::new(&session)?;
+        let mut ledger = Ledger::read_idle(remote, self.application, reporter.console)?;
+        let (snapshot, mut units) =
+            (remote.existing(self.application, services)?, BTreeMap::<String, Vec<String>>::new());
+        for (name, _) in snapshot.replicas(self.application) {
+            if services.is_empty() || services.iter().any(|service| service == name.service) {
+                units.entry(name.service.to_owned()).or_default().push(name.unit());
+            }
+        }
+        if let Some(idle) = services.iter().find(|service| !units.contains_key(*service)) {
+            return Err(fault(
+                format!("{idle} has no replicas"),
+                "to run a job again, use `corediscover app run`",
+            ));
+        }
+        let (mut rollout, interruption, begin) =
+            (Rollout::restart(units, self.timeout), &Interruption::defer()?, now());
+        let failure = ledger.locked(remote, |ledger| {
+            Driver { remote, ledger, interruption, reporter }.run(&mut rollout, &Signed::default())
+        })?;
+        failure.map_or(Ok(EXIT_SUCCESS), |failure| Err(diagnosis::explain(remote, &failure, begin)))
+    }
+
+    pub fn move_service(
+        &self,
+        service: &str,
+        index: u32,
+        request: &MoveRequest,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        let session = connect(self.access, reporter.console)?;
+        let remote = Remote::new(&session)?;
+        Ledger::read_idle(&remote, self.application, reporter.console)?;
+        let snapshot = remote.existing(self.application, &[service.to_owned()])?;
+        let found = snapshot.replicas(self.application).find(|(name, description)| {
+            name.service == service
+                && description.rules.pinned
+                && name.replica().is_some_and(|(_, number)| number == index)
+        });
+        let (name, _) = found.ok_or_else(|| {
+            let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
+            fault(format!("{service} has no pinned replica with the number {index}"), advice)
+        })?;
+        move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)
+    }
+}

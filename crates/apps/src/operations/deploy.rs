@@ -1,0 +1,231 @@
+//! `corediscover deploy`: turns a Compose project into a revision.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_fleet::commands::session::Session;
+use corediscover_host::console::{EXIT_SUCCESS, Usage};
+use corediscover_host::hint::fault;
+use corediscover_scheduler::operations::sealing::{Sealer, warn_if_open};
+use serde_json::json;
+
+pub use super::images::ImageOptions;
+use super::images::Images;
+use super::ledger::Ledger;
+use super::remote::{Remote, connect};
+use super::revision::{Checked, Request};
+use super::{Access, Reporter, UNCHANGED, refusal};
+use crate::model::clashes;
+use crate::model::compose::Project;
+use crate::model::plan::Plan;
+use crate::model::record::Revision;
+use crate::model::snapshot::Snapshot;
+use crate::model::summary::PlanRow;
+use crate::model::target::{Service, Target};
+use crate::model::translate::{Choice, Inputs, check_application, local_paths, translate};
+use crate::workstation::{Compose, ProjectOptions, read_local};
+
+/// The command's help describes the flags with the same names.
+pub struct Options {
+    pub dry_run: bool,
+    pub images: ImageOptions,
+    /// The paths of `--data` and `--files`.
+    pub choices: Vec<(PathBuf, Choice)>,
+    pub timeout: Duration,
+}
+
+struct Translator<'a> {
+    project: &'a Project,
+    inputs: Inputs,
+    sealer: Sealer,
+    notes: Vec<String>,
+}
+
+impl Translator<'_> {
+    fn target(&mut self, images: &mut Images<'_>, reporter: &mut Reporter<'_>) -> anyhow::Result<Target> {
+        self.inputs.images.clone_from(&images.chosen);
+        let translation = match translate(self.project, &self.inputs) {
+            Ok(translation) => translation,
+            Err(problems) => return reporter.refuse(problems).map(|()| Target::default()),
+        };
+        self.notes = translation.notes;
+        let mut target = Target { application: self.project.name().to_owned(), services: BTreeMap::new() };
+        for (name, mut translated) in translation.services {
+            translated.attachments.logins.extend(images.login(&name)?);
+            let sealed = self.sealer.seal(
+                &target.unit(&name, "1").unit(),
+                &translated.text,
+                Some(&translated.attachments),
+            );
+            let sealed = sealed.with_context(|| format!("services.{name}"))?;
+            target.services.insert(name, Service::new(&translated, sealed));
+        }
+        Ok(target)
+    }
+
+    fn print_notes(&self, reporter: &mut Reporter<'_>) {
+        self.notes.iter().for_each(|note| reporter.console.note(&format!("note: {note}")));
+    }
+}
+
+fn read_inputs(compose: &Compose<'_>, project: &Project, options: &Options) -> anyhow::Result<Inputs> {
+    let paths: BTreeMap<_, _> =
+        local_paths(project).into_iter().map(|path| (path.clone(), read_local(&path))).collect();
+    let mut choices = BTreeMap::new();
+    for (path, choice) in &options.choices {
+        let is_same = |known: &&PathBuf| {
+            let real = known.canonicalize().ok();
+            **known == project.directory.join(path)
+                || [project.directory.join(path), path.clone()]
+                    .iter()
+                    .any(|one| real.is_some() && one.canonicalize().ok() == real)
+        };
+        let known = paths.keys().find(is_same).ok_or_else(|| {
+            let error = fault(
+                format!("no service mounts {}", path.display()),
+                "write the path as it is in the Compose file",
+            );
+            error.context(Usage("invalid value of --data or --files"))
+        })?;
+        choices.insert(project.relative(known), *choice);
+    }
+    Ok(Inputs {
+        domain: "consul".to_owned(),
+        paths,
+        variables: compose.variables(project)?,
+        choices,
+        ..Inputs::default()
+    })
+}
+
+pub fn run(
+    access: &Access,
+    project: &ProjectOptions,
+    options: &Options,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let compose = Compose::find(project)?;
+    let project = compose.project(reporter.console)?;
+    check_application(project.name()).map_err(refusal)?;
+    let inputs = read_inputs(&compose, &project, options)?;
+    let mut translator =
+        Translator { project: &project, inputs, sealer: Sealer::default(), notes: Vec::new() };
+    if options.dry_run && !Session::is_possible(&access.machines) {
+        return plan_without_cluster(&mut translator, reporter);
+    }
+    let mut session = connect(access, reporter.console)?;
+    let prepared = prepare(&mut session, &compose, &mut translator, options, reporter);
+    translator.print_notes(reporter);
+    let (mut ledger, checked) = prepared.context(UNCHANGED)?;
+    if options.dry_run {
+        return print_plan(&checked.plan, &checked.request.target, reporter);
+    }
+    let remote = Remote::new(&session)?;
+    if !checked.plan.changes_nothing() {
+        warn_if_open(&remote.cluster, reporter.console);
+    }
+    checked.apply(&remote, &mut ledger, &translator.sealer, reporter)
+}
+
+/// Does everything that precedes the first change to the application.
+fn prepare(
+    session: &mut Session<'_>,
+    compose: &Compose<'_>,
+    translator: &mut Translator<'_>,
+    options: &Options,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<(Ledger, Checked)> {
+    let (application, remote) = (translator.project.name(), Remote::new(session)?);
+    let ledger = if options.dry_run {
+        Ledger::read(&remote, application)
+    } else {
+        Ledger::read_idle(&remote, application, reporter.console)
+    }?;
+    let mut snapshot = remote.snapshot(application)?;
+    // Until then, the machines report neither their memory nor their disks.
+    let is_prepared = snapshot.overview.extended && !snapshot.overview.pinnable.is_empty();
+    if !is_prepared && !options.dry_run {
+        enable(&remote)?;
+        snapshot = remote.snapshot(application)?;
+    }
+    translator.inputs.domain = session.domain();
+    translator.inputs.earlier =
+        snapshot.versions(application).into_iter().map(|(_, version)| version.clone()).collect();
+    translator.sealer = Sealer::new(
+        &remote.cluster,
+        snapshot.units(application).map(|(name, _)| &snapshot.files[&name.unit()]),
+    )?;
+    let mut images = Images::new(translator.project, &snapshot, options.images);
+    let request = |target| Request {
+        action: "deploy".to_owned(),
+        target,
+        runs_jobs: true,
+        only: None,
+        timeout: options.timeout,
+    };
+    // This plan finds most problems before a build or a pull takes its time.
+    let first = request(translator.target(&mut images, reporter)?);
+    if options.dry_run && !is_prepared {
+        translator.notes.push("placement is checked only after the cluster's first deployment".to_owned());
+        return Ok((ledger, first.unchecked(snapshot)?));
+    }
+    remote.check_abilities(&snapshot.overview)?;
+    let checked = first.check(&remote, &ledger, snapshot.clone(), reporter)?;
+    if options.dry_run {
+        let built = images.built_services().join(", ");
+        translator.notes.extend(
+            (!built.is_empty()).then(|| format!("a dry run builds nothing, so {built} may change too")),
+        );
+        return Ok((ledger, checked));
+    }
+    images.resolve(compose, &remote, &snapshot, reporter)?;
+    drop(remote);
+    let has_pushed = images.push(session, &snapshot.overview, reporter.console)?;
+    if !has_pushed && images.chosen == translator.inputs.images && checked.plan.changes_nothing() {
+        return Ok((ledger, checked));
+    }
+    let remote = Remote::new(session)?;
+    let checked = request(translator.target(&mut images, reporter)?).check(
+        &remote,
+        &ledger,
+        remote.snapshot(application)?,
+        reporter,
+    )?;
+    Ok((ledger, checked))
+}
+
+/// Makes the cluster store inventories and pins.
+fn enable(remote: &Remote<'_>) -> anyhow::Result<()> {
+    remote.check_abilities(&remote.cluster.extended_overview()?)?;
+    remote.cluster.change(vec![Change::EnablePins])?;
+    let wait = Duration::from_secs(10);
+    remote
+        .cluster
+        .poll(wait, |overview| {
+            remote.nodes(overview).iter().all(|(node, _)| overview.pinnable.contains(node))
+        })
+        .map(drop)
+}
+
+fn plan_without_cluster(translator: &mut Translator<'_>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+    let snapshot = Snapshot::default();
+    let target = translator
+        .target(&mut Images::new(translator.project, &snapshot, ImageOptions::default()), reporter)?;
+    reporter.refuse(clashes::with_applications(&target, &snapshot))?;
+    translator.notes.push("no cluster is known, so only the file was checked".to_owned());
+    translator.print_notes(reporter);
+    print_plan(
+        &Plan::new(&target, &Revision::default(), &snapshot, &|_| true).map_err(refusal)?,
+        &target,
+        reporter,
+    )
+}
+
+fn print_plan(plan: &Plan, target: &Target, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+    let rows = PlanRow::all(plan, target);
+    let document = json!({"application": target.application, "outcome": "planned", "plan": rows});
+    reporter.result(&document, &PlanRow::table(&rows)).map(|()| EXIT_SUCCESS)
+}

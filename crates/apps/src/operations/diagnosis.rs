@@ -1,0 +1,96 @@
+//! Asks a unit's machine why the unit is not healthy.
+
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED};
+use corediscover_catalog::schedule::messages::Health;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_fleet::Machine;
+use corediscover_host::hint::fault;
+use serde_json::Value;
+
+use super::remote::Remote;
+use crate::model::compose::items;
+use crate::model::rollout::Failure;
+use crate::model::summary::label;
+
+const LOG_LINES: usize = 15;
+
+/// The machine of a copy that has the unit's current version, but is not ready.
+fn troubled_machine<'a>(remote: &Remote<'a>, overview: &Overview, unit: &str) -> Option<&'a Machine> {
+    let (node, _) = overview
+        .units
+        .get(unit)?
+        .current()
+        .find(|(_, copy)| copy.up_to_date && copy.state.health != Health::Ready)?;
+    remote.nodes(overview).into_iter().find(|(name, _)| name == node).map(|(_, machine)| machine)
+}
+
+/// The scheduler waits for a failing check without a limit. Docker knows when the `retries` are used up.
+pub(super) fn find_unhealthy<'a>(
+    remote: &Remote<'_>,
+    overview: &Overview,
+    mut units: impl Iterator<Item = &'a String>,
+) -> Option<Failure> {
+    units.find_map(|unit| {
+        let container = UnitName::parse(unit)?.container();
+        let words = ["docker", "container", "inspect", "--format={{json .State}}", "--", &container];
+        let answer = troubled_machine(remote, overview, unit)?.run_as_root(&words, &[]).ok()?;
+        let state: Value = serde_json::from_slice(&answer.stdout).ok()?;
+        let last = items(&state["Health"]["Log"])
+            .last()
+            .and_then(|check| check["Output"].as_str())
+            .unwrap_or_default();
+        let reason = detail::with_log("its healthcheck fails", last);
+        (state["Running"] == true && state["Health"]["Status"] == "unhealthy").then(|| Failure {
+            unit: unit.clone(),
+            reason,
+            is_timeout: false,
+        })
+    })
+}
+
+/// The error for a failure, with the last lines that the container has written since `since`.
+pub(super) fn explain(
+    remote: &Remote<'_>,
+    Failure { unit, reason, is_timeout }: &Failure,
+    since: i64,
+) -> anyhow::Error {
+    let read = || {
+        let overview = remote.cluster.overview().ok()?;
+        // The machine's clock may differ from this one.
+        let age = format!("--since=-{}s", super::now() - since + 1);
+        let words =
+            ["journalctl", "--no-pager", "--quiet", "--output=short", "--lines=200", &age, "--unit", unit];
+        let journal = troubled_machine(remote, &overview, unit)?.run_as_root(&words, &[]).ok()?.text();
+        Some(detail::journal_messages(unit, &journal))
+    };
+    let log = read().unwrap_or_default();
+    // A crash loop repeats its lines.
+    let mut lines: Vec<&str> = Vec::new();
+    for line in log.lines().rev() {
+        if lines.len() < LOG_LINES && !lines.contains(&line) {
+            lines.insert(0, line);
+        }
+    }
+    let message = if lines.is_empty() {
+        detail::expanded(reason)
+    } else {
+        let check = if reason.contains("healthcheck") { detail::log_block(reason) } else { String::new() };
+        format!(
+            "{}{check}\n  The last lines of its log:\n  | {}",
+            detail::cause(reason),
+            lines.join("\n  | ")
+        )
+    };
+    let name = UnitName::parse(unit).unwrap_or(UnitName { application: "", service: "", instance: "" });
+    let advice = if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
+        "for a private registry, run `docker login`, and deploy with --with-registry-auth".to_owned()
+    } else if reason.contains("no machine can run it") {
+        "free memory, add a machine, or set `deploy.update_config.order: stop-first`".to_owned()
+    } else if *is_timeout {
+        "check the service's healthcheck and the port of its route. If it needs more time, raise --wait-timeout".to_owned()
+    } else {
+        format!("`corediscover app -p {} logs {}` shows more", name.application, name.service)
+    };
+    fault(format!("{}: {message}", label(unit)), advice)
+}

@@ -1,0 +1,143 @@
+//! Runs a rollout against the cluster, and prints its progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_host::hint::fault;
+use corediscover_scheduler::operations::interruption::Interruption;
+
+use super::ledger::{Ledger, RETRY_TIME};
+use super::remote::Remote;
+use super::submission::{self, Signed};
+use super::{Reporter, diagnosis};
+use crate::model::rollout::{Failure, Order, Rollout, Turn};
+use crate::model::summary::label;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A delay is explained after this time.
+const QUIET_TIME: Duration = Duration::from_secs(10);
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(3);
+
+pub(super) struct Driver<'a, 'b> {
+    pub remote: &'a Remote<'a>,
+    pub ledger: &'a mut Ledger,
+    pub interruption: &'a Interruption,
+    pub reporter: &'a mut Reporter<'b>,
+}
+
+/// The progress that has been printed.
+#[derive(Default)]
+struct Shown {
+    /// The units that have received an order and are not ready yet, with the time of the order.
+    awaited: BTreeMap<String, Instant>,
+    delays: BTreeSet<(String, String)>,
+}
+
+impl Driver<'_, '_> {
+    /// Returns the failure of a unit. An error means that the command cannot continue at all.
+    pub(super) fn run(&mut self, rollout: &mut Rollout, signed: &Signed) -> anyhow::Result<Option<Failure>> {
+        let (begin, mut inspected, mut shown) = (Instant::now(), Instant::now(), Shown::default());
+        while !rollout.is_done() {
+            if self.interruption.is_pending() {
+                return Err(fault(
+                    "the command was interrupted",
+                    "everything that has started keeps running. Repeat the command to finish it",
+                ));
+            }
+            let overview = self.overview()?;
+            self.ledger.renew(self.remote)?;
+            let mut turn = Turn::default();
+            let result = if overview.unplanned {
+                Ok(())
+            } else {
+                rollout.advance(&overview, begin.elapsed(), &mut turn)
+            };
+            self.finish_jobs(&turn, &overview)?;
+            self.show(&turn, &overview, &mut shown);
+            if let Err(failure) = result {
+                return Ok(Some(failure));
+            }
+            signed.send(self.remote, &overview, &turn.orders)?;
+            if inspected.elapsed() >= INSPECTION_INTERVAL && !turn.waiting.is_empty() {
+                inspected = Instant::now();
+                let units = turn.waiting.iter().map(|(unit, _)| unit);
+                if let Some(failure) = diagnosis::find_unhealthy(self.remote, &overview, units) {
+                    return Ok(Some(failure));
+                }
+            }
+            if overview.unplanned || !turn.waiting.is_empty() {
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+        Ok(None)
+    }
+
+    /// An election must not end a deployment.
+    fn overview(&self) -> anyhow::Result<Overview> {
+        let begin = Instant::now();
+        loop {
+            match self.remote.cluster.overview() {
+                Err(_) if begin.elapsed() < RETRY_TIME => std::thread::sleep(Duration::from_secs(1)),
+                other => return other,
+            }
+        }
+    }
+
+    /// Records each finished job before its unit is destroyed, so that no interruption makes it run again.
+    fn finish_jobs(&mut self, turn: &Turn, overview: &Overview) -> anyhow::Result<()> {
+        for name in turn
+            .ready
+            .iter()
+            .filter_map(|unit| UnitName::parse(unit))
+            .filter(|name| name.instance.starts_with(JOB_PREFIX))
+        {
+            if let Some(revision) = self.ledger.record.revisions.last_mut() {
+                revision.finished_jobs.insert(name.service.to_owned());
+            }
+            self.ledger.save(self.remote)?;
+            submission::destroy(self.remote, overview, [name.unit()])?;
+        }
+        Ok(())
+    }
+
+    fn show(&mut self, turn: &Turn, overview: &Overview, shown: &mut Shown) {
+        let is_job =
+            |unit: &str| UnitName::parse(unit).is_some_and(|name| name.instance.starts_with(JOB_PREFIX));
+        let place = |unit: &str| {
+            let nodes: Vec<&str> = overview
+                .units
+                .get(unit)
+                .into_iter()
+                .flat_map(|unit| unit.current())
+                .map(|(node, _)| node.as_str())
+                .collect();
+            if nodes.is_empty() { String::new() } else { format!(" on {}", nodes.join(", ")) }
+        };
+        for unit in &turn.ready {
+            if shown.awaited.remove(unit).is_some() || is_job(unit) {
+                let state = if is_job(unit) { "has finished" } else { "is healthy" };
+                self.reporter.line(&format!("{} {state}{}", label(unit), place(unit)));
+            }
+        }
+        for (unit, reason) in &turn.waiting {
+            let since = shown.awaited.entry(unit.clone()).or_insert_with(Instant::now);
+            if since.elapsed() >= QUIET_TIME && shown.delays.insert((unit.clone(), reason.clone())) {
+                self.reporter.line(&format!("waiting for {} ({reason})", label(unit)));
+            }
+        }
+        for order in &turn.orders {
+            self.reporter.line(&match order {
+                Order::Launch { unit, .. } if is_job(unit) => format!("running {}", label(unit)),
+                Order::Launch { unit, .. } if overview.units.contains_key(unit) => {
+                    format!("replacing {}{}", label(unit), place(unit))
+                }
+                Order::Launch { unit, .. } => format!("starting {}", label(unit)),
+                Order::Advance { unit, node } => format!("replacing {} on {node}", label(unit)),
+                Order::Restart(unit) => format!("restarting {}{}", label(unit), place(unit)),
+                Order::Destroy(unit) => format!("removing {}{}", label(unit), place(unit)),
+            });
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! `app exec` and `app run`.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use corediscover_catalog::schedule::application::{RUN_PREFIX, UnitName};
+use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
+use corediscover_host::console::Console;
+use corediscover_host::hint::{causes, fault};
+use corediscover_scheduler::fleetctl::scheduled::is_online;
+use corediscover_scheduler::operations::progress::{Progress, progress};
+use corediscover_scheduler::operations::sealing::Sealer;
+
+use super::ledger::Ledger;
+use super::remote::{Remote, connect};
+use super::submission::{self, Signed};
+use super::{Access, refusal};
+use crate::model::container::OneOff;
+use crate::model::homes;
+use crate::model::plan::Wanted;
+use crate::model::snapshot::Snapshot;
+use crate::model::target::Target;
+
+/// The time for a machine to install a unit, which may include a pull.
+const INSTALL_WAIT: Duration = Duration::from_mins(10);
+
+/// Runs a command in a replica's container. Without `index`, it prefers a healthy replica.
+pub fn exec(
+    access: &Access,
+    application: &str,
+    service: &str,
+    index: Option<u32>,
+    command: &OneOff,
+    console: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    let session = connect(access, console)?;
+    let remote = Remote::new(&session)?;
+    let snapshot = remote.existing(application, &[service.to_owned()])?;
+    let overview = &snapshot.overview;
+    let replicas = snapshot.replicas(application).map(|(name, _)| name).filter(|name| {
+        name.service == service
+            && index.is_none_or(|index| name.replica().is_some_and(|(_, number)| number == index))
+    });
+    let copies = replicas.flat_map(|name| {
+        overview.units[&name.unit()].current().map(move |(node, copy)| (name, node, &copy.state))
+    });
+    let running = copies.filter(|(_, node, state)| state.active == "active" && is_online(overview, node));
+    let (name, node, _) = running
+        .min_by_key(|(name, node, _)| progress(overview, &name.unit(), Some(node), true))
+        .ok_or_else(|| {
+            fault(
+                format!("{service} has no such running replica"),
+                "see `corediscover app ps`, or start a new container with `corediscover app run`",
+            )
+        })?;
+    let container = name.container();
+    let mut words = vec!["docker", "exec", "--interactive"];
+    words.extend(command.has_terminal.then_some("--tty"));
+    words.extend(command.user.iter().flat_map(|user| ["--user", user]));
+    words.extend(command.workdir.iter().flat_map(|directory| ["--workdir", directory]));
+    let machine = remote.machine(overview, node)?;
+    // The values may be secrets, so they travel in a file that only root can read, and that is unlinked once it is open.
+    let file = format!("/run/corediscover-exec-{:016x}", rand::random::<u64>());
+    if !command.environment.is_empty() {
+        anyhow::ensure!(
+            !command.environment.iter().any(|variable| variable.contains('\n')),
+            "a value of --env cannot have a line break"
+        );
+        let write = ["sh", "-c", r#"umask 077 && cat > "$0""#, &file];
+        machine
+            .run_as_root(&write, command.environment.join("\n").as_bytes())?
+            .expect_success("sending the variables")?;
+        words.splice(..0, ["sh", "-c", r#"exec 9< "$0" && rm "$0" && exec "$@""#, &file]);
+        words.push("--env-file=/dev/fd/9");
+    }
+    words.extend(["--", &container]);
+    words.extend(command.command.iter().map(String::as_str));
+    machine.run_interactively(&words, command.has_terminal, console)
+}
+
+/// The unit that gives a machine the service's files. It is loaded, but never started.
+fn one_off_unit(remote: &Remote<'_>, snapshot: &Snapshot, name: UnitName<'_>) -> anyhow::Result<Wanted> {
+    let record = Ledger::read(remote, name.application)?.record;
+    let revision = record.current().or(record.revisions.last()).context("the application has no revision")?;
+    let target = Target::of_revision(name.application, revision, snapshot)
+        .map_err(refusal)?
+        .with_pinned_as_they_run(snapshot);
+    let service = target
+        .services
+        .get(name.service)
+        .with_context(|| format!("the current revision has no service {}", name.service))?;
+    let unit = SignedUnit {
+        name: name.unit(),
+        text: service.text.replace("\nGlobal=true\n", "\n"),
+        ..SignedUnit::default()
+    };
+    let mut home = None;
+    if service.description.rules.pinned {
+        let first = SignedUnit { name: UnitName { instance: "1", ..name }.unit(), ..SignedUnit::default() };
+        let groups = homes::groups([(first, service.description.clone())].into_iter());
+        let advice = "start the service once, so that its data gets a machine";
+        home = Some(
+            groups[0]
+                .recorded_home(snapshot)
+                .map_err(refusal)?
+                .ok_or_else(|| fault("the service has no machine yet", advice))?,
+        );
+    }
+    Ok(Wanted { unit, home, is_stored: false })
+}
+
+/// Runs a command in a new container, which has the service's settings, data and networks.
+pub fn run(
+    access: &Access,
+    application: &str,
+    service: &str,
+    command: &OneOff,
+    console: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    let session = connect(access, console)?;
+    let remote = Remote::new(&session)?;
+    let snapshot = remote.existing(application, &[service.to_owned()])?;
+    let instance = format!("{RUN_PREFIX}{:08x}", rand::random::<u32>());
+    let name = UnitName { application, service, instance: &instance };
+    let (wanted, unit) = (one_off_unit(&remote, &snapshot, name)?, name.unit());
+    let signed = Signed::new(
+        &remote,
+        &snapshot.overview,
+        [(&wanted, Phase::Loaded)].into_iter(),
+        &Sealer::default(),
+        console,
+    )?;
+    signed.store(&remote, &snapshot.overview, std::slice::from_ref(&wanted))?;
+    let result = start(&remote, name, command, console);
+    if let Err(error) =
+        remote.cluster.overview().and_then(|overview| submission::destroy(&remote, &overview, [unit.clone()]))
+    {
+        console.note(&format!("WARNING: cannot destroy {unit}: {}", causes(&error)));
+    }
+    result
+}
+
+fn start(
+    remote: &Remote<'_>,
+    name: UnitName<'_>,
+    command: &OneOff,
+    console: &mut dyn Console,
+) -> anyhow::Result<u8> {
+    let unit = name.unit();
+    let overview = remote.cluster.poll(INSTALL_WAIT, |overview| {
+        !matches!(progress(overview, &unit, None, true), Progress::Waiting(_))
+    })?;
+    if let Progress::Waiting(reason) | Progress::Failed(reason) = progress(&overview, &unit, None, true) {
+        return Err(fault(
+            format!("no machine is ready for the container: {reason}"),
+            "see `corediscover app ps`",
+        ));
+    }
+    let (node, _) = overview
+        .units
+        .get(&unit)
+        .and_then(|unit| unit.current().next())
+        .context("another command has removed the unit")?;
+    let machine = remote.machine(&overview, node)?;
+    let create = [machine.program(), "app", "create-container", "--one-off", &unit];
+    machine.run_as_root(&create, &serde_json::to_vec(command)?)?.expect_success("creating the container")?;
+    let code = machine.run_interactively(
+        &["docker", "start", "--attach", "--interactive", &name.container()],
+        command.has_terminal,
+        console,
+    );
+    // Docker removes the container when it exits, but the session may have ended first.
+    machine.run_as_root(&[machine.program(), "app", "remove-container", &unit], &[]).ok();
+    code
+}

@@ -1,0 +1,264 @@
+//! Builds, finds or pulls the image of each service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use corediscover_catalog::schedule::attachments::Login;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_fleet::Machine;
+use corediscover_fleet::commands::session::Session;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{causes, fault};
+use corediscover_scheduler::fleetctl::scheduled::is_online;
+use corediscover_scheduler::operations::attach::Workstation;
+use serde_json::{Value, json};
+
+use super::Reporter;
+use super::remote::Remote;
+use crate::model::compose::{Project, is_unset};
+use crate::model::image::{self, Image};
+use crate::model::snapshot::Snapshot;
+use crate::model::translate::image_source;
+use crate::workstation::{Compose, docker, inspect_image};
+
+/// Pulls with the Docker configuration on standard input, if there is one. `/run` is in memory.
+const PULL: &str = r#"directory=$(mktemp -d -p /run) || exit
+    trap 'rm -rf "$directory"' EXIT HUP INT TERM
+    cat > "$directory/config.json"
+    [ ! -s "$directory/config.json" ] || export DOCKER_CONFIG="$directory"
+    docker pull --quiet "$@""#;
+/// The time for the machines to report a pushed image.
+const REPORT_WAIT: Duration = Duration::from_secs(15);
+
+/// The flags of `deploy` about images.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ImageOptions {
+    pub pull: bool,
+    pub no_build: bool,
+    pub with_registry_auth: bool,
+}
+
+pub(super) struct Images<'a> {
+    project: &'a Project,
+    options: ImageOptions,
+    workstation: Workstation,
+    /// By service.
+    pub chosen: BTreeMap<String, Image>,
+}
+
+impl<'a> Images<'a> {
+    /// Begins with the images that the services already have.
+    pub(super) fn new(project: &'a Project, snapshot: &Snapshot, options: ImageOptions) -> Self {
+        let versions = snapshot.versions(project.name());
+        let earlier = project.services().filter_map(|(name, _)| {
+            let source = image_source(project, name);
+            let mut same = versions.iter().filter(|(_, version)| version.image.source == source);
+            let (_, version) = same.clone().find(|(service, _)| *service == name).or_else(|| same.next())?;
+            Some((name.to_owned(), version.image.clone()))
+        });
+        Self { project, options, workstation: Workstation::from_environment(), chosen: earlier.collect() }
+    }
+
+    pub(super) fn built_services(&self) -> Vec<&'a str> {
+        self.project
+            .services()
+            .filter(|(_, service)| !is_unset(&service["build"]))
+            .map(|(name, _)| name)
+            .collect()
+    }
+
+    /// The operator's login for the service's registry, if it travels with the service.
+    pub(super) fn login(&mut self, service: &str) -> anyhow::Result<Option<(String, Login)>> {
+        let Some(registry) = self.chosen.get(service).and_then(|image| image.login.clone()) else {
+            return Ok(None);
+        };
+        self.workstation
+            .login(&registry)
+            .map(Some)
+            .with_context(|| format!("{service} needs your login for {registry}"))
+    }
+
+    pub(super) fn resolve(
+        &mut self,
+        compose: &Compose<'_>,
+        remote: &Remote<'_>,
+        snapshot: &Snapshot,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<()> {
+        let built = self.built_services();
+        if !built.is_empty() && !self.options.no_build {
+            reporter.line(&format!("building {}", built.join(", ")));
+            compose.build(&built, self.options.pull)?;
+        }
+        let built: BTreeSet<String> =
+            built.into_iter().map(|name| image_source(self.project, name)).collect();
+        let mut found: BTreeMap<String, Image> = BTreeMap::new();
+        for (name, service) in self.project.services() {
+            let source = image_source(self.project, name);
+            let image = match found.get(&source) {
+                Some(image) => image.clone(),
+                None if built.contains(&source) => {
+                    let inspection = inspect_image(&source)
+                        .map_err(|error| fault(causes(&error), "build the image, or omit --no-build"));
+                    Image::to_push(&source, name, &inspection?)
+                }
+                None => self
+                    .find(name, service, &remote.nodes(&snapshot.overview), reporter)
+                    .with_context(|| format!("services.{name}.image"))?,
+            };
+            found.insert(source, image.clone());
+            self.chosen.insert(name.to_owned(), image);
+        }
+        Ok(())
+    }
+
+    fn find(
+        &mut self,
+        name: &str,
+        service: &Value,
+        machines: &[(String, &Machine)],
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<Image> {
+        let (source, policy) =
+            (image_source(self.project, name), service["pull_policy"].as_str().unwrap_or("missing"));
+        let must_pull = policy != "never"
+            && (self.options.pull || !["missing", "if_not_present", "build"].contains(&policy));
+        let earlier = self.chosen.get(name).cloned();
+        let mut login = earlier.as_ref().and_then(|image| image.login.clone());
+        if self.options.with_registry_auth {
+            login = self.known_registry(&source, machines, reporter.console);
+        }
+        if let Some(image) = earlier.clone().filter(|image| image.has_digest() && !must_pull) {
+            return Ok(Image { login, ..image });
+        }
+        let local = inspect_image(&source).ok();
+        let to_push = local.as_ref().map(|inspection| Image::to_push(&source, name, inspection));
+        let on = |machine: &Machine| {
+            let answer = machine
+                .run_as_root(&["docker", "image", "inspect", "--format={{json .}}", "--", &source], &[])
+                .ok()?;
+            Some(Image {
+                login: login.clone(),
+                ..Image::on_machine(&source, &serde_json::from_slice(&answer.stdout).ok()?)
+            })
+        };
+        // As in Compose, an image that was built here takes precedence over one with the same name in a registry.
+        let is_own = local.is_some_and(|inspection| !Image::on_machine(&source, &inspection).has_digest());
+        let pushed = earlier.filter(Image::is_pushed);
+        let present = || machines.iter().find_map(|(_, machine)| on(machine));
+        if !must_pull
+            && let Some(image) =
+                to_push.clone().filter(|_| is_own || pushed.is_some()).or(pushed).or_else(present)
+        {
+            return Ok(image);
+        }
+        let (node, machine) = machines.first().context("no machine is online")?;
+        let mut error = "`pull_policy` is never".to_owned();
+        if policy != "never" {
+            reporter.line(&format!("pulling {source} on {node}"));
+            let platform = service["platform"].as_str().map(|platform| format!("--platform={platform}"));
+            let words: Vec<&str> = ["sh", "-c", PULL, "sh"]
+                .into_iter()
+                .chain(platform.as_deref())
+                .chain(["--", &source])
+                .collect();
+            let config = login
+                .as_ref()
+                .map(|registry| self.workstation.login(registry))
+                .transpose()?
+                .map(docker_config);
+            let answer = machine.run_as_root(&words, config.unwrap_or_default().as_bytes())?;
+            if answer.code == 0 {
+                return on(machine).context("the image has disappeared after the pull");
+            }
+            answer.errors().trim().clone_into(&mut error);
+        }
+        let advice = "correct the name. For a private registry, run `docker login` on this computer, and add --with-registry-auth";
+        let image = to_push
+            .filter(|_| is_own || !must_pull)
+            .ok_or_else(|| fault(format!("{node} cannot pull {source}: {error}"), advice))?;
+        reporter
+            .console
+            .note(&format!("note: {node} cannot pull {source}, so this computer's image is used: {error}"));
+        Ok(image)
+    }
+
+    /// The image's registry, if the operator has logged in to it.
+    fn known_registry(
+        &mut self,
+        source: &str,
+        machines: &[(String, &Machine)],
+        console: &mut dyn Console,
+    ) -> Option<String> {
+        let default = || {
+            Some(
+                machines
+                    .first()?
+                    .1
+                    .run_as_root(&["docker", "info", "--format={{.IndexServerAddress}}"], &[])
+                    .ok()?
+                    .text(),
+            )
+        };
+        let registry = image::registry(source).map(str::to_owned).or_else(default)?.trim().to_owned();
+        let found = self.workstation.login(&registry);
+        found
+            .map_err(|error| {
+                console.note(&format!("note: no login is sent for {source}: {}", causes(&error)))
+            })
+            .ok()
+            .map(|_| registry)
+    }
+
+    /// Sends the workstation's images to the machines that lack them. Returns whether there were any.
+    pub(super) fn push(
+        &self,
+        session: &mut Session<'_>,
+        overview: &Overview,
+        console: &mut dyn Console,
+    ) -> anyhow::Result<bool> {
+        let holders = |overview: &Overview, reference: &String| -> Vec<bool> {
+            let online = overview.inventories.iter().filter(|(node, _)| is_online(overview, node));
+            online.map(|(_, inventory)| inventory.images.contains(reference)).collect()
+        };
+        let is_here = |name: &str, image: &Image| {
+            let tag = |reference: &str| reference.rsplit(':').next().map(str::to_owned);
+            inspect_image(&image.source)
+                .is_ok_and(|found| tag(&Image::to_push("", name, &found).reference) == tag(&image.reference))
+        };
+        let missing = self.chosen.iter().filter(|(name, image)| {
+            image.is_pushed() && holders(overview, &image.reference).contains(&false) && is_here(name, image)
+        });
+        let missing: BTreeMap<String, &str> =
+            missing.map(|(_, image)| (image.reference.clone(), image.source.as_str())).collect();
+        if missing.is_empty() {
+            return Ok(false);
+        }
+        let references: Vec<String> = missing.keys().cloned().collect();
+        let tagged = missing
+            .iter()
+            .try_for_each(|(reference, source)| docker(&["tag", "--", source, reference]).map(drop));
+        let pushed = tagged.and_then(|()| session.push(&references, console));
+        for reference in &references {
+            // The tag would keep every build on this computer. It does no other harm.
+            docker(&["image", "rm", "--", reference]).ok();
+        }
+        pushed?;
+        let is_reported = |overview: &Overview| {
+            references.iter().all(|reference| !holders(overview, reference).contains(&false))
+        };
+        session.cluster().poll(REPORT_WAIT, is_reported).map(|_| true)
+    }
+}
+
+fn docker_config((registry, Login { username, password }): (String, Login)) -> String {
+    let entry = if username == "<token>" {
+        json!({"identitytoken": password.expose()})
+    } else {
+        json!({"auth": STANDARD.encode(format!("{username}:{}", password.expose()))})
+    };
+    json!({"auths": {registry: entry}}).to_string()
+}

@@ -1,0 +1,80 @@
+//! `app list`, `ps`, `history` and `logs`.
+
+use std::collections::BTreeSet;
+
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_fleet::commands::journal;
+use corediscover_host::console::EXIT_SUCCESS;
+use serde_json::json;
+
+use super::ledger::{self, Ledger};
+use super::remote::{Remote, connect};
+use super::{Access, Reporter, unknown_application};
+use crate::model::summary::{HistoryRow, ReplicaRow, table};
+use crate::model::unit::application_of;
+
+pub fn list(access: &Access, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+    let session = connect(access, reporter.console)?;
+    let remote = Remote::new(&session)?;
+    let (overview, records) = (remote.cluster.overview()?, ledger::all(&remote, reporter.console)?);
+    let (tallies, mut rows, mut documents) = (overview.applications(), Vec::new(), Vec::new());
+    for name in overview.units.keys().filter_map(|unit| application_of(unit)).collect::<BTreeSet<_>>() {
+        let services = tallies.get(name).cloned().unwrap_or_default();
+        let (ready, total) = services
+            .values()
+            .fold((0, 0), |(ready, total), tally| (ready + tally.ready, total + tally.total));
+        let last = records.get(name).and_then(|record| record.revisions.last());
+        let has_units = overview
+            .units
+            .keys()
+            .any(|unit| UnitName::parse(unit).is_some_and(|unit| unit.application == name));
+        let outcome = last
+            .map_or(if has_units { "unknown" } else { "removed, but its data is kept" }, |last| {
+                last.outcome.word()
+            });
+        let (names, revision) = (Vec::from_iter(services.into_keys()), last.map(|last| last.number));
+        let number = revision.map(|number| number.to_string()).unwrap_or_default();
+        rows.push([name.to_owned(), names.join(","), format!("{ready}/{total}"), number, outcome.to_owned()]);
+        documents.push(json!({"application": name, "services": names, "healthy": ready, "replicas": total, "revision": revision, "outcome": outcome}));
+    }
+    let text = table(["APPLICATION", "SERVICES", "HEALTHY", "REVISION", "OUTCOME"], rows.into_iter());
+    reporter.result(&documents, &text).map(|()| EXIT_SUCCESS)
+}
+
+pub fn ps(
+    access: &Access,
+    application: &str,
+    services: &[String],
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let session = connect(access, reporter.console)?;
+    let mut rows = ReplicaRow::all(application, &Remote::new(&session)?.existing(application, services)?);
+    rows.retain(|row| services.is_empty() || services.contains(&row.service));
+    reporter.result(&rows, &ReplicaRow::table(&rows)).map(|()| EXIT_SUCCESS)
+}
+
+pub fn history(access: &Access, application: &str, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+    let session = connect(access, reporter.console)?;
+    let rows = HistoryRow::all(&Ledger::read(&Remote::new(&session)?, application)?.record);
+    if rows.is_empty() {
+        return Err(unknown_application(application));
+    }
+    reporter.result(&rows, &HistoryRow::table(&rows)).map(|()| EXIT_SUCCESS)
+}
+
+/// `options.units` has the names of services. The log includes their earlier versions and their jobs.
+pub fn logs(
+    access: &Access,
+    application: &str,
+    mut options: journal::Options,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let session = connect(access, reporter.console)?;
+    let snapshot = Remote::new(&session)?.existing(application, &options.units)?;
+    let names = snapshot.units(application).map(|(name, _)| UnitName { instance: "", ..name });
+    let names = names.filter(|name| {
+        options.units.is_empty() || options.units.iter().any(|service| service == name.service)
+    });
+    options.units = Vec::from_iter(names.map(|name| name.unit()).collect::<BTreeSet<_>>());
+    journal::run(&access.machines, options, reporter.console)
+}

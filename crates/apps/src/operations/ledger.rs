@@ -1,0 +1,161 @@
+//! Reads and writes an application's record, and holds the lease that excludes other commands.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{causes, fault};
+use corediscover_host::versioned::Format;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::now;
+use super::remote::Remote;
+use crate::model::record::{FORMAT, Lease, PREFIX, Record};
+use crate::relay::Request;
+
+const RENEW_AFTER: Duration = Duration::from_secs(3);
+/// A lease that has not changed for this long belongs to a command that has died.
+const EXPIRES_AFTER: Duration = Duration::from_secs(15);
+/// The time for an election, after which a request is given up.
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry {
+    key: String,
+    value: Option<String>,
+    modify_index: u64,
+}
+
+impl Entry {
+    fn record(&self) -> anyhow::Result<Record> {
+        let bytes = STANDARD.decode(self.value.as_deref().unwrap_or_default())?;
+        let advice = "delete the key with `corediscover kv delete` on a machine. Only the history is lost";
+        Format::new(FORMAT).decode(&bytes).map_err(|error| error.about(self.key.as_ref(), advice))
+    }
+}
+
+/// The records of all applications.
+pub(super) fn all(
+    remote: &Remote<'_>,
+    console: &mut dyn Console,
+) -> anyhow::Result<BTreeMap<String, Record>> {
+    let mut records = BTreeMap::new();
+    for entry in remote.get::<Vec<Entry>>(&format!("/v1/kv/{PREFIX}"), &["recurse"])? {
+        match entry.record() {
+            Ok(record) => drop(records.insert(entry.key.trim_start_matches(PREFIX).to_owned(), record)),
+            Err(error) => console.note(&format!("WARNING: {}", causes(&error))),
+        }
+    }
+    Ok(records)
+}
+
+pub(super) struct Ledger {
+    pub record: Record,
+    application: String,
+    /// The entry's `ModifyIndex`; 0 if it does not exist.
+    index: u64,
+    /// When the lease was last written.
+    renewed: Option<Instant>,
+}
+
+impl Ledger {
+    pub(super) fn read(remote: &Remote<'_>, application: &str) -> anyhow::Result<Self> {
+        let entry = remote.get::<Vec<Entry>>(&format!("/v1/kv/{PREFIX}{application}"), &[])?.pop();
+        let record = entry.as_ref().map(Entry::record).transpose()?.unwrap_or_default();
+        let index = entry.map_or(0, |entry| entry.modify_index);
+        Ok(Self { record, application: application.to_owned(), index, renewed: None })
+    }
+
+    /// Reads the record, and fails if another command is changing the application.
+    pub(super) fn read_idle(
+        remote: &Remote<'_>,
+        application: &str,
+        console: &mut dyn Console,
+    ) -> anyhow::Result<Self> {
+        let (first, begin) = (Self::read(remote, application)?, Instant::now());
+        let Some(Lease { holder, .. }) = &first.record.lease else { return Ok(first) };
+        console.note(&format!("checking whether the command that {holder} has started is still running"));
+        loop {
+            std::thread::sleep(Duration::from_secs(1));
+            let ledger = Self::read(remote, application)?;
+            if ledger.record.lease.is_some() && ledger.index != first.index {
+                return Err(fault(
+                    format!("a command of {holder} is changing {application}"),
+                    "wait until it has finished",
+                ));
+            }
+            if ledger.record.lease.is_none() || begin.elapsed() >= EXPIRES_AFTER {
+                return Ok(ledger);
+            }
+        }
+    }
+
+    /// Runs `work` with the lease. It fails if the record has changed since it was read.
+    pub(super) fn locked<T>(
+        &mut self,
+        remote: &Remote<'_>,
+        work: impl FnOnce(&mut Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let holder = std::env::var("USER").unwrap_or_else(|_| "another user".to_owned());
+        self.record.lease =
+            Some(Lease { id: format!("{:032x}", rand::random::<u128>()), holder, renewed: now() });
+        self.save(remote).context(super::UNCHANGED)?;
+        let result = work(self);
+        self.record.lease = None;
+        let released = self.save(remote);
+        result.and_then(|value| released.map(|()| value))
+    }
+
+    /// Confirms that this command still has the lease, if it has taken one.
+    pub(super) fn renew(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
+        if self.renewed.is_some_and(|time| time.elapsed() >= RENEW_AFTER) {
+            self.save(remote)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn save(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
+        if let Some(lease) = &mut self.record.lease {
+            lease.renewed = now();
+        }
+        let (key, value) = (
+            format!("{PREFIX}{}", self.application),
+            STANDARD.encode(Format::new(FORMAT).encode(&self.record)?),
+        );
+        let verb = if self.record == Record::default() { "delete-cas" } else { "cas" };
+        let body =
+            json!([{"KV": {"Verb": verb, "Key": key, "Value": value, "Index": self.index}}]).to_string();
+        let (request, begin) = (Request::Put { path: "/v1/txn".to_owned(), body }, Instant::now());
+        let response = loop {
+            match remote.request(&request) {
+                Err(_) if self.renewed.is_some() && begin.elapsed() < RETRY_TIME => {
+                    std::thread::sleep(Duration::from_secs(1))
+                }
+                other => break other?,
+            }
+        };
+        self.index = if response.status == 200 {
+            serde_json::from_str::<Value>(&response.body)?["Results"][0]["KV"]["ModifyIndex"]
+                .as_u64()
+                .unwrap_or_default()
+        } else {
+            // An earlier attempt may have succeeded without a response.
+            let stored = Self::read(remote, &self.application)?;
+            if stored.record != self.record {
+                return Err(fault(
+                    format!("another command has changed {} meanwhile", self.application),
+                    "wait for it, and try again",
+                ));
+            }
+            stored.index
+        };
+        self.renewed = self.record.lease.as_ref().map(|_| Instant::now());
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! Asks the machines for the facts that the scheduler's table lacks.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+use corediscover_catalog::schedule::application::PREFIX;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_fleet::{Machine, on_all};
+use corediscover_scheduler::model::unit_data::Store;
+
+use super::remote::Remote;
+use crate::model::clashes::{MachineFacts, Surroundings};
+use crate::model::homes::Findings;
+
+/// Prints a line for each argument: `-` if there is no such data, or else `+` and the running containers that use it.
+const FIND_STORES: &str = r#"volumes=$(docker volume ls --quiet) || exit
+    for store; do
+        case $store in
+            /*) if [ -d "$store" ]; then [ -n "$(find "$store/" -mindepth 1 -print -quit)" ]; else [ -s "$store" ]; fi && echo + || echo - ;;
+            *) if printf '%s\n' "$volumes" | grep -qxF -e "$store"; then
+                   echo + $(docker ps --filter "volume=$store" --format '{{.Names}}')
+               else echo -; fi ;;
+        esac
+    done"#;
+
+/// Runs a script as root on all working machines, and returns each output with the node's name.
+pub(super) fn on_nodes(
+    remote: &Remote<'_>,
+    overview: &Overview,
+    script: &str,
+    arguments: &[&str],
+) -> anyhow::Result<Vec<(String, String)>> {
+    let words = [&["sh", "-c", script, "sh"], arguments].concat();
+    let run = |(node, machine): &(String, &Machine)| {
+        let text =
+            machine.run_as_root(&words, &[]).and_then(|answer| answer.expect_success("a query of Docker"));
+        Ok((node.clone(), text.with_context(|| node.clone())?))
+    };
+    on_all(&remote.nodes(overview), run, |_, _| ()).into_iter().collect()
+}
+
+pub(super) fn find_stores(
+    remote: &Remote<'_>,
+    overview: &Overview,
+    stores: &BTreeSet<Store>,
+) -> anyhow::Result<Findings> {
+    let mut findings = Findings::new();
+    if stores.is_empty() {
+        return Ok(findings);
+    }
+    let sources: Vec<&str> = stores
+        .iter()
+        .map(|(Store::Volume { name: source, .. } | Store::Path(source))| source.as_str())
+        .collect();
+    for (node, text) in on_nodes(remote, overview, FIND_STORES, &sources)? {
+        for (store, users) in
+            stores.iter().zip(text.lines()).filter_map(|(store, line)| Some((store, line.strip_prefix('+')?)))
+        {
+            let user = users.split_whitespace().find(|name| !name.starts_with(PREFIX)).map(str::to_owned);
+            findings.entry(store.clone()).or_default().insert(node.clone(), user);
+        }
+    }
+    Ok(findings)
+}
+
+pub(super) fn surroundings(remote: &Remote<'_>, overview: &Overview) -> anyhow::Result<Surroundings> {
+    let machines = on_nodes(remote, overview, MachineFacts::SCRIPT, &[])?.into_iter().map(|(node, text)| {
+        let has_proxy = remote.session.machine(overview, &node).is_some_and(Machine::has_proxy);
+        (node, MachineFacts { has_proxy, ..MachineFacts::parse(&text) })
+    });
+    Ok(Surroundings {
+        machines: machines.collect(),
+        catalog: remote.get("/v1/catalog/services", &[])?,
+        topology: remote.get("/v1/network/topology", &[])?,
+    })
+}

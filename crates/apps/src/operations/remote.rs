@@ -1,0 +1,142 @@
+//! Reads the cluster's state over SSH.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+use corediscover_catalog::schedule::inventory::APPLICATIONS;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_fleet::Machine;
+use corediscover_fleet::commands::session::Session;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_scheduler::fleetctl::scheduled::is_online;
+use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_scheduler::signing::check_signers;
+use serde::de::DeserializeOwned;
+
+use super::{Access, unknown_application};
+use crate::model::snapshot::Snapshot;
+use crate::model::unit::application_of;
+use crate::relay::{Request, Response};
+
+const UPGRADE: &str = "upgrade the machines with `corediscover fleet up --apps --binary FILE HOST...`";
+
+/// Connects to all working machines of the cluster.
+pub(super) fn connect<'a>(access: &'a Access, console: &mut dyn Console) -> anyhow::Result<Session<'a>> {
+    let mut session = Session::open(&access.machines, console)?;
+    let overview = session.cluster().overview()?;
+    if access.cluster_id.as_ref().is_some_and(|id| *id != overview.cluster) {
+        return Err(fault(
+            "the remembered machines now belong to another cluster",
+            "if you have rebuilt the cluster, run `corediscover fleet up --apps HOST...` on this computer",
+        ));
+    }
+    session.reach_all(&overview, console)?;
+    Ok(session)
+}
+
+pub(super) struct Remote<'a> {
+    pub session: &'a Session<'a>,
+    pub cluster: Cluster<'a>,
+    signers: Vec<Signer>,
+    /// The index of the machine that responded last.
+    last: Cell<usize>,
+}
+
+impl<'a> Remote<'a> {
+    pub(super) fn new(session: &'a Session<'a>) -> anyhow::Result<Self> {
+        Ok(Self { session, cluster: session.cluster(), signers: session.signers()?, last: Cell::new(0) })
+    }
+
+    /// Reads the table, and verifies the signatures of one application.
+    pub(super) fn snapshot(&self, application: &str) -> anyhow::Result<Snapshot> {
+        let overview = self.cluster.overview()?;
+        let files = self.cluster.files(&Snapshot::names(&overview))?;
+        let mut snapshot = Snapshot::new(overview, files);
+        let own = snapshot.files.values().filter(|file| application_of(&file.name) == Some(application));
+        let forged =
+            own.filter(|file| check_signers(file, &snapshot.overview.cluster, &self.signers).is_err());
+        snapshot.untrusted = forged.map(|file| file.name.clone()).collect();
+        Ok(snapshot)
+    }
+
+    /// Like [`Remote::snapshot`], but the application and the services must exist.
+    pub(super) fn existing(&self, application: &str, services: &[String]) -> anyhow::Result<Snapshot> {
+        let snapshot = self.snapshot(application)?;
+        let known: BTreeSet<&str> = snapshot.units(application).map(|(name, _)| name.service).collect();
+        if known.is_empty() {
+            return Err(unknown_application(application));
+        }
+        if let Some(name) = services.iter().find(|name| !known.contains(name.as_str())) {
+            let advice = format!(
+                "its services are {}. To select another application, use -p",
+                Vec::from_iter(known).join(", ")
+            );
+            return Err(fault(format!("{application} has no service {name}"), advice));
+        }
+        Ok(snapshot)
+    }
+
+    /// Tries the machines in turn, so the request must be safe to repeat.
+    pub(super) fn request(&self, request: &Request) -> anyhow::Result<Response> {
+        let (machines, input) = (self.session.machines(), serde_json::to_vec(request)?);
+        let mut failure = None;
+        for (at, machine) in machines.iter().enumerate().cycle().skip(self.last.get()).take(machines.len()) {
+            match machine.agent_output(&["app", "request"], &input) {
+                Ok(text) => {
+                    self.last.set(at);
+                    return serde_json::from_str(&text).context("cannot parse the agent's response");
+                }
+                Err(error) if format!("{error:#}").contains("subcommand") => {
+                    failure = failure.or(Some(fault(
+                        format!("{} runs a release without applications", machine.target.name),
+                        UPGRADE,
+                    )));
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        Err(failure.context("no machine is connected")?)
+    }
+
+    /// Returns the default value for a missing key.
+    pub(super) fn get<T: DeserializeOwned + Default>(&self, path: &str, flags: &[&str]) -> anyhow::Result<T> {
+        let query = flags.iter().map(|flag| ((*flag).to_owned(), String::new())).collect();
+        let Response { status, body } = self.request(&Request::Get { path: path.to_owned(), query })?;
+        if status == 404 {
+            Ok(T::default())
+        } else {
+            serde_json::from_str(&body).with_context(|| format!("cannot parse {path}"))
+        }
+    }
+
+    /// The working machines to which there is a connection, with their node names.
+    pub(super) fn nodes(&self, overview: &Overview) -> Vec<(String, &'a Machine)> {
+        let online = overview.machines.keys().filter(|node| is_online(overview, node));
+        online.filter_map(|node| Some((node.clone(), self.session.machine(overview, node)?))).collect()
+    }
+
+    pub(super) fn machine(&self, overview: &Overview, node: &str) -> anyhow::Result<&'a Machine> {
+        let found = self.session.machine(overview, node);
+        found.ok_or_else(|| {
+            fault(
+                format!("there is no SSH connection to {node}"),
+                "check the machine, or add it with --machines",
+            )
+        })
+    }
+
+    /// Fails if a machine could be given a unit that it cannot run.
+    pub(super) fn check_abilities(&self, overview: &Overview) -> anyhow::Result<()> {
+        let is_able = |node: &&String| {
+            let inventory = overview.inventories.get(*node);
+            inventory.is_some_and(|inventory| inventory.abilities.contains(APPLICATIONS))
+        };
+        match overview.machines.keys().filter(|node| is_online(overview, node)).find(|node| !is_able(node)) {
+            Some(node) => Err(fault(format!("{node} runs a release without applications"), UPGRADE)),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! `app rm`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_host::console::EXIT_SUCCESS;
+use corediscover_host::hint::fault;
+use corediscover_scheduler::model::unit_data::Store;
+use corediscover_scheduler::operations::interruption::Interruption;
+
+use super::driver::Driver;
+use super::ledger::Ledger;
+use super::remote::{Remote, connect};
+use super::submission::{self, Signed};
+use super::{Access, Reporter, UNCHANGED, cleanup, diagnosis, now, unknown_application};
+use crate::model::rollout::Rollout;
+use crate::model::snapshot::Snapshot;
+use crate::model::translate::DATA_DIRECTORY;
+use crate::model::unit::{Description, anchor, application_of};
+
+/// Deletes the volume or path `$1`, unless a container uses the volume.
+const DELETE: &str = r#"case $1 in
+    /*) rm -rf --one-file-system -- "$1" ;;
+    *) docker info > /dev/null && { ! docker volume inspect -- "$1" > /dev/null 2>&1 || docker volume rm -- "$1"; } ;;
+esac"#;
+
+pub fn run(
+    access: &Access,
+    application: &str,
+    with_volumes: bool,
+    timeout: Duration,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let session = connect(access, reporter.console)?;
+    let remote = &Remote::new(&session)?;
+    let mut ledger = Ledger::read_idle(remote, application, reporter.console)?;
+    let snapshot = remote.snapshot(application)?;
+    let units: BTreeSet<String> = snapshot.units(application).map(|(name, _)| name.unit()).collect();
+    if units.is_empty()
+        && snapshot.anchors(application).next().is_none()
+        && ledger.record.revisions.is_empty()
+    {
+        return Err(unknown_application(application));
+    }
+    if let Some(unit) = units.iter().find(|unit| snapshot.overview.transfer_of(unit).is_some()) {
+        let advice = format!("wait for the move, or run `corediscover fleet move {unit} --cancel`");
+        return Err(fault(format!("{unit} is being moved"), advice).context(UNCHANGED));
+    }
+    let (interruption, begin) = (&Interruption::defer()?, now());
+    ledger.locked(remote, |ledger| {
+        update_anchors(remote, application, &snapshot)?;
+        let running = units.iter().filter(|unit| snapshot.overview.units[*unit].desired > Phase::Inactive);
+        let mut rollout = Rollout::stop(running.cloned(), ledger.record.revisions.last(), timeout);
+        if let Some(failure) =
+            (Driver { remote, ledger, interruption, reporter }).run(&mut rollout, &Signed::default())?
+        {
+            return Err(diagnosis::explain(remote, &failure, begin));
+        }
+        // A network can be deleted only when its services have left the catalog.
+        std::thread::sleep(Duration::from_secs(1));
+        let snapshot = remote.snapshot(application)?;
+        let versions = snapshot.units(application).map(|(name, _)| name.unit()).collect();
+        cleanup::remove_versions(remote, &snapshot, &versions, reporter.console)?;
+        ledger.record.revisions.clear();
+        for (name, description) in snapshot.anchors(application) {
+            ledger.renew(remote)?;
+            settle_data(remote, &snapshot, (name, description), with_volumes, reporter)?;
+        }
+        Ok(())
+    })?;
+    reporter.line(&format!("{application} is removed."));
+    Ok(EXIT_SUCCESS)
+}
+
+/// `fleet unpin` and `fleet move --without-data` may have changed only the pin of a replica.
+fn update_anchors(remote: &Remote<'_>, application: &str, snapshot: &Snapshot) -> anyhow::Result<()> {
+    let (pins, mut changes) = (&snapshot.overview.pins, Vec::new());
+    for (name, description) in snapshot.replicas(application) {
+        let Some(pin) = pins.get(&name.unit()).filter(|pin| pin.problem.is_none()) else { continue };
+        let anchors =
+            description.stores(name.instance).map(|(store, _)| anchor(application, &store, false).0);
+        let stale = anchors.filter(|name| snapshot.files.contains_key(name) && pins.get(name) != Some(pin));
+        changes.extend(stale.map(|name| Change::Unpin { name, to: Some(pin.node.clone()) }));
+    }
+    remote.cluster.change(changes)
+}
+
+/// Keeps or deletes the data of one anchor.
+fn settle_data(
+    remote: &Remote<'_>,
+    snapshot: &Snapshot,
+    (name, description): (&String, &Description),
+    must_delete: bool,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<()> {
+    let (application, overview) = (application_of(name).unwrap_or_default(), &snapshot.overview);
+    let (Some((store, _)), Some(pin)) = (description.stores("").next(), overview.pins.get(name)) else {
+        return submission::destroy(remote, overview, [name.clone()]);
+    };
+    let (Store::Volume { name: source, .. } | Store::Path(source)) = &store;
+    let place = format!("{store} on {}", pin.node);
+    let is_shared =
+        snapshot.descriptions.iter().filter(|(other, _)| application_of(other) != Some(application)).any(
+            |(other, theirs)| {
+                overview.pins.get(other).is_some_and(|other| other.node == pin.node)
+                    && theirs.stores("1").any(|(other, _)| other.overlaps(&store))
+            },
+        );
+    let is_own = match &store {
+        Store::Volume { .. } => description.external.is_empty(),
+        Store::Path(path) => Path::new(path).starts_with(Path::new(DATA_DIRECTORY).join(application)),
+    };
+    if !must_delete {
+        reporter.line(&format!("keeping {place}"));
+        return Ok(());
+    }
+    if !is_own || is_shared || snapshot.untrusted.contains(name) {
+        reporter.line(&format!("keeping {place}, which may not belong to {application} alone"));
+    } else if let Some(problem) = &pin.problem {
+        let advice = format!(
+            "repeat the command when the machine is back. If it is gone for good, run `corediscover fleet unpin {name}` first"
+        );
+        return Err(fault(format!("cannot delete {place}, because {problem}"), advice));
+    } else {
+        let answer =
+            remote.machine(overview, &pin.node)?.run_as_root(&["sh", "-c", DELETE, "sh", source], &[])?;
+        answer.expect_success("the command").with_context(|| format!("cannot delete {place}"))?;
+        reporter.line(&format!("deleted {place}"));
+    }
+    submission::destroy(remote, overview, [name.clone()])
+}

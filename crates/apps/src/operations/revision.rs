@@ -1,0 +1,317 @@
+//! Checks and applies a revision, and returns to the previous one if it fails.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use corediscover_catalog::network::Topology;
+use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
+use corediscover_catalog::schedule::detail::{self, PULL_FAILED};
+use corediscover_catalog::schedule::rows::Phase;
+use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
+use corediscover_host::hint;
+use corediscover_scheduler::operations::interruption::Interruption;
+use corediscover_scheduler::operations::sealing::Sealer;
+use serde_json::json;
+
+use super::driver::Driver;
+use super::ledger::Ledger;
+use super::remote::Remote;
+use super::submission::{self, Signed};
+use super::{Reporter, UNCHANGED, cleanup, diagnosis, now, probes, refusal};
+use crate::model::clashes;
+use crate::model::plan::{Action, Plan, Wanted};
+use crate::model::record::{Outcome, Revision};
+use crate::model::rollout::{Failure, Rollout};
+use crate::model::snapshot::Snapshot;
+use crate::model::summary::{PlanRow, ReplicaRow, label};
+use crate::model::target::Target;
+use crate::relay;
+
+pub(super) struct Request {
+    /// The command, for the history.
+    pub action: String,
+    pub target: Target,
+    pub runs_jobs: bool,
+    /// The services to change and to wait for; `None` for all.
+    pub only: Option<BTreeSet<String>>,
+    pub timeout: Duration,
+}
+
+pub(super) struct Checked {
+    pub request: Request,
+    pub plan: Plan,
+    revision: Revision,
+    snapshot: Snapshot,
+}
+
+impl Request {
+    fn plan(self, revision: Revision, snapshot: Snapshot) -> anyhow::Result<Checked> {
+        let mut planned = revision.clone();
+        if !self.runs_jobs || revision.outcome == Outcome::Succeeded {
+            planned.finished_jobs = self.target.services.keys().cloned().collect();
+        }
+        let is_selected = |name: &str| self.only.as_ref().is_none_or(|only| only.contains(name));
+        let plan = Plan::new(&self.target, &planned, &snapshot, &is_selected).map_err(refusal)?;
+        Ok(Checked { request: self, plan, revision, snapshot })
+    }
+
+    pub(super) fn unchecked(self, snapshot: Snapshot) -> anyhow::Result<Checked> {
+        self.plan(Revision::default(), snapshot)
+    }
+
+    pub(super) fn check(
+        self,
+        remote: &Remote<'_>,
+        ledger: &Ledger,
+        snapshot: Snapshot,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<Checked> {
+        let revision = ledger.record.next(&self.action, self.target.states(), now());
+        let mut checked = self.plan(revision, snapshot)?;
+        reporter.refuse(clashes::with_applications(&checked.request.target, &checked.snapshot))?;
+        checked.place(remote)?;
+        let Checked { request: Self { target, .. }, plan, snapshot, .. } = &checked;
+        if !plan.changes_nothing() {
+            reporter.refuse(clashes::with_surroundings(
+                target,
+                plan,
+                snapshot,
+                &probes::surroundings(remote, &snapshot.overview)?,
+            ))?;
+        }
+        Ok(checked)
+    }
+}
+
+impl Checked {
+    fn application(&self) -> &str {
+        &self.request.target.application
+    }
+
+    fn place(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
+        let Self { request: Request { target, .. }, plan, snapshot, .. } = self;
+        let findings =
+            probes::find_stores(remote, &snapshot.overview, &plan.unrecorded_stores(target, snapshot))?;
+        plan.place(target, snapshot, &findings).map_err(refusal)
+    }
+
+    fn sign(
+        &self,
+        remote: &Remote<'_>,
+        sealer: &Sealer,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<Signed> {
+        let inactive = self.plan.inactive.iter().map(|wanted| (wanted, Phase::Inactive));
+        let replicas =
+            self.plan.wanted().filter(|wanted| !wanted.is_stored).map(|wanted| (wanted, Phase::Launched));
+        Signed::new(remote, &self.snapshot.overview, inactive.chain(replicas), sealer, reporter.console)
+    }
+
+    pub(super) fn apply(
+        mut self,
+        remote: &Remote<'_>,
+        ledger: &mut Ledger,
+        sealer: &Sealer,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        let rows = PlanRow::all(&self.plan, &self.request.target);
+        reporter.line(&PlanRow::table(&rows));
+        let replicas = ReplicaRow::all(self.application(), &self.snapshot);
+        let is_settled = self.plan.changes_nothing()
+            && self.revision.outcome == Outcome::Succeeded
+            && ledger.record.lease.is_none()
+            && replicas.iter().all(|row| row.state == "healthy");
+        let mut error = None;
+        if !is_settled {
+            let signed = self.sign(remote, sealer, reporter).context(UNCHANGED)?;
+            let interruption = Interruption::defer()?;
+            let result = ledger.locked(remote, |ledger| {
+                self.execute(&mut Driver { remote, ledger, interruption: &interruption, reporter }, &signed)
+            });
+            if let Err(error) = &result
+                && interruption.is_pending()
+            {
+                reporter.console.note(&hint::report(error));
+            }
+            interruption.deliver()?;
+            error = result?;
+            self.snapshot = remote.snapshot(self.application())?;
+        }
+        if error.is_none() && self.request.runs_jobs {
+            cleanup::sign_again(remote, self.application(), &self.snapshot, reporter.console)?;
+        }
+        let (application, number) = (self.application(), self.revision.number);
+        let mut text = if is_settled {
+            format!("{application} is up to date")
+        } else {
+            format!("{application} is healthy")
+        };
+        text += &format!(", at revision {number}.\n");
+        let address = remote
+            .nodes(&self.snapshot.overview)
+            .first()
+            .map(|(_, machine)| machine.place().ip)
+            .unwrap_or_default();
+        let host = if address.contains(':') { format!("[{address}]") } else { address };
+        for (name, state) in &self.revision.services {
+            for endpoint in &state.endpoints {
+                text += &format!("  {name}: {}\n", endpoint.replace("ANY-MACHINE", &host));
+            }
+        }
+        let document = json!({
+            "application": application,
+            "revision": number,
+            "outcome": if error.is_some() && self.revision.outcome == Outcome::Succeeded { Outcome::Failed } else { self.revision.outcome },
+            "error": error,
+            "plan": rows,
+            "replicas": ReplicaRow::all(application, &self.snapshot),
+        });
+        reporter.result(&document, if error.is_some() { "" } else { &text })?;
+        Ok(if error.is_some() { EXIT_FAILED } else { EXIT_SUCCESS })
+    }
+
+    /// Returns the cause of a failure that has been reported.
+    fn execute(&mut self, driver: &mut Driver<'_, '_>, signed: &Signed) -> anyhow::Result<Option<String>> {
+        let (remote, begin) = (driver.remote, now());
+        // A revision that has succeeded before is only being repaired, so there is nothing to undo.
+        let is_repair = self.revision.outcome == Outcome::Succeeded;
+        let previous = driver.ledger.record.current().filter(|_| !is_repair).cloned();
+        driver.ledger.record.store(self.revision.clone());
+        driver.ledger.save(remote)?;
+        let (rollout, failure) = self.roll_out(driver, signed)?;
+        let reason = failure
+            .as_ref()
+            .map(|failure| format!("{}: {}", label(&failure.unit), detail::cause(&failure.reason)));
+        self.revision = driver.ledger.record.revisions.last().cloned().unwrap_or_default();
+        if let Some(failure) = &failure {
+            driver.reporter.console.note(&hint::report(&diagnosis::explain(remote, failure, begin)));
+            if is_repair {
+                return Ok(reason);
+            }
+            (self.revision.outcome, self.revision.reason) =
+                (Outcome::Failed, reason.clone().unwrap_or_default());
+            driver.ledger.record.store(self.revision.clone());
+            driver.ledger.save(remote)?;
+            if self
+                .undo(driver, previous.as_ref(), &rollout, failure)
+                .context("the rollback has failed too")?
+            {
+                self.revision.outcome = Outcome::RolledBack;
+            }
+        } else {
+            self.revision.outcome = Outcome::Succeeded;
+        }
+        driver.ledger.record.store(self.revision.clone());
+        driver.ledger.save(remote)?;
+        if let Err(error) =
+            cleanup::prune(remote, self.application(), &driver.ledger.record, driver.reporter.console)
+        {
+            driver
+                .reporter
+                .console
+                .note(&format!("WARNING: cannot remove old versions: {}", hint::causes(&error)));
+        }
+        Ok(reason)
+    }
+
+    fn roll_out(
+        &self,
+        driver: &mut Driver<'_, '_>,
+        signed: &Signed,
+    ) -> anyhow::Result<(Rollout, Option<Failure>)> {
+        let Self { request: Request { target, timeout, .. }, plan, snapshot, .. } = self;
+        let topology: Topology = driver.remote.get("/v1/network/topology", &[])?;
+        for network in target.networks().into_iter().filter(|name| !topology.networks.contains_key(*name)) {
+            let request =
+                relay::Request::Put { path: format!("/v1/network/networks/{network}"), body: String::new() };
+            let response = driver.remote.request(&request)?;
+            anyhow::ensure!(response.status == 200, "cannot create the network {network}: {}", response.body);
+        }
+        signed.store(driver.remote, &snapshot.overview, &plan.inactive)?;
+        let mut rollout = Rollout::new(plan, target, snapshot, *timeout);
+        let failure = driver.run(&mut rollout, signed)?;
+        Ok((rollout, failure))
+    }
+
+    /// The pinned services whose new version may have run.
+    fn kept(&self, rollout: &Rollout, failure: &Failure) -> BTreeSet<String> {
+        let has_run = |wanted: &Wanted| {
+            let name = &wanted.unit.name;
+            wanted.home.is_some()
+                && !wanted.is_stored
+                && rollout.has_launched(name)
+                && !(*name == failure.unit && failure.reason.contains(PULL_FAILED))
+        };
+        let changed = self
+            .plan
+            .services
+            .iter()
+            .filter(|(_, part)| matches!(part.action, Action::Create | Action::Update));
+        changed.filter(|(_, part)| part.replicas.iter().any(has_run)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns whether the application is back at its previous revision, apart from the pinned services.
+    fn undo(
+        &self,
+        driver: &mut Driver<'_, '_>,
+        previous: Option<&Revision>,
+        rollout: &Rollout,
+        failure: &Failure,
+    ) -> anyhow::Result<bool> {
+        let (remote, application) = (driver.remote, self.application());
+        let is_job = UnitName::parse(&failure.unit).is_some_and(|name| name.instance.starts_with(JOB_PREFIX));
+        if is_job && failure.is_timeout {
+            driver.reporter.console.note(
+                "note: the job keeps running, and nothing is rolled back. Repeat the command to wait for it",
+            );
+            return Ok(false);
+        }
+        // After a reboot, systemd would run the job again.
+        submission::destroy(remote, &remote.cluster.overview()?, is_job.then(|| failure.unit.clone()))?;
+        let Some(previous) = previous else {
+            let note = format!(
+                "note: there is no earlier revision, so the services stay for inspection. `corediscover app rm {application}` removes them"
+            );
+            driver.reporter.console.note(&note);
+            return Ok(false);
+        };
+        let (snapshot, kept) = (remote.snapshot(application)?, self.kept(rollout, failure));
+        let before = Target::of_revision(application, previous, &snapshot)
+            .map_err(refusal)?
+            .with_pinned_as_they_run(&self.snapshot);
+        let target = before.fallback(&self.request.target, &kept);
+        // An interrupted command may have changed further services. Jobs that are still running may finish.
+        let differs = |name: &&String| previous.services.get(*name) != self.revision.services.get(*name);
+        let names = self.plan.services.keys().filter(differs).chain(&rollout.touched);
+        let only = names
+            .filter(|name| !kept.contains(*name) && self.plan.services[*name].action != Action::Run)
+            .cloned()
+            .collect();
+        driver.reporter.line(&format!("rolling back to revision {}", previous.number));
+        let request = Request {
+            action: String::new(),
+            target,
+            runs_jobs: false,
+            only: Some(only),
+            timeout: self.request.timeout,
+        };
+        let mut back = request.plan(previous.clone(), snapshot)?;
+        back.plan.services.retain(|_, part| part.action != Action::Keep);
+        back.place(remote)?;
+        let (signed, begin) = (back.sign(remote, &Sealer::default(), driver.reporter)?, now());
+        if let (_, Some(failure)) = back.roll_out(driver, &signed)? {
+            return Err(diagnosis::explain(remote, &failure, begin));
+        }
+        if kept.is_empty() {
+            driver.reporter.line(&format!("{application} runs revision {} again.", previous.number));
+        } else {
+            driver.reporter.console.note(&format!(
+                "WARNING: the new version of {} stays, because it may have changed its data. \
+                 To return to the old one, run `corediscover app -p {application} rollback`",
+                Vec::from_iter(kept.iter().map(String::as_str)).join(", ")
+            ));
+        }
+        Ok(kept.is_empty())
+    }
+}

@@ -1,0 +1,142 @@
+//! Signs units, and turns orders into changes of the scheduler's table.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
+use corediscover_host::console::Console;
+use corediscover_scheduler::operations::deploy::next_version;
+use corediscover_scheduler::operations::sealing::Sealer;
+use corediscover_scheduler::operations::signers;
+
+use super::ledger::RETRY_TIME;
+use super::remote::Remote;
+use crate::model::plan::Wanted;
+use crate::model::rollout::Order;
+
+/// So few orders fit into one request, in which a unit and its pin arrive together.
+const ORDERS_PER_REQUEST: usize = 24;
+
+/// Signed units that are ready to be stored.
+#[derive(Default)]
+pub(super) struct Signed {
+    units: BTreeMap<String, (Submission, Option<String>)>,
+    /// The attachments that the table may lack, by unit.
+    attachments: BTreeMap<String, Change>,
+}
+
+impl Signed {
+    /// Signs all units at once, so that the key's passphrase is needed only once.
+    pub(super) fn new<'a>(
+        remote: &Remote<'_>,
+        overview: &Overview,
+        wanted: impl Iterator<Item = (&'a Wanted, Phase)>,
+        sealer: &Sealer,
+        console: &mut dyn Console,
+    ) -> anyhow::Result<Self> {
+        let mut signed = Self::default();
+        for (Wanted { unit, home, .. }, desired) in wanted {
+            let replaces = overview.units.get(&unit.name).map(|stored| stored.version);
+            let (name, text) = (unit.name.clone(), unit.text.clone());
+            // A replica shares the attachments of its version, which is stored first.
+            if let Some(attachments) = sealer.attachments(&text).filter(|_| desired == Phase::Inactive) {
+                signed.attachments.insert(name.clone(), Change::Attach(attachments));
+            }
+            let unit = Arc::new(SignedUnit {
+                name: name.clone(),
+                text,
+                version: next_version(replaces),
+                ..SignedUnit::default()
+            });
+            signed.units.insert(
+                name,
+                (Submission { unit, desired, replaces, ..Submission::default() }, home.clone()),
+            );
+        }
+        let submissions = signed.units.values_mut().map(|(submission, _)| submission);
+        signers::sign(&remote.session.key_files(), overview, submissions, console)?;
+        Ok(signed)
+    }
+
+    pub(super) fn store(
+        &self,
+        remote: &Remote<'_>,
+        overview: &Overview,
+        units: &[Wanted],
+    ) -> anyhow::Result<()> {
+        let orders: Vec<Order> = units
+            .iter()
+            .map(|wanted| Order::Launch { unit: wanted.unit.name.clone(), hold: false })
+            .collect();
+        self.send(remote, overview, &orders)
+    }
+
+    /// Repeats a failed request for a while, without the orders that have taken effect.
+    pub(super) fn send(
+        &self,
+        remote: &Remote<'_>,
+        overview: &Overview,
+        orders: &[Order],
+    ) -> anyhow::Result<()> {
+        for orders in orders.chunks(ORDERS_PER_REQUEST) {
+            let attempt = |overview: &Overview| {
+                remote.cluster.change(orders.iter().flat_map(|order| self.changes(order, overview)).collect())
+            };
+            let (begin, mut result, mut failures) = (Instant::now(), attempt(overview), 0);
+            // A refusal by a cluster that responds is final after a few attempts.
+            while result.is_err() && begin.elapsed() < RETRY_TIME && failures < 3 {
+                std::thread::sleep(Duration::from_secs(1));
+                if let Ok(overview) = remote.cluster.overview() {
+                    (result, failures) = (attempt(&overview), failures + 1);
+                }
+            }
+            result?;
+        }
+        Ok(())
+    }
+
+    fn changes(&self, order: &Order, overview: &Overview) -> Vec<Change> {
+        let mut changes = Vec::new();
+        match order {
+            Order::Launch { unit: name, hold } => {
+                let (submission, home) = &self.units[name];
+                if overview.units.get(name).is_none_or(|stored| stored.version != submission.unit.version) {
+                    changes.extend(self.attachments.get(name).cloned());
+                    changes.push(Change::Put(Box::new(Submission { hold: *hold, ..submission.clone() })));
+                }
+                // The pin of a replica must never accept a machine that was wiped since the plan was made.
+                let pin = overview.pins.get(name);
+                let is_stale = pin.is_some_and(|pin| pin.problem.is_some())
+                    && (submission.desired == Phase::Inactive || !overview.units.contains_key(name));
+                if pin.map(|pin| &pin.node) != home.as_ref() || is_stale {
+                    changes.push(Change::Unpin { name: name.clone(), to: home.clone() });
+                }
+            }
+            Order::Advance { unit, node } => {
+                changes.push(Change::Advance { name: unit.clone(), node: node.clone() })
+            }
+            Order::Restart(name) => changes.push(Change::Restart { name: name.clone() }),
+            Order::Destroy(name) => {
+                changes.extend(
+                    overview.units.contains_key(name).then(|| Change::Destroy { name: name.clone() }),
+                );
+                // The anchors remember where the data is.
+                changes.extend(
+                    overview.pins.contains_key(name).then(|| Change::Unpin { name: name.clone(), to: None }),
+                );
+            }
+        }
+        changes
+    }
+}
+
+pub(super) fn destroy(
+    remote: &Remote<'_>,
+    overview: &Overview,
+    units: impl IntoIterator<Item = String>,
+) -> anyhow::Result<()> {
+    Signed::default().send(remote, overview, &units.into_iter().map(Order::Destroy).collect::<Vec<_>>())
+}

@@ -1,0 +1,198 @@
+//! Runs Compose, which merges the files, replaces the variables and builds the images.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::path::{Component, Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::Context as _;
+use corediscover_host::bounded;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{WithHint as _, fault};
+use serde_json::{Value, json};
+
+use crate::model::compose::{Project, entries, text_map, unescaped};
+
+const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+/// The size of a project as Compose prints it.
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
+
+/// Compose's flags that select a project.
+#[derive(Debug, Clone, Default)]
+pub struct ProjectOptions {
+    pub files: Vec<PathBuf>,
+    pub name: Option<String>,
+    pub env_files: Vec<PathBuf>,
+    pub profiles: Vec<String>,
+    pub directory: Option<PathBuf>,
+}
+
+pub struct Compose<'a> {
+    program: &'static [&'static str],
+    options: &'a ProjectOptions,
+    working_directory: PathBuf,
+    /// The file `-`, which each call of Compose reads again.
+    input: Vec<u8>,
+}
+
+impl<'a> Compose<'a> {
+    pub fn find(options: &'a ProjectOptions) -> anyhow::Result<Self> {
+        let is_usable = |program: &&[&str]| {
+            let output = Command::new(program[0])
+                .args(&program[1..])
+                .args(["version", "--short"])
+                .stdin(Stdio::null())
+                .output();
+            output.is_ok_and(|output| output.status.success() && !output.stdout.starts_with(b"1."))
+        };
+        let programs: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
+        let program = programs.into_iter().find(is_usable).ok_or_else(|| {
+            fault(
+                "Docker Compose 2 or later is not installed on this computer",
+                "install Docker's package docker-compose-plugin, or docker-compose from Debian 13 or Homebrew. \
+                 The machines do not need it",
+            )
+        })?;
+        let reads_input = options.files.iter().any(|file| file == Path::new("-"));
+        let input =
+            if reads_input { bounded::read_from(io::stdin(), bounded::INPUT_BYTES_MAX)? } else { Vec::new() };
+        let working_directory = std::env::current_dir().context("cannot find the current directory")?;
+        Ok(Self { program, options, working_directory, input })
+    }
+
+    fn command(&self, options: &ProjectOptions, arguments: &[&str]) -> Command {
+        let ProjectOptions { files, name, env_files, profiles, directory } = options;
+        let mut command = Command::new(self.program[0]);
+        // With the shell's value, Compose would print paths with unresolved links.
+        command.args(&self.program[1..]).env("PWD", &self.working_directory);
+        let mut add = |flag: &str, values: Vec<OsString>| {
+            command.args(values.iter().flat_map(|value| [flag.as_ref(), value.as_os_str()]));
+        };
+        add("--file", files.iter().map(Into::into).collect());
+        add("--project-name", name.iter().map(Into::into).collect());
+        add("--env-file", env_files.iter().map(Into::into).collect());
+        add("--profile", profiles.iter().map(Into::into).collect());
+        add("--project-directory", directory.iter().map(Into::into).collect());
+        command.args(arguments).stdin(Stdio::piped());
+        command
+    }
+
+    /// Returns the output and the warnings.
+    fn config(
+        &self,
+        options: &ProjectOptions,
+        flags: &[&str],
+        input: &[u8],
+    ) -> anyhow::Result<(String, String)> {
+        let mut command = self.command(options, &[&["config"], flags].concat());
+        let output = run(command.stdout(Stdio::piped()).stderr(Stdio::piped()), input)?;
+        let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        if !output.status.success() {
+            let advice = if errors.contains("no configuration file provided") {
+                "run the command in the directory of compose.yaml, or name the file with -f"
+            } else {
+                "correct the file; `docker compose config` shows the same error"
+            };
+            return Err(fault(format!("Compose cannot read the project: {errors}"), advice));
+        }
+        if output.stdout.len() > OUTPUT_BYTES_MAX {
+            return Err(fault("a project is limited to 16 MiB", "move large values into the images"));
+        }
+        Ok((unescaped(&String::from_utf8_lossy(&output.stdout)), errors))
+    }
+
+    pub fn project_name(&self) -> anyhow::Result<String> {
+        let (json, _) = self.config(self.options, &["--format=json"], &self.input)?;
+        Ok(parse(&json)?["name"].as_str().unwrap_or_default().to_owned())
+    }
+
+    pub fn project(&self, output: &mut dyn Console) -> anyhow::Result<Project> {
+        let config = |flags: &[&str]| self.config(self.options, flags, &self.input);
+        let (json, yaml) = std::thread::scope(|scope| {
+            // Some releases lack the flag, or cannot find an `env_file` with it.
+            let yaml = scope.spawn(|| config(&["--no-path-resolution"]).or_else(|_| config(&[])));
+            (config(&["--format=json"]), yaml.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        });
+        let (json, warnings) = json?;
+        warnings.lines().for_each(|line| output.note(&format!("note: Compose: {}", message_of(line))));
+        // The parser's own message would quote the file, which has secrets.
+        let yaml = serde_saphyr::from_str(&yaml?.0)
+            .ok()
+            .context("cannot parse the YAML that Compose has printed")?;
+        Ok(Project::new(&self.directory(), parse(&json)?, yaml))
+    }
+
+    /// The directory against which Compose resolves relative paths.
+    fn directory(&self) -> PathBuf {
+        let listed = std::env::var_os("COMPOSE_FILE").and_then(|list| std::env::split_paths(&list).next());
+        let first =
+            self.options.files.first().cloned().or(listed).filter(|file| !file.as_os_str().is_empty());
+        let has_file = |directory: &&Path| FILE_NAMES.iter().any(|name| directory.join(name).exists());
+        let found = || self.working_directory.ancestors().find(has_file).map(Path::to_owned);
+        let directory =
+            self.options.directory.clone().or_else(|| Some(first?.parent()?.to_owned())).or_else(found);
+        let mut cleaned = PathBuf::new();
+        for component in self.working_directory.join(directory.unwrap_or_default()).components() {
+            if component == Component::ParentDir {
+                cleaned.pop();
+            } else {
+                cleaned.push(component);
+            }
+        }
+        cleaned
+    }
+
+    /// The variables that secrets and configs name. Compose looks them up, because they may be in `.env`.
+    pub fn variables(&self, project: &Project) -> anyhow::Result<BTreeMap<String, String>> {
+        let definitions = entries(&project.model["secrets"]).chain(entries(&project.model["configs"]));
+        let names: BTreeMap<&str, ()> = definitions
+            .filter_map(|(_, definition)| Some((definition["environment"].as_str()?, ())))
+            .collect();
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let file = json!({"name": "variables", "services": {"all": {"image": "none", "environment": names}}});
+        let options = ProjectOptions {
+            files: vec!["-".into()],
+            directory: Some(project.directory.clone()),
+            ..self.options.clone()
+        };
+        let (json, _) = self.config(&options, &["--format=json"], file.to_string().as_bytes())?;
+        Ok(text_map(&parse(&json)?["services"]["all"]["environment"]))
+    }
+
+    /// Compose's output goes to standard error, so that it does not mix with JSON.
+    pub fn build(&self, services: &[&str], pull: bool) -> anyhow::Result<()> {
+        let flags: &[&str] = if pull { &["build", "--pull", "--"] } else { &["build", "--"] };
+        let mut command = self.command(self.options, &[flags, services].concat());
+        // An attestation would give an unchanged image a new id.
+        command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").stdout(io::stderr());
+        if run(&mut command, &self.input)?.status.success() {
+            return Ok(());
+        }
+        Err(fault("the build has failed", "see its output above; `docker compose build` repeats it"))
+    }
+}
+
+fn run(command: &mut Command, input: &[u8]) -> anyhow::Result<std::process::Output> {
+    let mut child = command.spawn().context("cannot run Compose")?;
+    let pipe = child.stdin.take();
+    std::thread::scope(|scope| {
+        // If Compose exits without reading, its own error is the one to report.
+        scope.spawn(|| pipe.map(|mut pipe| pipe.write_all(input)));
+        child.wait_with_output().context("cannot run Compose")
+    })
+}
+
+fn parse(json: &str) -> anyhow::Result<Value> {
+    serde_json::from_str(json)
+        .context("cannot parse the output of `docker compose config`")
+        .hint("upgrade Compose")
+}
+
+/// The text of a line in the format `time="…" level=warning msg="…"`.
+fn message_of(line: &str) -> String {
+    let quoted = line.split_once(" msg=").map(|(_, message)| message);
+    quoted.and_then(|message| serde_json::from_str(message).ok()).unwrap_or_else(|| line.to_owned())
+}

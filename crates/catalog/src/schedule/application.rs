@@ -1,0 +1,158 @@
+//! The units that `corediscover deploy` generates: their names, and their section `[X-Application]`.
+//!
+//! Such a unit creates its container through Docker's API, so its commands show neither the image nor the mounts.
+//! The section declares them instead, and the unit's signature covers it.
+
+use std::collections::BTreeMap;
+
+use corediscover_base::unit_file::{resolve_specifiers, unit_options};
+
+use super::messages::Health;
+use super::overview::{Overview, UnitView};
+use super::rows::{Phase, Presence};
+
+pub const SECTION: &str = "X-Application";
+/// The prefix of the units that run containers, and of those containers.
+pub const PREFIX: &str = "app.";
+/// The prefix of the units that never run, and only keep the pin of one volume or directory.
+pub const ANCHOR_PREFIX: &str = "app-data.";
+/// The prefixes of the instances that run a job, and a command of `app run`.
+pub const JOB_PREFIX: &str = "job-";
+pub const RUN_PREFIX: &str = "run-";
+
+/// The parts of a unit name of the form `app.APPLICATION.SERVICE@INSTANCE.service`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UnitName<'a> {
+    pub application: &'a str,
+    pub service: &'a str,
+    /// `NUMBER` or `VERSION-NUMBER` for a replica, and `VERSION` for a stored version, which never runs.
+    pub instance: &'a str,
+}
+
+impl<'a> UnitName<'a> {
+    pub fn parse(name: &'a str) -> Option<Self> {
+        let (stem, instance) = name.strip_prefix(PREFIX)?.strip_suffix(".service")?.split_once('@')?;
+        // The name of a Compose project has no dots, but that of a service may.
+        let (application, service) = stem.split_once('.')?;
+        Some(Self { application, service, instance })
+    }
+
+    pub fn unit(&self) -> String {
+        format!("{PREFIX}{}.{}@{}.service", self.application, self.service, self.instance)
+    }
+
+    pub fn container(&self) -> String {
+        format!("{PREFIX}{}.{}.{}", self.application, self.service, self.instance)
+    }
+
+    /// The name of the service in the catalog.
+    pub fn catalog_name(&self) -> String {
+        format!("{}-{}", self.application, self.service.replace('.', "-")).to_ascii_lowercase()
+    }
+
+    /// The version and the number of a replica. The version is empty if updates keep the replica's name.
+    pub fn replica(&self) -> Option<(&'a str, u32)> {
+        if self.instance.starts_with(JOB_PREFIX) || self.instance.starts_with(RUN_PREFIX) {
+            return None;
+        }
+        let (version, number) = self.instance.rsplit_once('-').unwrap_or(("", self.instance));
+        Some((version, number.parse().ok()?))
+    }
+
+    /// Whether both are replicas of the same version of a service.
+    pub fn is_sibling_of(&self, other: &Self) -> bool {
+        (self.application, self.service) == (other.application, other.service)
+            && self.replica().zip(other.replica()).is_some_and(|(own, other)| own.0 == other.0)
+    }
+}
+
+/// The assignments in the section of one unit.
+#[derive(Debug, Clone, Default)]
+pub struct Declaration(Vec<(String, String)>);
+
+impl Declaration {
+    pub const IMAGE: &'static str = "Image";
+    /// A volume or path to which the container may write.
+    pub const WRITES: &'static str = "Writes";
+    /// A volume or path that the container only reads.
+    pub const READS: &'static str = "Reads";
+
+    /// Returns `None` for a unit that `deploy` has not generated.
+    pub fn read(name: &str, text: &str) -> Option<Self> {
+        if !name.starts_with(PREFIX) && !name.starts_with(ANCHOR_PREFIX) {
+            return None;
+        }
+        let options = unit_options(text).into_iter().filter(|option| option.section == SECTION);
+        let pairs: Vec<_> =
+            options.map(|option| (option.key, resolve_specifiers(name, &option.value))).collect();
+        (!pairs.is_empty()).then_some(Self(pairs))
+    }
+
+    pub fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |(own, _)| own == key).map(|(_, value)| value.as_str())
+    }
+
+    pub fn get<'a>(&'a self, key: &'a str) -> Option<&'a str> {
+        self.all(key).last()
+    }
+}
+
+/// The replicas of one service. A global service has one on each of its machines.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Tally {
+    pub ready: usize,
+    pub total: usize,
+}
+
+impl Overview {
+    /// The units of applications that are meant to run.
+    pub fn application_units(&self) -> impl Iterator<Item = (UnitName<'_>, &UnitView)> {
+        let launched = self.units.iter().filter(|(_, unit)| unit.desired == Phase::Launched);
+        launched.filter_map(|(name, unit)| Some((UnitName::parse(name)?, unit)))
+    }
+
+    /// Counts the replicas, by application and service.
+    pub fn applications(&self) -> BTreeMap<&str, BTreeMap<&str, Tally>> {
+        let mut found: BTreeMap<&str, BTreeMap<&str, Tally>> = BTreeMap::new();
+        for (name, unit) in self.application_units().filter(|(name, _)| name.replica().is_some()) {
+            let is_online =
+                |node| self.machines.get(node).is_some_and(|machine| machine.presence == Presence::Online);
+            let tally = found.entry(name.application).or_default().entry(name.service).or_default();
+            tally.total += unit.current().count().max(1);
+            tally.ready += unit
+                .current()
+                .filter(|(node, copy)| copy.state.health == Health::Ready && is_online(*node))
+                .count();
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Declaration, UnitName};
+
+    #[test]
+    fn only_numbered_instances_are_replicas() {
+        for (instance, wanted) in [
+            ("2", Some(("", 2))),
+            ("v12-3", Some(("v12", 3))),
+            ("v12", None),
+            ("job-7", None),
+            ("run-1", None),
+        ] {
+            let unit = format!("app.shop.Web.v2@{instance}.service");
+            let name = UnitName::parse(&unit).unwrap();
+            assert_eq!((name.application, name.service, name.replica()), ("shop", "Web.v2", wanted));
+            assert_eq!((name.unit(), name.catalog_name().as_str()), (unit.clone(), "shop-web-v2"));
+        }
+    }
+
+    #[test]
+    fn section_counts_only_in_a_unit_of_an_application() {
+        let text = "[X-Application]\nWrites=data-%i\n";
+        let declared = Declaration::read("app.shop.db@2.service", text).unwrap();
+        assert_eq!(declared.get(Declaration::WRITES), Some("data-2"));
+        assert!(Declaration::read("db@2.service", text).is_none());
+    }
+}

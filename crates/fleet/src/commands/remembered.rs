@@ -1,0 +1,203 @@
+//! The clusters that `fleet up` remembers on the workstation, so that `deploy` and `app` need no list of machines.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use corediscover_host::console::{Console, Usage};
+use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_at_most, write_atomic};
+use corediscover_host::hint::{causes, fault};
+use corediscover_host::versioned::Format;
+use serde::{Deserialize, Serialize};
+
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+
+/// The variable that provides the default for `--cluster`.
+pub const CLUSTER_VARIABLE: &str = "COREDISCOVER_CLUSTER";
+const FORMAT: Format = Format::new(1);
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const FIRST_NAME: &str = "default";
+
+/// The machines of one cluster, and the flags with which `fleet up` reached them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Entry {
+    /// The scheduler's cluster id.
+    #[serde(rename = "ID")]
+    id: String,
+    /// `[user@]host[:port]`, by machine-id.
+    machines: BTreeMap<String, String>,
+    user: Option<String>,
+    identity: Vec<PathBuf>,
+    known_hosts: Option<PathBuf>,
+    signing_key: Option<PathBuf>,
+    tunnel: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Clusters {
+    clusters: BTreeMap<String, Entry>,
+}
+
+impl Clusters {
+    fn path() -> anyhow::Result<PathBuf> {
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let directory = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+        Ok(directory.context("HOME is not set")?.join("corediscover/clusters.json"))
+    }
+
+    fn read() -> anyhow::Result<Self> {
+        let Ok(path) = Self::path() else { return Ok(Self::default()) };
+        let Some(bytes) = read_at_most(&path, FILE_BYTES_MAX)? else { return Ok(Self::default()) };
+        let advice = "delete the file, and run `corediscover fleet up HOST...` again";
+        FORMAT.decode(&bytes).map_err(|error| error.about(&path, advice))
+    }
+
+    fn write(&self) -> anyhow::Result<()> {
+        let path = Self::path()?;
+        path.parent().map(create_private_folder).transpose()?;
+        write_atomic(&path, &FORMAT.encode(self)?, MODE_PRIVATE)
+    }
+
+    /// Stores an entry, and returns its name. A cluster that was rebuilt on the same machines keeps its name.
+    fn insert(&mut self, wanted: Option<&str>, mut entry: Entry) -> String {
+        let is_same = |old: &Entry| {
+            old.id == entry.id || old.machines.keys().any(|machine| entry.machines.contains_key(machine))
+        };
+        let known = self.clusters.iter().find(|(_, old)| is_same(old)).map(|(name, _)| name.clone());
+        let old = known.as_ref().and_then(|name| self.clusters.remove(name));
+        if let Some(mut old) = old.filter(|old| old.id == entry.id) {
+            // A reinstalled machine has a new machine-id.
+            old.machines.retain(|_, target| !entry.machines.values().any(|new| new == target));
+            old.machines.append(&mut entry.machines);
+            entry.machines = old.machines;
+        }
+        let unused = (1..)
+            .map(|number| if number == 1 { FIRST_NAME.to_owned() } else { format!("cluster-{number}") })
+            .take(self.clusters.len() + 1)
+            .find(|name| !self.clusters.contains_key(name));
+        let name = wanted.map(str::to_owned).or(known).or(unused).unwrap_or_default();
+        self.clusters.insert(name.clone(), entry);
+        name
+    }
+
+    fn select(&self, name: Option<&str>) -> anyhow::Result<Option<&Entry>> {
+        let names = Vec::from_iter(self.clusters.keys().map(String::as_str)).join(", ");
+        match name {
+            Some(name) => self.clusters.get(name).map(Some).ok_or_else(|| {
+                let known = if names.is_empty() { String::new() } else { format!("use one of {names}, or ") };
+                fault(
+                    format!("no cluster is remembered as `{name}`"),
+                    format!("{known}run `corediscover fleet up --cluster NAME HOST...`"),
+                )
+            }),
+            None if self.clusters.len() > 1 => Err(fault(
+                format!("several clusters are remembered: {names}"),
+                format!("select one with --cluster or {CLUSTER_VARIABLE}"),
+            )
+            .context(Usage("the cluster is ambiguous"))),
+            None => Ok(self.clusters.values().next()),
+        }
+    }
+}
+
+/// Completes the options from a remembered cluster, unless they list machines. Also returns that cluster's id.
+pub fn recall(
+    options: MachineOptions,
+    name: Option<&str>,
+) -> anyhow::Result<(MachineOptions, Option<String>)> {
+    if options.are_named() || (options.has_list() && name.is_none()) {
+        return Ok((options, None));
+    }
+    let clusters = Clusters::read()?;
+    let Some(entry) = clusters.select(name)?.cloned() else { return Ok((options, None)) };
+    let options = MachineOptions {
+        machines: Some(Vec::from_iter(entry.machines.into_values()).join(",")),
+        user: options.user.or(entry.user),
+        identity: if options.identity.is_empty() { entry.identity } else { options.identity },
+        known_hosts: options.known_hosts.or(entry.known_hosts),
+        signing_key: options.signing_key.or(entry.signing_key),
+        tunnel: options.tunnel.or(entry.tunnel),
+        ..options
+    };
+    Ok((options, Some(entry.id)))
+}
+
+/// Remembers the machines after `fleet up`. A failure is only a warning, because the cluster works anyway.
+pub(super) fn remember(
+    fleet: &Fleet,
+    options: &MachineOptions,
+    name: Option<&str>,
+    output: &mut dyn Console,
+) -> Option<String> {
+    let absolute = |path: &PathBuf| std::path::absolute(Path::new(path)).ok();
+    let store = || {
+        let machines = fleet.machines.iter().map(|one| (one.survey.machine_id.clone(), one.target.spoken()));
+        let entry = Entry {
+            id: fleet.cluster().overview()?.cluster,
+            machines: machines.collect(),
+            user: options.user.clone(),
+            identity: options.identity.iter().filter_map(absolute).collect(),
+            known_hosts: options.known_hosts.as_ref().and_then(absolute),
+            signing_key: options.signing_key.as_ref().and_then(absolute),
+            tunnel: options.tunnel.clone(),
+        };
+        let mut clusters = Clusters::read()?;
+        let name = clusters.insert(name, entry);
+        clusters.write().map(|()| name)
+    };
+    let warn = |error: &anyhow::Error| {
+        output.note(&format!(
+            "warning: cannot remember the machines, so `deploy` and `app` need --machines: {}",
+            causes(error)
+        ));
+    };
+    store().inspect_err(warn).ok()
+}
+
+/// Forgets a machine that `fleet down` has removed.
+pub(super) fn forget(machine_id: &str, output: &mut dyn Console) {
+    let update = |before: Clusters| {
+        let mut after = before.clone();
+        after.clusters.retain(|_, entry| {
+            entry.machines.remove(machine_id);
+            !entry.machines.is_empty()
+        });
+        if after == before { Ok(()) } else { after.write() }
+    };
+    if let Err(error) = Clusters::read().and_then(update) {
+        output.note(&format!("warning: cannot update the remembered clusters: {}", causes(&error)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Clusters, Entry, FORMAT};
+
+    fn entry(id: &str, machines: &[&str]) -> Entry {
+        let machines = machines.iter().map(|name| (format!("id-{name}"), (*name).to_owned()));
+        Entry { id: id.to_owned(), machines: machines.collect(), ..Entry::default() }
+    }
+
+    #[test]
+    fn added_machines_join_their_cluster_and_a_second_cluster_must_be_named() {
+        let mut clusters = Clusters::default();
+        assert_eq!(clusters.insert(None, entry("one", &["a", "b"])), "default");
+        assert_eq!(clusters.insert(Some("live"), entry("one", &["a", "c"])), "live");
+        assert_eq!(clusters.select(None).unwrap(), Some(&entry("one", &["a", "b", "c"])));
+        assert_eq!(clusters.insert(None, entry("two", &["x"])), "default");
+        assert!(clusters.select(None).is_err() && clusters.select(Some("other")).is_err());
+        assert_eq!(clusters.insert(None, entry("rebuilt", &["a"])), "live");
+        assert_eq!(clusters.select(Some("live")).unwrap(), Some(&entry("rebuilt", &["a"])));
+    }
+
+    #[test]
+    fn file_in_format_1_is_read_whole() {
+        let bytes = include_bytes!("../../../../tests/fixtures/apps-1/clusters.json");
+        let clusters: Clusters = FORMAT.decode(bytes).unwrap();
+        let value = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
+        assert_eq!(value(&FORMAT.encode(&clusters).unwrap())["Clusters"], value(bytes)["Clusters"]);
+    }
+}

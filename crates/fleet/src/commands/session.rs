@@ -1,0 +1,137 @@
+//! The SSH connections through which another crate works with a cluster that has the scheduler.
+
+use corediscover_base::shell::command_line;
+use corediscover_catalog::schedule::SIGNERS_FILE;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::signer::{Signer, parse_file};
+use corediscover_host::console::{Console, Usage};
+use corediscover_host::hint::fault;
+use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::proxy::PROXY;
+use corediscover_provision::model::units::AGENT;
+use corediscover_scheduler::fleetctl::scheduled::is_online;
+use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_scheduler::operations::signers::KeyFiles;
+
+use super::connected::Fleet;
+use super::machines::MachineOptions;
+use super::push::{self, LocalImage};
+use super::{locate, ssh};
+use crate::Machine;
+
+pub struct Session<'a> {
+    pub options: &'a MachineOptions,
+    fleet: Fleet,
+}
+
+impl<'a> Session<'a> {
+    /// Whether the options select any machines.
+    pub fn is_possible(options: &MachineOptions) -> bool {
+        options.has_list()
+    }
+
+    /// Connects to the listed machines. One of them is enough.
+    pub fn open(options: &'a MachineOptions, output: &mut dyn Console) -> anyhow::Result<Self> {
+        if !options.has_list() {
+            let advice = "run `corediscover fleet up --apps HOST...` on this computer, or pass --machines";
+            return Err(fault("no cluster is known", advice).context(Usage("the command needs machines")));
+        }
+        let mut fleet = Fleet::reach(options, output)?;
+        if fleet.machines.is_empty() {
+            return Err(fault("no machine is reachable", "fix the errors above"));
+        }
+        fleet.machines.retain(|machine| machine.survey.has_scheduler);
+        if fleet.machines.is_empty() {
+            return Err(fault(
+                "no reachable machine has the scheduler",
+                "prepare the machines with `corediscover fleet up --apps HOST...`",
+            ));
+        }
+        if !fleet.failed.is_empty() {
+            output.note(&format!("note: continuing without {}", fleet.failed.join(", ")));
+        }
+        Ok(Self { options, fleet })
+    }
+
+    /// Also connects to the working machines of the cluster that are not listed.
+    pub fn reach_all(&mut self, overview: &Overview, output: &mut dyn Console) -> anyhow::Result<()> {
+        if !self.fleet.failed.is_empty() {
+            // The list may have the missing machines under other names, and each attempt costs a timeout.
+            return Ok(());
+        }
+        let online = overview.machines.keys().filter(|node| is_online(overview, node));
+        let missing: Vec<String> =
+            online.filter(|node| self.machine(overview, node).is_none()).cloned().collect();
+        locate::connect(&mut self.fleet, self.options, overview, &[], &missing, output)
+    }
+
+    pub fn cluster(&self) -> Cluster<'_> {
+        self.fleet.cluster()
+    }
+
+    pub fn machines(&self) -> &[Machine] {
+        &self.fleet.machines
+    }
+
+    /// The connection to a node, if there is one.
+    pub fn machine(&self, overview: &Overview, node: &str) -> Option<&Machine> {
+        let id = &overview.machines.get(node)?.machine_id;
+        // Cloned machines share a machine-id.
+        let is_unique = overview.machines.values().filter(|other| other.machine_id == *id).count() == 1;
+        self.machines().iter().find(|machine| {
+            machine.survey.machine_id == *id && (is_unique || machine.survey.node_name() == node)
+        })
+    }
+
+    pub fn key_files(&self) -> KeyFiles {
+        self.options.key_files()
+    }
+
+    /// The keys that may sign units. They are read from a machine's disk, because the scheduler's table is not trusted.
+    pub fn signers(&self) -> anyhow::Result<Vec<Signer>> {
+        let machine = &self.fleet.machines[0];
+        parse_file(&machine.read_signers()?)
+            .map_err(|error| anyhow::anyhow!("{}: {SIGNERS_FILE}: {error}", machine.target.name))
+    }
+
+    /// The DNS domain of the cluster.
+    pub fn domain(&self) -> String {
+        let survey = &self.fleet.machines[0].survey;
+        let unit = survey.all_units().find(|unit| unit.name == AGENT).map_or("", |unit| unit.text.as_str());
+        InForce::of(unit).unwrap_or_default().under(&survey.settings).domain.as_str().to_owned()
+    }
+
+    /// Sends images from the workstation to the machines, as `fleet push` does.
+    pub fn push(&mut self, references: &[String], output: &mut dyn Console) -> anyhow::Result<()> {
+        let images = LocalImage::find_all(references)?;
+        anyhow::ensure!(
+            push::push(&mut self.fleet, &images, true, output)?,
+            "an image has reached no machine"
+        );
+        Ok(())
+    }
+}
+
+impl Machine {
+    pub fn has_proxy(&self) -> bool {
+        self.survey.all_units().any(|unit| unit.name == PROXY)
+    }
+
+    /// Runs a command as root with this process's input and output, and returns its exit status.
+    pub fn run_interactively(
+        &self,
+        words: &[&str],
+        has_terminal: bool,
+        output: &mut dyn Console,
+    ) -> anyhow::Result<u8> {
+        let command = command_line(&self.words_as_root(words));
+        let code = if has_terminal {
+            let terminal = std::env::var("TERM").ok();
+            self.connection
+                .run_in_terminal(Some(&command), terminal.as_deref(), &mut |bytes| output.bytes(bytes))
+        } else {
+            ssh::stream(self, &command, true, output)
+        };
+        ssh::exit_status(self, code, output)
+    }
+}

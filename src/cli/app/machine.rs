@@ -1,0 +1,49 @@
+//! The hidden subcommands of `app`, which run on the machines.
+
+use corediscover_apps::{container, relay};
+
+use crate::cli::connection::{ConnectionArgs, explain};
+use crate::cli::{EXIT_SUCCESS, Output, block_on, source};
+
+#[derive(clap::Subcommand)]
+pub(super) enum Command {
+    /// Create the container of a unit.
+    #[command(hide = true)]
+    CreateContainer {
+        /// Apply the settings of `app run` on standard input.
+        #[arg(long)]
+        one_off: bool,
+        /// The unit's name.
+        unit: String,
+    },
+    /// Stop and remove the container of a unit.
+    #[command(hide = true)]
+    RemoveContainer {
+        /// The unit's name.
+        unit: String,
+    },
+    /// Send the request on standard input to the agent, and print the response.
+    #[command(hide = true)]
+    Request(Box<ConnectionArgs>),
+}
+
+fn read_input<T: serde::de::DeserializeOwned>() -> anyhow::Result<T> {
+    Ok(serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?)
+}
+
+pub(super) fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
+    match command {
+        Command::CreateContainer { one_off, unit } => {
+            block_on(container::create(&unit, one_off.then(read_input).transpose()?))?
+        }
+        Command::RemoveContainer { unit } => block_on(container::remove(&unit))?,
+        Command::Request(connection) => {
+            let (request, client) = (read_input()?, connection.local_client()?);
+            let response = block_on(async {
+                explain(relay::forward(&client, request).await, "the request to the agent failed")
+            })?;
+            output.data(&serde_json::to_string(&response)?)?;
+        }
+    }
+    Ok(EXIT_SUCCESS)
+}
