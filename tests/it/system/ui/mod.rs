@@ -4,6 +4,7 @@
 //! interface gains or loses an address, which happens whenever another test starts a container.
 
 mod acl;
+mod apps;
 mod chromium;
 mod cluster;
 mod datacenters;
@@ -237,11 +238,12 @@ fn empty_cluster_shows_first_steps_and_page_survives_agent_restart() {
         assert!(machine.put("/v1/agent/service/register", &json!({ "Name": name, "Port": 80 }).to_string()));
     }
     page.until("document.querySelectorAll('tbody a').length === 3 && !document.querySelector('h2')");
-    let focused: Vec<String> = (0..15).map(|_| page.press("Tab")).collect();
-    let head = ["Skip to content", "corediscover", "Overview", "Services", "Machines", "Units", "Routes"];
+    let focused: Vec<String> = (0..16).map(|_| page.press("Tab")).collect();
+    let head =
+        ["Skip to content", "corediscover", "Overview", "Services", "Machines", "Applications", "Units"];
     assert_eq!(focused[..7], head);
-    assert_eq!(focused[7..12], ["Keys", "Sessions", "Changes", "DNS", "ACLs"]);
-    assert_eq!(focused[12..], ["Find services by name, tag or machine", "All 3", "consul"]);
+    assert_eq!(focused[7..13], ["Routes", "Keys", "Sessions", "Changes", "DNS", "ACLs"]);
+    assert_eq!(focused[13..], ["Find services by name, tag or machine", "All 3", "consul"]);
     assert_eq!([page.press("ArrowDown"), page.press("End")], ["db", "web"]);
     page.press("Enter");
     page.until("document.querySelector('h1').textContent === 'web' && document.querySelector('.card')");

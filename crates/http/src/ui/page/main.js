@@ -5,6 +5,7 @@ import { aclForm } from './acl-form.js';
 import { aclItem } from './acl-item.js';
 import { aclList } from './acl-list.js';
 import { ask, connection, datacenter, identify, readSecurity } from './api.js';
+import { applications } from './apps.js';
 import { draw, h } from './dom.js';
 import { command, name, plain, span } from './words.js';
 import { changes } from './changes.js';
@@ -29,6 +30,7 @@ const VIEWS = {
   service: [service, 'Services'],
   machines: [machines, 'Machines'],
   machine: [machine, 'Machines'],
+  applications: [applications, 'Applications'],
   units: [units, 'Units'],
   unit: [unit, 'Units'],
   routes: [routes, 'Routes'],

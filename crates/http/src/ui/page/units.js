@@ -26,7 +26,7 @@ function stateOf(unit, copy, machine) {
 }
 
 /** One row for each copy of a unit, or a single row if it has none. */
-function rowsOf(id, { Units, Machines }) {
+export function rowsOf(id, { Units, Machines }) {
   const copies = Object.entries(Units[id].Copies);
   return (copies.length > 0 ? copies : [['']]).map(([node, copy]) =>
     ({ id, node, detail: copy?.State.Detail, move: Units[id].Moves.at(-1), state: stateOf(Units[id], copy, Machines[node]) }));
@@ -42,7 +42,7 @@ const cells = row => [
 ];
 
 /** Renders a cause, and below it any lines from the unit's log. */
-function cause(text) {
+export function cause(text) {
   const [first, ...rest] = text.split(LOG_PREFIX);
   const log = rest.join(LOG_PREFIX).split(' | ').filter(Boolean).map(plain);
   return [h('p', { class: 'quiet said' }, sentence(plain(first))), log.length > 0 && output(log.join('\n'))];
