@@ -131,6 +131,13 @@ CONSUL_INSTALLED := target/consul/consul-$(CONSUL_VERSION)
 $(CONSUL_INSTALLED):
 	$(call conda,consul=$(CONSUL_VERSION))
 
+# `corediscover deploy` needs Compose 2, and Debian 12 has only 1.29. This is the release in Debian 13. It is not on the PATH,
+# because other tests use Debian's package.
+COMPOSE_VERSION := 2.26.1
+COMPOSE_INSTALLED := target/compose/compose-$(COMPOSE_VERSION)
+$(COMPOSE_INSTALLED):
+	$(call conda,docker-compose=$(COMPOSE_VERSION))
+
 # Tests the debug binary with real processes on loopback. The tests mostly wait, so there are more threads than cores.
 test-it-quick: quick-tools
 	RUST_TEST_THREADS=8 $(TEST) --test it -- --skip $(SYSTEM_TESTS) $(ARGS)
@@ -316,11 +323,11 @@ dist-files: deb image
 	$(call need,mksquashfs:squashfs-tools)
 	SUDO=$(SUDO) packaging/release/dist $(ARCH) $(RELEASE) $(DEB_DIR)/*.deb $(IMAGE) $(DIST).new
 
-# Rewrites units/, packaging/debian/systemd/, cloud-config/, vagrant/ and the transcripts in tests/scenarios.
+# Rewrites units/, packaging/debian/systemd/, cloud-config/, vagrant/, docs/compose-keys.md and the transcripts in tests/scenarios.
 # Review the diff before you commit it.
 regenerate: quick-tools
 	UPDATE_EXPECT=1 cargo test --locked --lib
-	UPDATE_EXPECT=1 cargo test --locked --test it -- --skip $(SYSTEM_TESTS) provision registrator::scenarios
+	UPDATE_EXPECT=1 cargo test --locked --test it -- --skip $(SYSTEM_TESTS) apps:: provision registrator::scenarios
 
 # Rewrites docs/web-ui.png, the picture in the README.
 screenshot: build
@@ -393,7 +400,7 @@ quick-tools: build-tools
 
 # Without this file, installing Debian's PostgreSQL package creates a database cluster and starts it.
 NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
-test-tools: quick-tools
+test-tools: quick-tools $(COMPOSE_INSTALLED)
 	@ls $(POSTGRES) >/dev/null 2>&1 || echo 'create_main_cluster = off' | $(SUDO) install -D -m 644 /dev/stdin $(NO_DATABASE)
 	$(call need,docker:docker.io)
 	@# These packages recommend daemons that no test needs: libvirt, Avahi and a Prometheus exporter.
