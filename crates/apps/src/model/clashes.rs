@@ -6,12 +6,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use corediscover_catalog::network::Topology;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_registration::application::is_marked;
+use corediscover_scheduler::model::unit_data::Store;
 
 use super::Problem;
 use super::exposure::Exposure;
 use super::plan::Plan;
 use super::snapshot::Snapshot;
 use super::target::Target;
+use super::unit::Description;
 
 /// The facts about one machine.
 #[derive(Debug, Clone, Default)]
@@ -113,6 +115,17 @@ pub fn with_applications(target: &Target, snapshot: &Snapshot) -> Vec<Problem> {
                     fix,
                 ));
             }
+            if other.application != own.application
+                && let Some(store) = common_store(description, theirs)
+            {
+                let reason = format!("{owner} already writes to {store}");
+                problems.push(Problem::in_service(
+                    service,
+                    "volumes",
+                    reason,
+                    "use another name or path. To share a volume, declare it `external`",
+                ));
+            }
             for (network, is_shared) in
                 description.networks.iter().filter(|_| other.application != own.application)
             {
@@ -130,6 +143,18 @@ pub fn with_applications(target: &Target, snapshot: &Snapshot) -> Vec<Problem> {
         others.push((own, description));
     }
     problems
+}
+
+/// Data that two applications have in common by accident, as when one file is deployed under two names.
+fn common_store(own: &Description, theirs: &Description) -> Option<Store> {
+    let is_accident = |store: &Store| match store {
+        Store::Volume { name, .. } => !own.external.contains(name) && !theirs.external.contains(name),
+        Store::Path(_) => {
+            own.image.source == theirs.image.source && own.rules.metadata == theirs.rules.metadata
+        }
+    };
+    let written = own.stores("1").filter(|mount| mount.1 && theirs.stores("1").any(|other| other == *mount));
+    written.map(|(store, _)| store).find(is_accident).filter(|_| own.rules.pinned)
 }
 
 /// The clashes with everything else that runs in the cluster.

@@ -167,9 +167,7 @@ impl Group {
                     ));
                 }
                 [] => {}
-                [(node, Some(container))]
-                    if matches!(store, Store::Volume { .. }) && !self.is_external(store) =>
-                {
+                [(node, Some(container))] if !self.is_external(store) => {
                     let reason = format!("the container {container} on {node} uses the {store}");
                     return Err(self.problem(reason, "stop it first, for example with `docker compose down`"));
                 }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_scheduler::model::unit_data::Store;
 
-use super::Problem;
 use super::record::{Revision, ServiceState};
 use super::snapshot::Snapshot;
 use super::translate::Translated;
 use super::unit::{Description, version_of};
+use super::{Problem, REPLICAS_MAX};
 
 #[derive(Debug, Clone)]
 pub struct Service {
@@ -65,16 +66,28 @@ impl Target {
                 let reason = format!("{unit} is gone, or is not signed by an allowed key");
                 Problem::new(format!("revision {}", revision.number), reason, "deploy the Compose file again")
             })?;
-            services.insert(service.clone(), Service::with_text(state, text.to_owned()));
+            let stored = Service::with_text(state, text.to_owned());
+            // The record is not signed, so it must not be able to start a second database on the same files.
+            let running = snapshot.replicas(application).filter(|(name, _)| name.service == service).count();
+            let is_guarded = stored.description.keeps_data() && stored.description.shares_data();
+            if state.replicas > REPLICAS_MAX || (is_guarded && state.replicas as usize > running.max(1)) {
+                let reason = format!("only a Compose file can give {service} {} replicas", state.replicas);
+                return Err(Problem::new(
+                    format!("revision {}", revision.number),
+                    reason,
+                    "deploy that file again",
+                ));
+            }
+            services.insert(service.clone(), stored);
         }
         Ok(Self { application: application.to_owned(), services })
     }
 
-    /// Gives each pinned service the version that it runs, which a failed deployment may have left in place.
+    /// Gives each service with data the version that it runs, which a failed deployment may have left in place.
     #[must_use]
     pub fn with_pinned_as_they_run(mut self, snapshot: &Snapshot) -> Self {
         for (name, _) in
-            snapshot.replicas(&self.application).filter(|(_, description)| description.rules.pinned)
+            snapshot.replicas(&self.application).filter(|(_, description)| description.keeps_data())
         {
             if let Some(text) = snapshot.trusted_text(&name.unit()) {
                 let first = ServiceState { replicas: 1, parallelism: 1, ..ServiceState::default() };
@@ -97,6 +110,21 @@ impl Target {
             fallback.services.insert(name.clone(), service.clone());
         }
         fallback
+    }
+
+    /// The data that the running services use, and this target does not.
+    pub fn abandoned(&self, snapshot: &Snapshot) -> BTreeSet<Store> {
+        let is_used = |store: &Store| {
+            self.services
+                .values()
+                .any(|service| service.description.stores("1").any(|(other, _)| other.contains(store)))
+        };
+        let stores =
+            snapshot.replicas(&self.application).flat_map(|(_, description)| description.stores("1"));
+        stores
+            .filter(|(store, is_writable)| *is_writable && !is_used(store))
+            .map(|(store, _)| store)
+            .collect()
     }
 
     pub fn states(&self) -> BTreeMap<String, ServiceState> {

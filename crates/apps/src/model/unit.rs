@@ -174,6 +174,19 @@ impl Description {
         }
     }
 
+    /// Whether a new version may change data in a way that an older one cannot read.
+    pub fn keeps_data(&self) -> bool {
+        self.rules.pinned
+            || self.rules.exclusive
+            || (self.rules.global && self.mounts.iter().any(|mount| mount.is_writable))
+    }
+
+    /// Whether two replicas would write to the same files.
+    pub fn shares_data(&self) -> bool {
+        self.rules.exclusive
+            || self.mounts.iter().any(|mount| mount.is_writable && !mount.source.contains("%i"))
+    }
+
     /// The data of one instance, each with whether the instance writes it.
     pub fn stores<'a>(&'a self, instance: &'a str) -> impl Iterator<Item = (Store, bool)> + 'a {
         self.mounts.iter().filter_map(move |Mount { source, is_writable }| {

@@ -14,7 +14,7 @@ use super::driver::Driver;
 use super::ledger::Ledger;
 use super::remote::{Remote, connect};
 use super::revision::Request;
-use super::submission::Signed;
+use super::submission::{Signed, update_anchors};
 use super::{Access, Reporter, UNCHANGED, diagnosis, now, refusal};
 use crate::model::REPLICAS_MAX;
 use crate::model::record::Record;
@@ -63,7 +63,7 @@ impl Control<'_> {
                 let description = &service.description;
                 let is_single = description.rules.global || description.rules.exclusive || description.follows.is_some() || is_followed;
                 // A second database on the same files would destroy them.
-                let shares_data = description.mounts.iter().any(|mount| mount.is_writable && !mount.source.contains("%i"));
+                let shares_data = description.shares_data();
                 if description.is_job || (*count > 1 && (is_single || (shares_data && service.state.replicas < 2))) {
                     return Err(fault(
                         format!("{name} cannot be scaled to {count}: it is a job, is global, or its replicas would share data or a network namespace"),
@@ -147,6 +147,7 @@ impl Control<'_> {
             let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
             fault(format!("{service} has no pinned replica with the number {index}"), advice)
         })?;
-        move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)
+        let code = move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)?;
+        update_anchors(&remote, self.application, &remote.snapshot(self.application)?).map(|()| code)
     }
 }

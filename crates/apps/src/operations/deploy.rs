@@ -120,6 +120,7 @@ pub fn run(
     let prepared = prepare(&mut session, &compose, &mut translator, options, reporter);
     translator.print_notes(reporter);
     let (mut ledger, checked) = prepared.context(UNCHANGED)?;
+    checked.warnings.iter().for_each(|warning| reporter.console.note(warning));
     if options.dry_run {
         return print_plan(&checked.plan, &checked.request.target, reporter);
     }
@@ -152,8 +153,9 @@ fn prepare(
         snapshot = remote.snapshot(application)?;
     }
     translator.inputs.domain = session.domain();
-    translator.inputs.earlier =
-        snapshot.versions(application).into_iter().map(|(_, version)| version.clone()).collect();
+    let versions = snapshot.versions(application).into_iter().map(|(_, version)| version);
+    let anchors = snapshot.anchors(application).filter(|(name, _)| !snapshot.untrusted.contains(*name));
+    translator.inputs.earlier = versions.chain(anchors.map(|(_, anchor)| anchor)).cloned().collect();
     translator.sealer = Sealer::new(
         &remote.cluster,
         snapshot.units(application).map(|(name, _)| &snapshot.files[&name.unit()]),

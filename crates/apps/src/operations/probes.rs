@@ -12,14 +12,16 @@ use super::remote::Remote;
 use crate::model::clashes::{MachineFacts, Surroundings};
 use crate::model::homes::Findings;
 
-/// Prints a line for each argument: `-` if there is no such data, or else `+` and the running containers that use it.
+/// Prints a line for each store: `-` if there is no such data, or else `+` and the running containers that use it.
+/// Unrelated containers often share a directory, so only those of the Compose project `$1` count there.
 const FIND_STORES: &str = r#"volumes=$(docker volume ls --quiet) || exit
+    project=$1; shift
+    users() { echo + $(docker ps --filter "volume=$store" --format '{{.Names}}' "$@"); }
+    has_content() { if [ -d "$1" ]; then [ -n "$(find "$1/" -mindepth 1 -print -quit)" ]; else [ -s "$1" ]; fi; }
     for store; do
         case $store in
-            /*) if [ -d "$store" ]; then [ -n "$(find "$store/" -mindepth 1 -print -quit)" ]; else [ -s "$store" ]; fi && echo + || echo - ;;
-            *) if printf '%s\n' "$volumes" | grep -qxF -e "$store"; then
-                   echo + $(docker ps --filter "volume=$store" --format '{{.Names}}')
-               else echo -; fi ;;
+            /*) if has_content "$store"; then users --filter "label=com.docker.compose.project=$project"; else echo -; fi ;;
+            *) if printf '%s\n' "$volumes" | grep -qxF -e "$store"; then users; else echo -; fi ;;
         esac
     done"#;
 
@@ -42,6 +44,7 @@ pub(super) fn on_nodes(
 pub(super) fn find_stores(
     remote: &Remote<'_>,
     overview: &Overview,
+    application: &str,
     stores: &BTreeSet<Store>,
 ) -> anyhow::Result<Findings> {
     let mut findings = Findings::new();
@@ -52,7 +55,9 @@ pub(super) fn find_stores(
         .iter()
         .map(|(Store::Volume { name: source, .. } | Store::Path(source))| source.as_str())
         .collect();
-    for (node, text) in on_nodes(remote, overview, FIND_STORES, &sources)? {
+    for (node, text) in
+        on_nodes(remote, overview, FIND_STORES, &[&[application], sources.as_slice()].concat())?
+    {
         for (store, users) in
             stores.iter().zip(text.lines()).filter_map(|(store, line)| Some((store, line.strip_prefix('+')?)))
         {

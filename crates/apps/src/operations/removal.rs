@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_catalog::schedule::change::Change;
+
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::EXIT_SUCCESS;
 use corediscover_host::hint::fault;
@@ -16,11 +16,11 @@ use super::driver::Driver;
 use super::ledger::Ledger;
 use super::remote::{Remote, connect};
 use super::submission::{self, Signed};
-use super::{Access, Reporter, UNCHANGED, cleanup, diagnosis, now, unknown_application};
+use super::{Access, Reporter, UNCHANGED, cleanup, diagnosis, now, probes, unknown_application};
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
 use crate::model::translate::DATA_DIRECTORY;
-use crate::model::unit::{Description, anchor, application_of};
+use crate::model::unit::{Description, application_of};
 
 /// Deletes the volume or path `$1`, unless a container uses the volume.
 const DELETE: &str = r#"case $1 in
@@ -52,7 +52,7 @@ pub fn run(
     }
     let (interruption, begin) = (&Interruption::defer()?, now());
     ledger.locked(remote, |ledger| {
-        update_anchors(remote, application, &snapshot)?;
+        submission::update_anchors(remote, application, &snapshot)?;
         let running = units.iter().filter(|unit| snapshot.overview.units[*unit].desired > Phase::Inactive);
         let mut rollout = Rollout::stop(running.cloned(), ledger.record.revisions.last(), timeout);
         if let Some(failure) =
@@ -72,21 +72,37 @@ pub fn run(
         }
         Ok(())
     })?;
+    if with_volumes {
+        note_leftovers(remote, application, &snapshot, reporter)?;
+    }
     reporter.line(&format!("{application} is removed."));
     Ok(EXIT_SUCCESS)
 }
 
-/// `fleet unpin` and `fleet move --without-data` may have changed only the pin of a replica.
-fn update_anchors(remote: &Remote<'_>, application: &str, snapshot: &Snapshot) -> anyhow::Result<()> {
-    let (pins, mut changes) = (&snapshot.overview.pins, Vec::new());
-    for (name, description) in snapshot.replicas(application) {
-        let Some(pin) = pins.get(&name.unit()).filter(|pin| pin.problem.is_none()) else { continue };
-        let anchors =
-            description.stores(name.instance).map(|(store, _)| anchor(application, &store, false).0);
-        let stale = anchors.filter(|name| snapshot.files.contains_key(name) && pins.get(name) != Some(pin));
-        changes.extend(stale.map(|name| Change::Unpin { name, to: Some(pin.node.clone()) }));
+/// Names the data without an anchor, such as that of a global service, or the old copy of a move.
+fn note_leftovers(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<()> {
+    let descriptions =
+        snapshot.descriptions.iter().filter(|(name, _)| application_of(name) == Some(application));
+    let stores = descriptions
+        .flat_map(|(_, description)| description.stores("1"))
+        .filter(|(_, is_writable)| *is_writable);
+    for (store, holders) in probes::find_stores(
+        remote,
+        &snapshot.overview,
+        application,
+        &stores.map(|(store, _)| store).collect(),
+    )? {
+        let nodes = Vec::from_iter(holders.into_keys()).join(", ");
+        reporter.console.note(&format!(
+            "WARNING: {store} still exists on {nodes}. Delete it there, or a new deployment will use it"
+        ));
     }
-    remote.cluster.change(changes)
+    Ok(())
 }
 
 /// Keeps or deletes the data of one anchor.

@@ -41,6 +41,8 @@ pub(super) struct Request {
 pub(super) struct Checked {
     pub request: Request,
     pub plan: Plan,
+    /// The facts about data that the plan's table does not show.
+    pub warnings: Vec<String>,
     revision: Revision,
     snapshot: Snapshot,
 }
@@ -53,7 +55,7 @@ impl Request {
         }
         let is_selected = |name: &str| self.only.as_ref().is_none_or(|only| only.contains(name));
         let plan = Plan::new(&self.target, &planned, &snapshot, &is_selected).map_err(refusal)?;
-        Ok(Checked { request: self, plan, revision, snapshot })
+        Ok(Checked { request: self, plan, warnings: Vec::new(), revision, snapshot })
     }
 
     pub(super) fn unchecked(self, snapshot: Snapshot) -> anyhow::Result<Checked> {
@@ -90,10 +92,30 @@ impl Checked {
     }
 
     fn place(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
-        let Self { request: Request { target, .. }, plan, snapshot, .. } = self;
-        let findings =
-            probes::find_stores(remote, &snapshot.overview, &plan.unrecorded_stores(target, snapshot))?;
-        plan.place(target, snapshot, &findings).map_err(refusal)
+        let Self { request: Request { target, .. }, plan, snapshot, warnings, .. } = self;
+        let (overview, stores) = (&snapshot.overview, plan.unrecorded_stores(target, snapshot));
+        let findings = probes::find_stores(remote, overview, &target.application, &stores)?;
+        plan.place(target, snapshot, &findings).map_err(refusal)?;
+        let asked = remote.nodes(overview);
+        for node in overview
+            .machines
+            .keys()
+            .filter(|node| !stores.is_empty() && asked.iter().all(|(other, _)| other != *node))
+        {
+            warnings.push(format!(
+                "WARNING: {node} cannot be asked whether it already has the data of a new volume"
+            ));
+        }
+        for (store, holders) in findings {
+            let nodes = Vec::from_iter(holders.into_keys()).join(", ");
+            warnings.push(format!("note: {store} already exists on {nodes}"));
+        }
+        let abandoned = target.abandoned(snapshot).into_iter();
+        warnings
+            .extend(abandoned.map(|store| {
+                format!("WARNING: no service mounts {store} any more. It stays on its machine")
+            }));
+        Ok(())
     }
 
     fn sign(
@@ -228,27 +250,45 @@ impl Checked {
             let response = driver.remote.request(&request)?;
             anyhow::ensure!(response.status == 200, "cannot create the network {network}: {}", response.body);
         }
+        submission::update_anchors(driver.remote, &target.application, snapshot)?;
         signed.store(driver.remote, &snapshot.overview, &plan.inactive)?;
         let mut rollout = Rollout::new(plan, target, snapshot, *timeout);
         let failure = driver.run(&mut rollout, signed)?;
         Ok((rollout, failure))
     }
 
-    /// The pinned services whose new version may have run.
+    /// The services with data whose new version may have run.
     fn kept(&self, rollout: &Rollout, failure: &Failure) -> BTreeSet<String> {
         let has_run = |wanted: &Wanted| {
             let name = &wanted.unit.name;
-            wanted.home.is_some()
-                && !wanted.is_stored
+            !wanted.is_stored
                 && rollout.has_launched(name)
                 && !(*name == failure.unit && failure.reason.contains(PULL_FAILED))
         };
-        let changed = self
+        let changed = self.plan.services.iter().filter(|(name, part)| {
+            matches!(part.action, Action::Create | Action::Update)
+                && self.request.target.services[*name].description.keeps_data()
+        });
+        changed.filter(|(_, part)| part.replicas.iter().any(has_run)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Lets the running jobs finish, and destroys the failed ones, which systemd would run again after a reboot.
+    fn end_jobs(&self, driver: &mut Driver<'_, '_>) -> anyhow::Result<()> {
+        let jobs = self
             .plan
             .services
-            .iter()
-            .filter(|(_, part)| matches!(part.action, Action::Create | Action::Update));
-        changed.filter(|(_, part)| part.replicas.iter().any(has_run)).map(|(name, _)| name.clone()).collect()
+            .values()
+            .filter(|part| part.action == Action::Run)
+            .flat_map(|part| &part.replicas);
+        let overview = driver.remote.cluster.overview()?;
+        for job in jobs.map(|wanted| &wanted.unit.name).filter(|job| overview.units.contains_key(*job)) {
+            let failure =
+                driver.run(&mut Rollout::wait_for(job, self.request.timeout), &Signed::default())?;
+            if failure.is_some_and(|failure| !failure.is_timeout) {
+                submission::destroy(driver.remote, &overview, [job.clone()])?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the application is back at its previous revision, apart from the pinned services.
@@ -267,8 +307,7 @@ impl Checked {
             );
             return Ok(false);
         }
-        // After a reboot, systemd would run the job again.
-        submission::destroy(remote, &remote.cluster.overview()?, is_job.then(|| failure.unit.clone()))?;
+        self.end_jobs(driver)?;
         let Some(previous) = previous else {
             let note = format!(
                 "note: there is no earlier revision, so the services stay for inspection. `corediscover app rm {application}` removes them"
@@ -281,7 +320,7 @@ impl Checked {
             .map_err(refusal)?
             .with_pinned_as_they_run(&self.snapshot);
         let target = before.fallback(&self.request.target, &kept);
-        // An interrupted command may have changed further services. Jobs that are still running may finish.
+        // An interrupted command may have changed further services.
         let differs = |name: &&String| previous.services.get(*name) != self.revision.services.get(*name);
         let names = self.plan.services.keys().filter(differs).chain(&rollout.touched);
         let only = names

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::deploy::next_version;
 use corediscover_scheduler::operations::sealing::Sealer;
 use corediscover_scheduler::operations::signers;
@@ -16,6 +18,8 @@ use super::ledger::RETRY_TIME;
 use super::remote::Remote;
 use crate::model::plan::Wanted;
 use crate::model::rollout::Order;
+use crate::model::snapshot::Snapshot;
+use crate::model::unit::{anchor, application_of};
 
 /// So few orders fit into one request, in which a unit and its pin arrive together.
 const ORDERS_PER_REQUEST: usize = 24;
@@ -26,6 +30,8 @@ pub(super) struct Signed {
     units: BTreeMap<String, (Submission, Option<String>)>,
     /// The attachments that the table may lack, by unit.
     attachments: BTreeMap<String, Change>,
+    /// The machines to which the application's units were pinned when the plan was made.
+    pins: BTreeMap<String, String>,
 }
 
 impl Signed {
@@ -56,6 +62,11 @@ impl Signed {
                 (Submission { unit, desired, replaces, ..Submission::default() }, home.clone()),
             );
         }
+        let application = signed.units.keys().find_map(|name| application_of(name));
+        let pins = overview.pins.iter().filter(|(name, _)| {
+            UnitName::parse(name).is_some_and(|name| Some(name.application) == application)
+        });
+        signed.pins = pins.map(|(name, pin)| (name.clone(), pin.node.clone())).collect();
         let submissions = signed.units.values_mut().map(|(submission, _)| submission);
         signers::sign(&remote.session.key_files(), overview, submissions, console)?;
         Ok(signed)
@@ -82,6 +93,7 @@ impl Signed {
         orders: &[Order],
     ) -> anyhow::Result<()> {
         for orders in orders.chunks(ORDERS_PER_REQUEST) {
+            self.check_pins(overview)?;
             let attempt = |overview: &Overview| {
                 remote.cluster.change(orders.iter().flat_map(|order| self.changes(order, overview)).collect())
             };
@@ -94,6 +106,22 @@ impl Signed {
                 }
             }
             result?;
+        }
+        Ok(())
+    }
+
+    /// `fleet move` does not take the lease, and the plan would start the unit on the old copy of its data.
+    fn check_pins(&self, overview: &Overview) -> anyhow::Result<()> {
+        for (name, planned) in &self.pins {
+            let home = self.units.get(name).and_then(|(_, home)| home.as_ref());
+            let has_moved =
+                overview.pins.get(name).is_some_and(|pin| pin.node != *planned && home != Some(&pin.node));
+            if has_moved || overview.transfer_of(name).is_some() {
+                return Err(fault(
+                    format!("another command has moved {name} meanwhile"),
+                    "wait for the move, and repeat this command",
+                ));
+            }
         }
         Ok(())
     }
@@ -139,4 +167,21 @@ pub(super) fn destroy(
     units: impl IntoIterator<Item = String>,
 ) -> anyhow::Result<()> {
     Signed::default().send(remote, overview, &units.into_iter().map(Order::Destroy).collect::<Vec<_>>())
+}
+
+/// `fleet unpin` and `fleet move --without-data` may have changed only the pin of a replica.
+pub(super) fn update_anchors(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+) -> anyhow::Result<()> {
+    let (pins, mut changes) = (&snapshot.overview.pins, Vec::new());
+    for (name, description) in snapshot.replicas(application) {
+        let Some(pin) = pins.get(&name.unit()).filter(|pin| pin.problem.is_none()) else { continue };
+        let anchors =
+            description.stores(name.instance).map(|(store, _)| anchor(application, &store, false).0);
+        let stale = anchors.filter(|name| snapshot.files.contains_key(name) && pins.get(name) != Some(pin));
+        changes.extend(stale.map(|name| Change::Unpin { name, to: Some(pin.node.clone()) }));
+    }
+    remote.cluster.change(changes)
 }

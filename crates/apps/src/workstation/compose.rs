@@ -65,7 +65,10 @@ impl<'a> Compose<'a> {
         let ProjectOptions { files, name, env_files, profiles, directory } = options;
         let mut command = Command::new(self.program[0]);
         // With the shell's value, Compose would print paths with unresolved links.
-        command.args(&self.program[1..]).env("PWD", &self.working_directory);
+        command
+            .args(&self.program[1..])
+            .current_dir(&self.working_directory)
+            .env("PWD", &self.working_directory);
         let mut add = |flag: &str, values: Vec<OsString>| {
             command.args(values.iter().flat_map(|value| [flag.as_ref(), value.as_os_str()]));
         };
@@ -110,8 +113,8 @@ impl<'a> Compose<'a> {
     pub fn project(&self, output: &mut dyn Console) -> anyhow::Result<Project> {
         let config = |flags: &[&str]| self.config(self.options, flags, &self.input);
         let (json, yaml) = std::thread::scope(|scope| {
-            // Some releases lack the flag, or cannot find an `env_file` with it.
-            let yaml = scope.spawn(|| config(&["--no-path-resolution"]).or_else(|_| config(&[])));
+            // Some releases lack the flag.
+            let yaml = scope.spawn(|| self.unresolved().or_else(|_| config(&[])));
             (config(&["--format=json"]), yaml.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
         });
         let (json, warnings) = json?;
@@ -121,6 +124,26 @@ impl<'a> Compose<'a> {
             .ok()
             .context("cannot parse the YAML that Compose has printed")?;
         Ok(Project::new(&self.directory(), parse(&json)?, yaml))
+    }
+
+    /// Prints the paths as they are written. Compose then finds an `env_file` only from the project's directory.
+    fn unresolved(&self) -> anyhow::Result<(String, String)> {
+        let absolute = |path: &PathBuf| {
+            if path == Path::new("-") { path.clone() } else { self.working_directory.join(path) }
+        };
+        let options = ProjectOptions {
+            files: self.options.files.iter().map(absolute).collect(),
+            env_files: self.options.env_files.iter().map(absolute).collect(),
+            directory: self.options.directory.as_ref().map(absolute),
+            ..self.options.clone()
+        };
+        let there = Compose {
+            program: self.program,
+            options: &options,
+            working_directory: self.directory(),
+            input: Vec::new(),
+        };
+        there.config(&options, &["--no-path-resolution"], &self.input)
     }
 
     /// The directory against which Compose resolves relative paths.

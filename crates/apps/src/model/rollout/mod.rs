@@ -58,6 +58,8 @@ enum Stage {
     First,
     #[default]
     Main,
+    /// Checks that the later steps have not broken a replica that was healthy.
+    Verification,
     /// Removes the other services, which old replicas may use until the end.
     Last,
 }
@@ -128,7 +130,20 @@ impl Rollout {
             )
         });
         let pending = plan.wanted().filter(|wanted| !wanted.is_stored).map(|wanted| wanted.unit.name.clone());
-        Self::with_lanes(lanes.collect(), pending.collect(), timeout)
+        let services = plan.services.values().filter(|part| part.action != Action::Run);
+        let replicas = services.flat_map(|part| &part.replicas).map(|wanted| wanted.unit.name.clone());
+        let verification = Lane {
+            steps: [Step::Wait(replicas.collect())].into(),
+            stage: Stage::Verification,
+            patience: PATIENCE_WITH_NEW_DEPENDENCIES,
+            ..Lane::default()
+        };
+        Self::with_lanes(lanes.chain([(String::new(), verification)]).collect(), pending.collect(), timeout)
+    }
+
+    pub fn wait_for(unit: &str, timeout: Duration) -> Self {
+        let lane = Lane { steps: [Step::Wait(vec![unit.to_owned()])].into(), ..Lane::default() };
+        Self::with_lanes([(String::new(), lane)].into(), BTreeSet::new(), timeout)
     }
 
     /// Restarts the units of each service, one at a time.
@@ -246,6 +261,7 @@ impl Rollout {
             }
             Step::Advance { unit, node } => vec![Order::Advance { unit: unit.clone(), node: node.clone() }],
             Step::Restart(unit) => vec![Order::Restart(unit.clone())],
+            Step::Wait(_) => Vec::new(),
             Step::Stop(units) => {
                 self.stopping.extend(
                     units
@@ -269,7 +285,7 @@ impl Lane {
         turn: &mut Turn,
     ) -> Result<bool, Failure> {
         let (units, node) = match &self.steps[0] {
-            Step::Start(units) | Step::Stop(units) => (units.as_slice(), None),
+            Step::Start(units) | Step::Wait(units) | Step::Stop(units) => (units.as_slice(), None),
             Step::Advance { unit, node } => (std::slice::from_ref(unit), Some(node.as_str())),
             Step::Restart(unit) => (std::slice::from_ref(unit), None),
             Step::Hold(_) => return Ok(true),

@@ -13,6 +13,7 @@ use crate::model::target::{Service, Target};
 pub(super) enum Step {
     /// Launches the units that the table lacks, and waits until all are ready.
     Start(Vec<String>),
+    Wait(Vec<String>),
     /// Stores a new version of a global unit, which no machine installs yet.
     Hold(String),
     Advance {
@@ -39,7 +40,9 @@ pub(super) fn of_service(
     // An old replica goes first if it does not serve, or if it may hold data or ports.
     let (first, mut serving): (Vec<String>, Vec<String>) = part.obsolete.iter().cloned().partition(|unit| {
         let old = &snapshot.descriptions[unit];
-        old.is_in_place || old.is_job || progress(overview, unit, None, true) != Progress::Done
+        let is_in_the_way =
+            old.keeps_data() || old.is_one_per_machine || (old.is_in_place && old.shares_data());
+        is_in_the_way || old.is_job || progress(overview, unit, None, true) != Progress::Done
     });
     let size = if state.parallelism == 0 { usize::MAX } else { state.parallelism as usize };
     let (replaced, others): (Vec<&Wanted>, Vec<&Wanted>) = part

@@ -48,7 +48,7 @@ pub struct Inputs {
     pub variables: BTreeMap<String, String>,
     /// By the path that [`Project::relative`] returns.
     pub choices: BTreeMap<String, Choice>,
-    /// The versions that the application already has, whose decisions about paths stay in effect.
+    /// The application's versions and anchors. The first decision about a path in this list stays in effect.
     pub earlier: Vec<Description>,
     /// By service. A service without an entry gets [`Image::unresolved`].
     pub images: BTreeMap<String, Image>,

@@ -199,12 +199,16 @@ impl Builder<'_> {
         self.bind(KEY, &source, target, &options)
     }
 
+    fn mounts(&self, path: &Path) -> bool {
+        items(&self.service[KEY]).any(|mount| mount["source"].as_str().map(Path::new) == Some(path))
+    }
+
     fn choose(&mut self, path: &Path, shown: &str, on_machine: &str) -> Result<Choice, Problem> {
         let Self { project, inputs, .. } = *self;
-        let earlier = || inputs.earlier.iter();
-        let was_data = earlier().flat_map(|version| &version.mounts).any(|mount| mount.source == on_machine);
-        let was_sent = earlier().any(|version| version.sent.contains(shown));
-        let stored = if was_sent { Some(Choice::Files) } else { was_data.then_some(Choice::Data) };
+        let stored = inputs.earlier.iter().find_map(|version| {
+            let was_data = version.mounts.iter().any(|mount| mount.source == on_machine);
+            if version.sent.contains(shown) { Some(Choice::Files) } else { was_data.then_some(Choice::Data) }
+        });
         if let Some(choice) = inputs.choices.get(shown).copied().or(stored) {
             self.description.sent.extend((choice == Choice::Files).then(|| shown.to_owned()));
             return Ok(choice);
@@ -225,6 +229,10 @@ impl Builder<'_> {
             content if content.is_empty() => Ok(Choice::Data),
             LocalPath::File(_) => Ok(Choice::Files),
             _ if !written.contains(&path) => Ok(Choice::Files),
+            LocalPath::Directory(tree) if tree.files.keys().all(|name| self.mounts(&path.join(name))) => {
+                self.note(KEY, format!("{shown} starts empty, because each of its files has its own mount"));
+                Ok(Choice::Data)
+            }
             _ => Err(self.problem(
                 KEY,
                 format!("{shown} has content on this computer, and a container may write to it"),

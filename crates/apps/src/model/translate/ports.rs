@@ -134,7 +134,7 @@ impl Builder<'_> {
             let endpoint = endpoints.entry(port).or_insert_with(|| Endpoint { port, ..Endpoint::default() });
             endpoint.tags.push(tag);
             // Many images publish further ports on which they listen only with some settings.
-            endpoint.is_checked |= matches!(exposure, Exposure::Route { .. });
+            endpoint.is_checked |= matches!(exposure, Exposure::Route { .. }) || exposures.len() == 1;
         }
         if exposures.iter().filter(|exposure| !exposure.is_host()).count() > PROXIED_MAX {
             let reason = format!("a service is limited to {PROXIED_MAX} routes and ports of the proxy");
