@@ -1,0 +1,51 @@
+//! Version 1 of the stored formats. Clusters keep this data, so the fixtures must never change.
+
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::validation::parse_unit;
+use corediscover_host::versioned::Format;
+use corediscover_registration::application::{LABEL, Registration};
+use serde_json::{Value, json};
+
+use crate::model::container::{self, ContainerFile};
+use crate::model::record::{self, Record};
+use crate::model::unit::{Description, Supervision, version_of, without_replica_rules};
+
+const RECORD: &str = include_str!("../../../../../tests/fixtures/apps-1/record.json");
+const CONTAINER: &str = include_str!("../../../../../tests/fixtures/apps-1/container.json");
+const UNIT: &str = include_str!("../../../../../tests/fixtures/apps-1/app.shop.db@1.service");
+
+fn parse(text: &str) -> Value {
+    serde_json::from_str(text).unwrap()
+}
+
+#[test]
+fn a_record_of_format_1_opens_whole() {
+    let format = Format::new(record::FORMAT);
+    let record: Record = format.decode(RECORD.as_bytes()).unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&format.encode(&record).unwrap()).unwrap(), parse(RECORD));
+    assert_eq!(record.current().unwrap().number, 1);
+}
+
+#[test]
+fn a_container_file_of_format_1_opens_whole() {
+    let file: ContainerFile = Format::new(container::FORMAT).decode(CONTAINER.as_bytes()).unwrap();
+    let mut file = ContainerFile { format: 1, ..file };
+    assert_eq!(json!(file), parse(CONTAINER));
+    let label = file.create["Labels"][LABEL].as_str().unwrap();
+    assert_eq!(json!(serde_json::from_str::<Registration>(label).unwrap()), parse(label));
+
+    file.resolve(&UnitName { application: "shop", service: "db", instance: "2" });
+    let directory = "/run/corediscover-files/app.shop.db@2.service/files/0";
+    assert_eq!(file.directories, [directory]);
+    let binds =
+        json!(["shop_data:/data:rw", "shop_db_0a1b2c3d_2:/cache:rw", format!("{directory}:/conf:ro,z")]);
+    assert_eq!(file.create["HostConfig"]["Binds"], binds);
+}
+
+#[test]
+fn a_unit_of_format_1_opens_whole_and_keeps_its_version() {
+    parse_unit("app.shop.db@1.service", UNIT).unwrap();
+    let supervision = Supervision { restart: "always", restart_seconds: 2, stop_seconds: 10 };
+    assert_eq!(Description::parse(UNIT).render("shop", "db", &supervision), without_replica_rules(UNIT));
+    assert_eq!(version_of(UNIT), "ve2897e782d");
+}
