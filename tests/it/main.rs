@@ -12,6 +12,7 @@ mod acl_hints;
 mod acl_policy;
 mod acl_races;
 mod acl_revocation;
+mod apps;
 mod architecture;
 mod attachments;
 mod bad_input;

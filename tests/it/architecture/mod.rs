@@ -20,6 +20,7 @@ const PURE: &[&str] = &[
     "crates/gossip",
     "crates/registration",
     "crates/snapshot",
+    "crates/apps/src/model",
     "crates/dns/src/explain",
     "crates/dns/src/model",
     "crates/doctor/src/model",
@@ -36,6 +37,9 @@ const PURE: &[&str] = &[
     "crates/ssh/src/model",
     "crates/template/src/model",
 ];
+
+/// Imports of pure items from modules that also do I/O.
+const PURE_IMPORTS: &[&str] = &["use corediscover_scheduler::operations::progress::{Progress, progress};"];
 
 /// The start of a path into one of our crates: the crate, unless it is the current one, and the top-level module.
 static OWN_PATH: LazyLock<Regex> =
@@ -88,6 +92,7 @@ const PLACES: &[(&str, &[&str])] = &[
     (
         "bollard",
         &[
+            "crates/apps/src/container.rs",
             "crates/registrator/src/docker/",
             "crates/local/src/checks/docker.rs",
             "crates/network/src/docker.rs",
@@ -225,7 +230,7 @@ fn violations(path: &Path, code: &str) -> Vec<String> {
     for (number, line) in code.lines().enumerate() {
         let line = line.split("//").next().unwrap_or_default();
         let mut report = |problem: String| found.push(format!("{name}:{}: {problem}", number + 1));
-        if must_be_pure {
+        if must_be_pure && !PURE_IMPORTS.contains(&line) {
             for word in IMPURE.iter().filter(|word| names(line, word)) {
                 report(format!("must not use `{word}`"));
             }

@@ -2,6 +2,7 @@
 //! polling with a timeout.
 
 pub(crate) mod client;
+pub(crate) mod compose;
 pub(crate) mod concurrent;
 pub(crate) mod docker;
 pub(crate) mod etc;

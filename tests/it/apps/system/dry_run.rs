@@ -1,0 +1,116 @@
+//! The plans and the refusals of `deploy --dry-run`.
+
+use serde_json::{Value, json};
+
+use super::Workstation;
+
+#[track_caller]
+fn plan(workstation: &Workstation, flags: &[&str]) -> Value {
+    let (status, output, errors) = workstation.dry_run(&[&["--json"], flags].concat());
+    assert_eq!(status, 0, "{errors}");
+    serde_json::from_str(&output).unwrap()
+}
+
+#[test]
+fn the_plan_is_a_table_or_json_and_notes_go_to_standard_error() {
+    let workstation = Workstation::with_compose(
+        "services:
+          web: {image: 'web:1', x-routes: [shop.example.com], deploy: {replicas: 3, labels: {a: b}}}
+          migrate: {image: 'web:1', x-job: true}",
+    );
+    let (status, output, errors) = workstation.dry_run(&[]);
+    assert_eq!(status, 0, "{errors}");
+    let rows: Vec<String> =
+        output.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect();
+    assert_eq!(rows[1..], ["migrate run 1 web:1 - -", "web create 3 web:1 - http://shop.example.com/"]);
+    assert!(errors.contains("services.web.deploy.labels has no effect"), "{errors}");
+    assert!(errors.contains("no cluster is known"), "{errors}");
+
+    let rows = json!([
+        {"service": "migrate", "action": "run", "replicas": 1, "image": "web:1", "pinned_to": [], "endpoints": []},
+        {
+            "service": "web", "action": "create", "replicas": 3, "image": "web:1", "pinned_to": [],
+            "endpoints": ["http://shop.example.com/"],
+        },
+    ]);
+    assert_eq!(plan(&workstation, &[]), json!({"application": "shop", "outcome": "planned", "plan": rows}));
+}
+
+#[test]
+fn the_flags_of_compose_select_the_project() {
+    let workstation = Workstation::with_compose("services: {unused: {image: unused}}");
+    workstation.write(
+        "base.yaml",
+        "services:
+          web: {image: 'web:${TAG}', secrets: [token]}
+          debug: {image: debug, profiles: [debug]}
+          other: {image: other, profiles: [other]}\nsecrets: {token: {environment: TOKEN}}",
+    );
+    workstation.write("large.yaml", "services: {web: {scale: 4}}");
+    workstation.write("live.env", "TAG=7\nTOKEN=hunter2\n");
+    let flags = "-f base.yaml -f large.yaml -p live --env-file live.env --profile debug";
+    let plan = plan(&workstation, &Vec::from_iter(flags.split(' ')));
+    assert_eq!(plan["application"], "live");
+    let rows = plan["plan"].as_array().unwrap().iter();
+    let rows: Value = rows.map(|row| json!([row["service"], row["image"], row["replicas"]])).collect();
+    assert_eq!(rows, json!([["debug", "debug", 1], ["web", "web:7", 4]]));
+    workstation.assert_refused(&["-f", "base.yaml"], &["secrets.token.environment", "TOKEN is not set"]);
+}
+
+#[test]
+fn each_refused_key_is_reported_with_its_service_and_a_fix() {
+    let workstation = Workstation::with_compose(
+        "services:
+          db: {image: db, mac_address: '02:00:00:00:00:01'}
+          web: {image: web, volumes_from: [db]}",
+    );
+    let parts = [
+        "services.db.mac_address: ",
+        "hint: remove the key, and use the service's name",
+        "services.web.volumes_from: ",
+        "hint: list the same named volume in both services",
+        "2 problems",
+    ];
+    workstation.assert_refused(&[], &parts);
+}
+
+#[test]
+fn a_file_over_the_limit_is_refused() {
+    let workstation = Workstation::with_compose("services: {web: {image: web, volumes: ['./big:/big:ro']}}");
+    workstation.write("big", &"x".repeat((1 << 20) + 1));
+    workstation
+        .assert_refused(&[], &["services.web.volumes: ./big", "1 MiB", "hint: copy it into the image"]);
+}
+
+#[test]
+fn names_that_are_too_long_are_refused() {
+    let long = "n".repeat(56);
+    let workstation = Workstation::with_compose(&format!("services: {{{long}: {{image: web}}}}"));
+    workstation.assert_refused(&[], &[&format!("services.{long}: "), "longer than 57", "hint: rename"]);
+    workstation.assert_refused(&["-p", &"p".repeat(57)], &["cannot be the name of an application", "use -p"]);
+}
+
+#[test]
+fn two_services_cannot_publish_one_port() {
+    let workstation = Workstation::with_compose(
+        "services: {api: {image: api, ports: ['8080:80']}, web: {image: web, ports: ['8080:81']}}",
+    );
+    let reason = "services.web.ports: the service api of shop already has port 8080/tcp";
+    workstation.assert_refused(&[], &[reason, "hint: choose another port"]);
+}
+
+#[test]
+fn a_writable_directory_needs_a_choice_unless_its_files_have_their_own_mounts() {
+    let workstation = Workstation::with_compose(
+        "services: {web: {image: web, volumes: ['./state:/state', './state/web.conf:/etc/web.conf']}}",
+    );
+    workstation.write("state/web.conf", "setting");
+    let (status, _, errors) = workstation.dry_run(&[]);
+    assert_eq!(status, 0, "{errors}");
+    assert!(errors.contains("./state starts empty"), "{errors}");
+    assert!(errors.contains("./state/web.conf is sent"), "{errors}");
+
+    workstation.write("state/other", "data");
+    workstation.assert_refused(&[], &["./state has content", "--files ./state", "--data ./state"]);
+    assert_eq!(plan(&workstation, &["--data", "./state"])["outcome"], "planned");
+}
