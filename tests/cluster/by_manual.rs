@@ -76,6 +76,7 @@ impl Site {
         let programs = root.path().join("usr/local/bin");
         fs::create_dir_all(&programs).unwrap();
         fs::copy(binary(), programs.join("corediscover")).unwrap();
+        fs::copy(crate::compose::program(), programs.join("docker-compose")).unwrap();
         let keys = root.path().join("root/.ssh");
         fs::create_dir_all(&keys).unwrap();
         write_atomic(&keys.join("id_rsa"), &vagrant_key(), 0o600).unwrap();
@@ -195,8 +196,8 @@ fn by_getting_started(site: &Site) {
     let export = create.lines().find(|line| line.starts_with("export ")).unwrap();
     let output = run_shell(&site.workstation, &format!("{export}\n{}", rest.concat()));
     let lines = |start: &str| output.lines().filter(|line| line.starts_with(start)).count();
-    assert_eq!(lines("Hello from the API"), 3, "one direct request and two through the proxy: {output}");
-    assert_eq!(lines("served by "), 2, "{output}");
+    assert_eq!(["Hello from ", "Welcome from ", "This is the API"].map(lines), [1; 3], "{output}");
+    assert!(page.contains(include_str!("../../examples/hello/compose.yaml")));
     for machine in &site.machines {
         assert_eq!(machine.try_output(&["systemctl", "cat", "corediscover-agent.service"]), None, "{output}");
     }

@@ -8,6 +8,8 @@ mod acls;
 mod by_ignition;
 mod by_manual;
 mod by_vagrant;
+#[path = "../it/support/compose.rs"]
+mod compose;
 mod debian_13;
 mod deployments;
 #[allow(dead_code, reason = "the other tests use the rest of it")]

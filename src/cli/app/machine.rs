@@ -34,7 +34,7 @@ fn read_input<T: serde::de::DeserializeOwned>() -> anyhow::Result<T> {
 pub(super) fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
     match command {
         Command::CreateContainer { one_off, unit } => {
-            block_on(container::create(&unit, one_off.then(read_input).transpose()?))?
+            block_on(container::create(&unit, one_off.then(read_input).transpose()?))?;
         }
         Command::RemoveContainer { unit } => block_on(container::remove(&unit))?,
         Command::Request(connection) => {

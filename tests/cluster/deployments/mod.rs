@@ -1,6 +1,7 @@
 //! The scheduler on whole machines.
 
 mod application;
+mod compose;
 mod databases;
 mod documented;
 mod failures;

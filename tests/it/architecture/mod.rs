@@ -38,9 +38,6 @@ const PURE: &[&str] = &[
     "crates/template/src/model",
 ];
 
-/// Imports of pure items from modules that also do I/O.
-const PURE_IMPORTS: &[&str] = &["use corediscover_scheduler::operations::progress::{Progress, progress};"];
-
 /// The start of a path into one of our crates: the crate, unless it is the current one, and the top-level module.
 static OWN_PATH: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("(?:crate|corediscover_([a-z_]+))::([[:word:]]*)").unwrap());
@@ -230,7 +227,7 @@ fn violations(path: &Path, code: &str) -> Vec<String> {
     for (number, line) in code.lines().enumerate() {
         let line = line.split("//").next().unwrap_or_default();
         let mut report = |problem: String| found.push(format!("{name}:{}: {problem}", number + 1));
-        if must_be_pure && !PURE_IMPORTS.contains(&line) {
+        if must_be_pure {
             for word in IMPURE.iter().filter(|word| names(line, word)) {
                 report(format!("must not use `{word}`"));
             }

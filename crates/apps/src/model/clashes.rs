@@ -23,6 +23,8 @@ pub struct MachineFacts {
     /// The Docker networks that do not belong to the cluster.
     pub local_networks: BTreeSet<String>,
     pub has_proxy: bool,
+    /// The TCP ports that the proxy forwards. It keeps them open for a while after their service is gone.
+    pub proxy_ports: BTreeSet<u16>,
 }
 
 impl MachineFacts {
@@ -30,6 +32,7 @@ impl MachineFacts {
     pub const SCRIPT: &'static str = r#"cd /proc/net || exit
         grep -hs ' 0A ' tcp tcp6 | sed 's/^/tcp /'
         grep -hs ' 07 ' udp udp6 | sed 's/^/udp /'
+        grep -hs '^listen tcp:' /run/corediscover-proxy/*.cfg
         docker network ls --format 'network {{.Name}} {{.Label "corediscover.network"}}'"#;
 
     pub fn parse(text: &str) -> Self {
@@ -37,6 +40,7 @@ impl MachineFacts {
         for line in text.lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["network", name] => drop(facts.local_networks.insert(name.to_owned())),
+                ["listen", name] => facts.proxy_ports.extend(name.trim_start_matches("tcp:").parse::<u16>()),
                 ["tcp", _, local, ..] => facts.sockets.extend(socket("tcp", local)),
                 ["udp", _, local, ..] => facts.sockets.extend(socket("udp", local)),
                 _ => {}
@@ -45,7 +49,14 @@ impl MachineFacts {
         facts
     }
 
-    fn occupies(&self, exposure: &Exposure) -> bool {
+    fn occupies(&self, exposure: &Exposure, catalog: &BTreeMap<String, Vec<String>>) -> bool {
+        if let Some((port, "tcp")) = exposure.socket()
+            && self.proxy_ports.contains(&port)
+        {
+            let route = format!("urlprefix-:{port}");
+            let mut tags = catalog.values().filter(|tags| !is_marked(tags)).flatten();
+            return tags.any(|tag| tag.split(' ').next() == Some(&route));
+        }
         let wanted = if let Exposure::Host { address, .. } = exposure { *address } else { None };
         self.sockets.iter().any(|(protocol, address, port)| {
             exposure.socket() == Some((*port, protocol))
@@ -199,7 +210,7 @@ pub fn with_surroundings(
                 !exposure.is_host() || (may_run_on(node) && snapshot.meets_constraints(description, node))
             });
             if let Some(((node, _), (port, protocol))) =
-                machines.find(|(_, facts)| facts.occupies(exposure)).zip(exposure.socket())
+                machines.find(|(_, facts)| facts.occupies(exposure, &found.catalog)).zip(exposure.socket())
             {
                 let fix = "publish another port, or stop that program; `ss -lntup` on the machine shows it";
                 problems.push(problem(format!("port {port}/{protocol} is already in use on {node}"), fix));

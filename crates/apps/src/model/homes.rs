@@ -147,7 +147,7 @@ impl Group {
     ) -> Result<Option<String>, Problem> {
         for store in self.unrecorded(snapshot) {
             let mut holders = findings.get(store).cloned().unwrap_or_default();
-            let elsewhere = Vec::from_iter(holders.keys().map(String::as_str)).join(" and ");
+            let elsewhere = holders.keys().map(String::as_str).collect::<Vec<_>>().join(" and ");
             holders.retain(|node, _| {
                 self.meets_constraints(snapshot, node) && home.as_ref().is_none_or(|home| home == node)
             });

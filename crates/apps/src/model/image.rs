@@ -32,8 +32,9 @@ impl Image {
     }
 
     /// An image of the workstation, from the output of `docker image inspect`.
-    pub fn to_push(source: &str, service: &str, inspection: &Value) -> Self {
-        let words = service.split(|one: char| !one.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    pub fn to_push(source: &str, application: &str, inspection: &Value) -> Self {
+        let words =
+            application.split(|one: char| !one.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         let name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
         let reference = format!("{PUSHED_PREFIX}{name}:{}", content(inspection));
         Self { reference, volumes: volumes(inspection), ..Self::unresolved(source) }

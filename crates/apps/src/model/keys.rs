@@ -204,7 +204,7 @@ impl Walk<'_> {
             Some((_, Ignored(reason))) => self.notes.push(format!("{place} has no effect, because {reason}")),
             Some((_, Refused(reason, fix))) => self.problems.push(Problem::new(place, reason, fix)),
             None if path == ["x-route"] => {
-                self.problems.push(Problem::new(place, "there is no such key", "write x-routes"))
+                self.problems.push(Problem::new(place, "there is no such key", "write x-routes"));
             }
             None if path == ["x-routes"] => {
                 self.problems.push(Problem::new(

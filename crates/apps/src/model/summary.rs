@@ -6,7 +6,7 @@ use corediscover_base::table::lay_out;
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
 use corediscover_catalog::schedule::detail;
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_scheduler::operations::progress::{Progress, progress};
+use corediscover_scheduler::model::progress::{Progress, progress};
 use serde::Serialize;
 
 use super::plan::{Action, Plan};
@@ -40,6 +40,8 @@ pub struct PlanRow {
     pub endpoints: Vec<String>,
     #[serde(skip)]
     is_global: bool,
+    #[serde(skip)]
+    is_pinned: bool,
 }
 
 impl PlanRow {
@@ -54,6 +56,7 @@ impl PlanRow {
                 image: state.image,
                 pinned_to: part.replicas.iter().filter_map(|wanted| wanted.home.clone()).collect(),
                 endpoints: state.endpoints,
+                is_pinned: service.is_some_and(|service| service.description.rules.pinned),
                 is_global: service.is_some_and(|service| service.description.rules.global),
             }
         });
@@ -67,7 +70,8 @@ impl PlanRow {
             } else {
                 row.replicas.to_string()
             };
-            let homes = Vec::from_iter(row.pinned_to.iter().map(String::as_str)).join(",");
+            let homes = row.pinned_to.iter().map(String::as_str).collect::<Vec<_>>().join(",");
+            let homes = if homes.is_empty() && row.is_pinned { "one machine".to_owned() } else { homes };
             let action = format!("{:?}", row.action).to_lowercase();
             [row.service.clone(), action, replicas, row.image.clone(), homes, row.endpoints.join(", ")]
         });
@@ -188,7 +192,7 @@ impl HistoryRow {
 
     pub fn table(rows: &[Self]) -> String {
         let cells = rows.iter().map(|row| {
-            let changed = Vec::from_iter(row.changed.iter().map(String::as_str)).join(",");
+            let changed = row.changed.iter().map(String::as_str).collect::<Vec<_>>().join(",");
             let outcome = if row.reason.is_empty() {
                 row.outcome.to_owned()
             } else {

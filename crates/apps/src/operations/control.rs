@@ -55,25 +55,21 @@ impl Control<'_> {
     pub fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         let services: Vec<String> = counts.iter().map(|(name, _)| name.clone()).collect();
         self.revise(&services, reporter, |record, snapshot| {
-            let current = record.current().ok_or_else(|| fault("no deployment has succeeded yet", "run `corediscover deploy`"))?;
-            let mut target = Target::of_revision(self.application, current, snapshot).map_err(refusal)?.with_pinned_as_they_run(snapshot);
+            let never = || fault("no deployment has succeeded yet", "run `corediscover deploy`");
+            let current = record.current().ok_or_else(never)?;
+            let mut target = Target::of_revision(self.application, current, snapshot)
+                .map_err(refusal)?
+                .with_pinned_as_they_run(snapshot);
             for (name, count) in counts {
-                let is_followed = target.services.values().any(|other| other.description.follows.as_ref() == Some(name));
-                let service = target.services.get_mut(name).with_context(|| format!("the current revision has no service {name}"))?;
-                let description = &service.description;
-                let is_single = description.rules.global || description.rules.exclusive || description.follows.is_some() || is_followed;
-                // A second database on the same files would destroy them.
-                let shares_data = description.shares_data();
-                if description.is_job || (*count > 1 && (is_single || (shares_data && service.state.replicas < 2))) {
-                    return Err(fault(
-                        format!("{name} cannot be scaled to {count}: it is a job, is global, or its replicas would share data or a network namespace"),
-                        "if that is safe, set `deploy.replicas` in the Compose file, and run `corediscover deploy`",
-                    ));
-                }
-                service.state.replicas = *count;
+                set_replicas(&mut target, name, *count)?;
             }
-            if target.services.values().map(|service| u64::from(service.state.replicas)).sum::<u64>() > REPLICAS_MAX.into() {
-                return Err(fault(format!("an application is limited to {REPLICAS_MAX} replicas"), "use a smaller number"));
+            if target.services.values().map(|service| u64::from(service.state.replicas)).sum::<u64>()
+                > REPLICAS_MAX.into()
+            {
+                return Err(fault(
+                    format!("an application is limited to {REPLICAS_MAX} replicas"),
+                    "use a smaller number",
+                ));
             }
             let words: Vec<String> = counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
             Ok((format!("scale {}", words.join(" ")), target))
@@ -136,7 +132,7 @@ impl Control<'_> {
     ) -> anyhow::Result<u8> {
         let session = connect(self.access, reporter.console)?;
         let remote = Remote::new(&session)?;
-        Ledger::read_idle(&remote, self.application, reporter.console)?;
+        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, &[service.to_owned()])?;
         let found = snapshot.replicas(self.application).find(|(name, description)| {
             name.service == service
@@ -148,6 +144,42 @@ impl Control<'_> {
             fault(format!("{service} has no pinned replica with the number {index}"), advice)
         })?;
         let code = move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)?;
-        update_anchors(&remote, self.application, &remote.snapshot(self.application)?).map(|()| code)
+        update_anchors(&remote, self.application, &remote.snapshot(self.application)?)?;
+        if code != EXIT_SUCCESS {
+            return Ok(code);
+        }
+        let (mut rollout, begin) = (Rollout::wait_for(&name.unit(), self.timeout), now());
+        let mut driver =
+            Driver { remote: &remote, ledger: &mut ledger, interruption: &Interruption::default(), reporter };
+        if let Some(failure) = driver.run(&mut rollout, &Signed::default())? {
+            return Err(diagnosis::explain(&remote, &failure, begin));
+        }
+        Ok(EXIT_SUCCESS)
     }
+}
+
+fn set_replicas(target: &mut Target, name: &str, count: u32) -> anyhow::Result<()> {
+    let is_followed =
+        target.services.values().any(|other| other.description.follows.as_deref() == Some(name));
+    let service = target
+        .services
+        .get_mut(name)
+        .with_context(|| format!("the current revision has no service {name}"))?;
+    let description = &service.description;
+    let (reason, advice) = if description.is_job {
+        ("it is a job", "`corediscover app run` runs it")
+    } else if count > 1 && description.rules.global {
+        ("it is global", "remove `deploy.mode` from the Compose file")
+    } else if count > 1 && (is_followed || description.follows.is_some()) {
+        ("it shares a network namespace", "remove `network_mode` from the Compose file")
+    } else if count > 1 && description.shares_data() && service.state.replicas < 2 {
+        (
+            "its replicas would write to the same files",
+            "if that is safe, set `deploy.replicas` in the Compose file",
+        )
+    } else {
+        service.state.replicas = count;
+        return Ok(());
+    };
+    Err(fault(format!("{name} cannot be scaled to {count}, because {reason}"), advice))
 }

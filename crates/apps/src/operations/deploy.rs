@@ -15,7 +15,7 @@ use serde_json::json;
 pub use super::images::ImageOptions;
 use super::images::Images;
 use super::ledger::Ledger;
-use super::remote::{Remote, connect};
+use super::remote::{Remote, check_abilities, connect};
 use super::revision::{Checked, Request};
 use super::{Access, Reporter, UNCHANGED, refusal};
 use crate::model::clashes;
@@ -174,7 +174,7 @@ fn prepare(
         translator.notes.push("placement is checked only after the cluster's first deployment".to_owned());
         return Ok((ledger, first.unchecked(snapshot)?));
     }
-    remote.check_abilities(&snapshot.overview)?;
+    check_abilities(&snapshot.overview)?;
     let checked = first.check(&remote, &ledger, snapshot.clone(), reporter)?;
     if options.dry_run {
         let built = images.built_services().join(", ");
@@ -201,7 +201,7 @@ fn prepare(
 
 /// Makes the cluster store inventories and pins.
 fn enable(remote: &Remote<'_>) -> anyhow::Result<()> {
-    remote.check_abilities(&remote.cluster.extended_overview()?)?;
+    check_abilities(&remote.cluster.extended_overview()?)?;
     remote.cluster.change(vec![Change::EnablePins])?;
     let wait = Duration::from_secs(10);
     remote

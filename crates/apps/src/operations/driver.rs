@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
-use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::interruption::Interruption;
 
@@ -110,7 +110,7 @@ impl Driver<'_, '_> {
                 .units
                 .get(unit)
                 .into_iter()
-                .flat_map(|unit| unit.current())
+                .flat_map(UnitView::current)
                 .map(|(node, _)| node.as_str())
                 .collect();
             if nodes.is_empty() { String::new() } else { format!(" on {}", nodes.join(", ")) }

@@ -8,7 +8,7 @@ use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
-use corediscover_scheduler::operations::progress::{Progress, progress};
+use corediscover_scheduler::model::progress::{Progress, progress};
 use corediscover_scheduler::operations::sealing::Sealer;
 
 use super::ledger::Ledger;

@@ -103,7 +103,7 @@ impl<'a> Images<'a> {
                 None if built.contains(&source) => {
                     let inspection = inspect_image(&source)
                         .map_err(|error| fault(causes(&error), "build the image, or omit --no-build"));
-                    Image::to_push(&source, name, &inspection?)
+                    Image::to_push(&source, self.project.name(), &inspection?)
                 }
                 None => self
                     .find(name, service, &remote.nodes(&snapshot.overview), reporter)
@@ -135,7 +135,8 @@ impl<'a> Images<'a> {
             return Ok(Image { login, ..image });
         }
         let local = inspect_image(&source).ok();
-        let to_push = local.as_ref().map(|inspection| Image::to_push(&source, name, inspection));
+        let to_push =
+            local.as_ref().map(|inspection| Image::to_push(&source, self.project.name(), inspection));
         let on = |machine: &Machine| {
             let answer = machine
                 .run_as_root(&["docker", "image", "inspect", "--format={{json .}}", "--", &source], &[])
@@ -207,7 +208,7 @@ impl<'a> Images<'a> {
         let found = self.workstation.login(&registry);
         found
             .map_err(|error| {
-                console.note(&format!("note: no login is sent for {source}: {}", causes(&error)))
+                console.note(&format!("note: no login is sent for {source}: {}", causes(&error)));
             })
             .ok()
             .map(|_| registry)
@@ -224,13 +225,14 @@ impl<'a> Images<'a> {
             let online = overview.inventories.iter().filter(|(node, _)| is_online(overview, node));
             online.map(|(_, inventory)| inventory.images.contains(reference)).collect()
         };
-        let is_here = |name: &str, image: &Image| {
+        let is_here = |image: &Image| {
             let tag = |reference: &str| reference.rsplit(':').next().map(str::to_owned);
-            inspect_image(&image.source)
-                .is_ok_and(|found| tag(&Image::to_push("", name, &found).reference) == tag(&image.reference))
+            inspect_image(&image.source).is_ok_and(|found| {
+                tag(&Image::to_push("", self.project.name(), &found).reference) == tag(&image.reference)
+            })
         };
-        let missing = self.chosen.iter().filter(|(name, image)| {
-            image.is_pushed() && holders(overview, &image.reference).contains(&false) && is_here(name, image)
+        let missing = self.chosen.iter().filter(|(_, image)| {
+            image.is_pushed() && holders(overview, &image.reference).contains(&false) && is_here(image)
         });
         let missing: BTreeMap<String, &str> =
             missing.map(|(_, image)| (image.reference.clone(), image.source.as_str())).collect();

@@ -32,7 +32,7 @@ pub fn list(access: &Access, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> 
             .map_or(if has_units { "unknown" } else { "removed, but its data is kept" }, |last| {
                 last.outcome.word()
             });
-        let (names, revision) = (Vec::from_iter(services.into_keys()), last.map(|last| last.number));
+        let (names, revision) = (services.into_keys().collect::<Vec<_>>(), last.map(|last| last.number));
         let number = revision.map(|number| number.to_string()).unwrap_or_default();
         rows.push([name.to_owned(), names.join(","), format!("{ready}/{total}"), number, outcome.to_owned()]);
         documents.push(json!({"application": name, "services": names, "healthy": ready, "replicas": total, "revision": revision, "outcome": outcome}));

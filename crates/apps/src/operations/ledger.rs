@@ -101,7 +101,7 @@ impl Ledger {
         remote: &Remote<'_>,
         work: impl FnOnce(&mut Self) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let holder = std::env::var("USER").unwrap_or_else(|_| "another user".to_owned());
+        let holder = std::env::var("USER").unwrap_or_else(|_| "an operator".to_owned());
         self.record.lease =
             Some(Lease { id: format!("{:032x}", rand::random::<u128>()), holder, renewed: now() });
         self.save(remote).context(super::UNCHANGED)?;
@@ -135,7 +135,7 @@ impl Ledger {
         let response = loop {
             match remote.request(&request) {
                 Err(_) if self.renewed.is_some() && begin.elapsed() < RETRY_TIME => {
-                    std::thread::sleep(Duration::from_secs(1))
+                    std::thread::sleep(Duration::from_secs(1));
                 }
                 other => break other?,
             }

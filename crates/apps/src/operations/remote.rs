@@ -127,16 +127,16 @@ impl<'a> Remote<'a> {
             )
         })
     }
+}
 
-    /// Fails if a machine could be given a unit that it cannot run.
-    pub(super) fn check_abilities(&self, overview: &Overview) -> anyhow::Result<()> {
-        let is_able = |node: &&String| {
-            let inventory = overview.inventories.get(*node);
-            inventory.is_some_and(|inventory| inventory.abilities.contains(APPLICATIONS))
-        };
-        match overview.machines.keys().filter(|node| is_online(overview, node)).find(|node| !is_able(node)) {
-            Some(node) => Err(fault(format!("{node} runs a release without applications"), UPGRADE)),
-            None => Ok(()),
-        }
+/// Fails if a machine could be given a unit that it cannot run.
+pub(super) fn check_abilities(overview: &Overview) -> anyhow::Result<()> {
+    let is_able = |node: &&String| {
+        let inventory = overview.inventories.get(*node);
+        inventory.is_some_and(|inventory| inventory.abilities.contains(APPLICATIONS))
+    };
+    match overview.machines.keys().filter(|node| is_online(overview, node)).find(|node| !is_able(node)) {
+        Some(node) => Err(fault(format!("{node} runs a release without applications"), UPGRADE)),
+        None => Ok(()),
     }
 }

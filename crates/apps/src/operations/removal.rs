@@ -97,7 +97,7 @@ fn note_leftovers(
         application,
         &stores.map(|(store, _)| store).collect(),
     )? {
-        let nodes = Vec::from_iter(holders.into_keys()).join(", ");
+        let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
         reporter.console.note(&format!(
             "WARNING: {store} still exists on {nodes}. Delete it there, or a new deployment will use it"
         ));

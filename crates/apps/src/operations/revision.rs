@@ -107,7 +107,7 @@ impl Checked {
             ));
         }
         for (store, holders) in findings {
-            let nodes = Vec::from_iter(holders.into_keys()).join(", ");
+            let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
             warnings.push(format!("note: {store} already exists on {nodes}"));
         }
         let abandoned = target.abandoned(snapshot).into_iter();
@@ -164,33 +164,37 @@ impl Checked {
             cleanup::sign_again(remote, self.application(), &self.snapshot, reporter.console)?;
         }
         let (application, number) = (self.application(), self.revision.number);
-        let mut text = if is_settled {
-            format!("{application} is up to date")
-        } else {
-            format!("{application} is healthy")
-        };
-        text += &format!(", at revision {number}.\n");
-        let address = remote
-            .nodes(&self.snapshot.overview)
-            .first()
-            .map(|(_, machine)| machine.place().ip)
-            .unwrap_or_default();
-        let host = if address.contains(':') { format!("[{address}]") } else { address };
-        for (name, state) in &self.revision.services {
-            for endpoint in &state.endpoints {
-                text += &format!("  {name}: {}\n", endpoint.replace("ANY-MACHINE", &host));
-            }
-        }
+        let state = if is_settled { "up to date" } else { "healthy" };
+        let text =
+            format!("{application} is {state}, at revision {number}.\n{}", self.endpoints(remote).concat());
+        let has_failed_repair = error.is_some() && self.revision.outcome == Outcome::Succeeded;
         let document = json!({
             "application": application,
             "revision": number,
-            "outcome": if error.is_some() && self.revision.outcome == Outcome::Succeeded { Outcome::Failed } else { self.revision.outcome },
+            "outcome": if has_failed_repair { Outcome::Failed } else { self.revision.outcome },
             "error": error,
             "plan": rows,
             "replicas": ReplicaRow::all(application, &self.snapshot),
         });
         reporter.result(&document, if error.is_some() { "" } else { &text })?;
         Ok(if error.is_some() { EXIT_FAILED } else { EXIT_SUCCESS })
+    }
+
+    /// One line for each URL and port.
+    fn endpoints(&self, remote: &Remote<'_>) -> Vec<String> {
+        let address = remote
+            .nodes(&self.snapshot.overview)
+            .first()
+            .map(|(_, machine)| machine.place().ip)
+            .unwrap_or_default();
+        let host = &if address.contains(':') { format!("[{address}]") } else { address };
+        let lines = self.revision.services.iter().flat_map(|(name, state)| {
+            state
+                .endpoints
+                .iter()
+                .map(move |endpoint| format!("  {name}: {}\n", endpoint.replace("ANY-MACHINE", host)))
+        });
+        lines.collect()
     }
 
     /// Returns the cause of a failure that has been reported.
@@ -348,7 +352,7 @@ impl Checked {
             driver.reporter.console.note(&format!(
                 "WARNING: the new version of {} stays, because it may have changed its data. \
                  To return to the old one, run `corediscover app -p {application} rollback`",
-                Vec::from_iter(kept.iter().map(String::as_str)).join(", ")
+                kept.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
             ));
         }
         Ok(kept.is_empty())

@@ -144,7 +144,7 @@ impl Signed {
                 }
             }
             Order::Advance { unit, node } => {
-                changes.push(Change::Advance { name: unit.clone(), node: node.clone() })
+                changes.push(Change::Advance { name: unit.clone(), node: node.clone() });
             }
             Order::Restart(name) => changes.push(Change::Restart { name: name.clone() }),
             Order::Destroy(name) => {

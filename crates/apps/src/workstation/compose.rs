@@ -169,8 +169,8 @@ impl<'a> Compose<'a> {
     /// The variables that secrets and configs name. Compose looks them up, because they may be in `.env`.
     pub fn variables(&self, project: &Project) -> anyhow::Result<BTreeMap<String, String>> {
         let definitions = entries(&project.model["secrets"]).chain(entries(&project.model["configs"]));
-        let names: BTreeMap<&str, ()> = definitions
-            .filter_map(|(_, definition)| Some((definition["environment"].as_str()?, ())))
+        let names: BTreeMap<&str, Value> = definitions
+            .filter_map(|(_, definition)| Some((definition["environment"].as_str()?, Value::Null)))
             .collect();
         if names.is_empty() {
             return Ok(BTreeMap::new());

@@ -84,7 +84,7 @@ impl Clusters {
     }
 
     fn select(&self, name: Option<&str>) -> anyhow::Result<Option<&Entry>> {
-        let names = Vec::from_iter(self.clusters.keys().map(String::as_str)).join(", ");
+        let names = self.clusters.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         match name {
             Some(name) => self.clusters.get(name).map(Some).ok_or_else(|| {
                 let known = if names.is_empty() { String::new() } else { format!("use one of {names}, or ") };
@@ -114,7 +114,7 @@ pub fn recall(
     let clusters = Clusters::read()?;
     let Some(entry) = clusters.select(name)?.cloned() else { return Ok((options, None)) };
     let options = MachineOptions {
-        machines: Some(Vec::from_iter(entry.machines.into_values()).join(",")),
+        machines: Some(entry.machines.into_values().collect::<Vec<_>>().join(",")),
         user: options.user.or(entry.user),
         identity: if options.identity.is_empty() { entry.identity } else { options.identity },
         known_hosts: options.known_hosts.or(entry.known_hosts),

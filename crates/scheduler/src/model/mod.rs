@@ -11,6 +11,7 @@ pub mod forecast;
 pub mod liveness;
 mod mounts;
 pub mod planner;
+pub mod progress;
 mod pull_failures;
 pub mod relocation;
 pub mod restore;

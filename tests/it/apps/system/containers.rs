@@ -202,7 +202,7 @@ fn containers_have_the_same_settings_as_those_of_compose() {
         ours.retain(|key, _| !key.starts_with("mount /copied/"));
         let is_same = |other: &&Value| other["Config"]["Labels"]["com.docker.compose.service"] == **service;
         let mut wanted = settings(theirs.iter().find(is_same).unwrap());
-        let networks = Vec::from_iter(Description::parse(&translated.text).networks.into_keys());
+        let networks: Vec<String> = Description::parse(&translated.text).networks.into_keys().collect();
         apply_intended_differences(service, &networks, &mut wanted);
         for key in ours.keys().chain(wanted.keys()).collect::<BTreeSet<_>>() {
             let (ours, wanted) = (json!(ours.get(key)), json!(wanted.get(key)));

@@ -21,7 +21,7 @@ fn the_plan_is_a_table_or_json_and_notes_go_to_standard_error() {
     let (status, output, errors) = workstation.dry_run(&[]);
     assert_eq!(status, 0, "{errors}");
     let rows: Vec<String> =
-        output.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect();
+        output.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     assert_eq!(rows[1..], ["migrate run 1 web:1 - -", "web create 3 web:1 - http://shop.example.com/"]);
     assert!(errors.contains("services.web.deploy.labels has no effect"), "{errors}");
     assert!(errors.contains("no cluster is known"), "{errors}");
@@ -49,7 +49,7 @@ fn the_flags_of_compose_select_the_project() {
     workstation.write("large.yaml", "services: {web: {scale: 4}}");
     workstation.write("live.env", "TAG=7\nTOKEN=hunter2\n");
     let flags = "-f base.yaml -f large.yaml -p live --env-file live.env --profile debug";
-    let plan = plan(&workstation, &Vec::from_iter(flags.split(' ')));
+    let plan = plan(&workstation, &flags.split(' ').collect::<Vec<_>>());
     assert_eq!(plan["application"], "live");
     let rows = plan["plan"].as_array().unwrap().iter();
     let rows: Value = rows.map(|row| json!([row["service"], row["image"], row["replicas"]])).collect();

@@ -11,10 +11,10 @@ use corediscover_base::duration;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
-use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
-use corediscover_scheduler::operations::progress::{Progress, progress};
+use corediscover_scheduler::model::progress::{Progress, progress};
 
 use self::steps::Step;
 use super::plan::{Action, Plan};
@@ -142,7 +142,9 @@ impl Rollout {
     }
 
     pub fn wait_for(unit: &str, timeout: Duration) -> Self {
-        let lane = Lane { steps: [Step::Wait(vec![unit.to_owned()])].into(), ..Lane::default() };
+        let is_job = UnitName::parse(unit).is_some_and(|name| name.replica().is_none());
+        let patience = if is_job { Duration::ZERO } else { PATIENCE_WITH_NEW_DEPENDENCIES };
+        let lane = Lane { steps: [Step::Wait(vec![unit.to_owned()])].into(), patience, ..Lane::default() };
         Self::with_lanes([(String::new(), lane)].into(), BTreeSet::new(), timeout)
     }
 
@@ -223,7 +225,7 @@ impl Rollout {
     fn may_begin(&self, lane: &Lane, overview: &Overview) -> bool {
         // The name of a service resolves once it is registered.
         let is_registered = |unit: &String| {
-            let mut copies = overview.units.get(unit).into_iter().flat_map(|unit| unit.current());
+            let mut copies = overview.units.get(unit).into_iter().flat_map(UnitView::current);
             copies.any(|(_, copy)| !copy.state.services.is_empty())
         };
         let is_met = |(name, condition): (&String, &Condition)| match self

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_scheduler::operations::progress::{Progress, progress};
+use corediscover_scheduler::model::progress::{Progress, progress};
 
 use crate::model::plan::{ServicePlan, Wanted};
 use crate::model::snapshot::Snapshot;

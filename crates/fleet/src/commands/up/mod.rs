@@ -112,9 +112,8 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
         output.note(&warning);
     }
     let supports_keys = receivers().all(|number| uploads[number].is_some_and(|binary| binary.supports_keys));
-    let key =
-        if supports_keys { cluster_key(&plan, rings, options.encrypt || !options.no_encrypt)? } else { None };
-    let key = with_given_key(&plan, key, options.key)?;
+    let key = supports_keys.then(|| cluster_key(&plan, rings, options.encrypt || !options.no_encrypt));
+    let key = with_given_key(&plan, key.transpose()?.flatten(), options.key)?;
     let federation = Federation::choose(options.wan, &plan, &facts, key.is_some())?;
     federation.check_binaries(&fleet, &keeps, &uploads, output)?;
     let command = machines.command_for(&options.hosts, &["secure"]);
@@ -160,15 +159,11 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     }
     // The network comes first, because the scheduler's units may use it.
     network.apply(&mut fleet, &facts, protection.mode == SecurityMode::On, wait, output);
-    let mut remembered = None;
+
     if let Some(signers) = signers {
         let added: Vec<_> = all.into_iter().filter(|at| !fleet.machines[*at].survey.has_scheduler).collect();
         setup::start(&mut fleet, &facts, &signers, &unchanged(&done, &federation, &network), wait, output)?;
         supply_new_machines(&mut fleet, &added, output);
-        // The addresses of Vagrant's machines are valid only in its directory.
-        if fleet.has_scheduler() && !machines.vagrant {
-            remembered = remember(&fleet, machines, options.cluster.as_deref(), output);
-        }
     }
     print_members(&fleet, &machines.command_for(&options.hosts, &["status"]), output)?;
     federation.report(&fleet, output);
@@ -176,12 +171,26 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     if let Some(line) = protection.summary(&facts) {
         output.note(&line);
     }
-    if let Some(name) = remembered.filter(|_| options.apps || options.cluster.is_some()) {
+    remember_machines(&fleet, machines, options.cluster.as_deref(), options.apps, output);
+    Ok(fleet.code())
+}
+
+fn remember_machines(
+    fleet: &Fleet,
+    machines: &MachineOptions,
+    name: Option<&str>,
+    apps: bool,
+    output: &mut dyn Console,
+) {
+    // The addresses of Vagrant's machines are valid only in its directory.
+    if machines.vagrant || machines.no_scheduler || !fleet.has_scheduler() {
+        return;
+    }
+    if let Some(name) = remember(fleet, machines, name, output).filter(|_| apps || name.is_some()) {
         output.note(&format!(
             "this computer remembers the cluster as `{name}`; `corediscover deploy` deploys to it"
         ));
     }
-    Ok(fleet.code())
 }
 
 /// The machines on which the installation, the federation and the container network have changed nothing.

@@ -1,0 +1,245 @@
+//! The application in examples/guestbook, on four secured machines.
+
+use std::os::unix::fs::symlink;
+use std::process::Command;
+use std::time::Instant;
+
+use serde_json::Value;
+
+use super::{Workstation, assert_has, boot, others};
+use crate::host::Host as _;
+use crate::machines::{Machine, Network, TIMEOUT};
+use crate::story::{RequestLoop, import_busybox};
+use crate::wait::eventually;
+
+const IMAGE: &str = "corediscover-test-guestbook:1";
+const PASSWORD: &str = "guestbook-secret-4417";
+const GET: &str = "curl -fsS --max-time 30 -H Host:guestbook.example.com http://127.0.0.1";
+
+/// Runs scripts in the project's directory, without a list of machines.
+struct Operator(Workstation);
+
+impl Operator {
+    fn new(machines: &[Machine]) -> Self {
+        let workstation = Workstation::new(machines);
+        symlink(crate::compose::program(), workstation.home.path().join("docker-compose")).unwrap();
+        workstation.run(&format!(
+            "cp -r {}/examples/guestbook .
+            printf '%s\\n' BASE_IMAGE={IMAGE} REDIS_IMAGE={IMAGE} DB_PASSWORD={PASSWORD} >guestbook/.env
+            umask 022; mkdir -p root/bin; install -d -o 999 -g 999 root/data; install -d -m 1777 root/tmp
+            cp /usr/bin/redis-server /usr/bin/redis-cli /bin/busybox root/bin
+            for name in sh cat date echo httpd nc printf sed sleep tr wget; do ln -s busybox root/bin/$name; done
+            ldd /usr/bin/redis-server /usr/bin/redis-cli | grep -o '/[^ ]*lib[^ ]*\\|/lib[^ ]*' | sort -u |
+              xargs cp --dereference --parents -t root
+            tar -C root -c . | docker import - {IMAGE}
+            fleetctl up --apps; fleetctl grace 10s",
+            env!("CARGO_MANIFEST_DIR")
+        ));
+        Self(workstation)
+    }
+
+    #[track_caller]
+    fn expect(&self, code: i32, script: &str) -> String {
+        self.0.expect(
+            code,
+            &format!("unset COREDISCOVER_MACHINES; export DOCKER_BUILDKIT=0; cd guestbook\n{script}"),
+        )
+    }
+
+    #[track_caller]
+    fn run(&self, script: &str) -> String {
+        self.expect(0, script)
+    }
+
+    fn replicas(&self, service: &str) -> Vec<Value> {
+        serde_json::from_str(&self.run(&format!("corediscover app ps --json {service}"))).unwrap()
+    }
+
+    fn query(&self, command: &str) -> String {
+        self.run(&format!("corediscover app exec worker redis {command}")).trim().to_owned()
+    }
+}
+
+impl Drop for Operator {
+    fn drop(&mut self) {
+        let images = ["guestbook-web", "guestbook-worker", "guestbook-migrate", IMAGE];
+        drop(Command::new("docker").args(["image", "rm"]).args(images).output());
+    }
+}
+
+#[test]
+fn application_survives_updates_an_interruption_and_dead_machines() {
+    let network = Network::new(26);
+    let machines = boot(&network, [1, 2, 3, 4]);
+    let operator = Operator::new(&machines);
+
+    let output = operator.run("corediscover deploy");
+    assert_has(&output, "migrate has finished");
+    assert_has(&output, "web: http://guestbook.example.com/");
+    assert_has(&operator.run("corediscover deploy --no-build"), "guestbook is up to date, at revision 1");
+    let home = operator.replicas("db")[0]["machine"].clone();
+    let home = machines.iter().find(|machine| home == machine.name).unwrap();
+    let client = others(&machines, home)[0];
+    client.shell_until(&format!("{GET}/"), &|page| page.contains("Guestbook"));
+    client.shell(&format!("for entry in 1 2 3 4 5; do {GET}/cgi-bin/sign; done"));
+    client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "5");
+    mistakes_change_nothing(&operator);
+
+    let request = format!("{GET}/");
+    let requests = RequestLoop::repeat(client, "/run/requests", &request.split(' ').collect::<Vec<_>>());
+    interrupted_update_is_finished(&operator, client);
+    broken_version_is_rolled_back(&operator, client);
+    requests.assert_no_failures();
+
+    second_application_is_isolated(&operator, client);
+    web_replicas_leave_a_dead_machine(&operator, &machines, [home, client]);
+
+    client.shell_until(&format!("{GET}/cgi-bin/sign"), &|page| page == "Thank you.");
+    home.power_off();
+    client.shell_until("! corediscover explain guestbook-db 2>&1", &|text| {
+        text.contains("pinned to this machine")
+    });
+    home.power_on();
+    client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "6");
+    operator.run(&format!("corediscover app move db {}", client.name));
+    client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "6");
+
+    assert_has(
+        &operator.run("corediscover app rm"),
+        &format!("keeping docker volume guestbook_data on {}", client.name),
+    );
+    assert_has(
+        &operator.run("corediscover app rm --volumes 2>&1"),
+        &format!("still exists on {}", home.name),
+    );
+    assert!(!client.run(&["docker", "volume", "ls"]).contains("guestbook_data"));
+}
+
+fn mistakes_change_nothing(operator: &Operator) {
+    for (change, message) in [
+        ("ports: ['22:8080']", "port 22/tcp is already in use"),
+        ("mem_reservation: 900G", "no machine can run it"),
+    ] {
+        operator.0.write("guestbook/mistake.yaml", &format!("services: {{web: {{{change}}}}}"));
+        let errors = operator.expect(1, "corediscover deploy -f compose.yaml -f mistake.yaml");
+        assert_has(&errors, message);
+        assert_has(&errors, "nothing was changed");
+    }
+    assert_eq!(operator.run("corediscover app history").lines().count(), 2);
+}
+
+fn interrupted_update_is_finished(operator: &Operator, client: &Machine) {
+    // SIGKILL leaves the lease behind.
+    operator.run(
+        "echo second >app/www/index.html
+        command corediscover deploy --timeout 1m >progress &
+        until grep -qs 'starting web-2' progress; do kill -0 $!; sleep 0.1; done
+        kill -KILL $!",
+    );
+    assert_has(&operator.run("corediscover app history"), "unfinished");
+    let result: Value = serde_json::from_str(&operator.run("corediscover deploy --json")).unwrap();
+    assert_eq!((&result["revision"], &result["outcome"]), (&2.into(), &"succeeded".into()), "{result}");
+    assert_eq!(operator.replicas("web").len(), 3);
+    assert_eq!([(); 6].map(|()| client.shell(&format!("{GET}/"))), ["second"; 6]);
+    assert_eq!(operator.query("INCRBY migrations 0"), "2", "the job runs once for each revision");
+}
+
+fn broken_version_is_rolled_back(operator: &Operator, client: &Machine) {
+    operator
+        .0
+        .write("guestbook/broken.yaml", "services: {web: {command: [sh, -c, 'echo no such table; exit 3']}}");
+    let errors = operator.expect(1, "corediscover deploy --no-build -f compose.yaml -f broken.yaml");
+    assert_has(&errors, "| no such table");
+    assert!(!errors.contains(PASSWORD));
+    assert_has(&operator.run("corediscover app history"), "rolled back: web-1: ");
+    let states: Vec<Value> = operator.replicas("web").into_iter().map(|row| row["state"].clone()).collect();
+    assert_eq!(states, ["healthy"; 3]);
+    assert_eq!(client.shell(&format!("{GET}/")), "second");
+    assert_has(&operator.run("corediscover app logs web"), "no such table");
+}
+
+fn second_application_is_isolated(operator: &Operator, client: &Machine) {
+    assert_has(
+        &operator.expect(1, "corediscover deploy -p other"),
+        "the service web of guestbook already has",
+    );
+    let service =
+        format!("{{image: '{IMAGE}', init: true, command: [redis-server, --protected-mode, 'no']}}");
+    operator
+        .0
+        .write("guestbook/other.yaml", &format!("name: other\nservices: {{db: {service}, web: {service}}}"));
+    operator.run("corediscover deploy -f other.yaml");
+    // The first application's database would ask for a password.
+    assert_eq!(operator.run("corediscover app -p other run web redis-cli -h db ping"), "PONG\n");
+    let address = client.shell("getent ahostsv4 guestbook-db.service.consul | head -n 1 | cut -d ' ' -f 1");
+    let connect = format!("sh -c 'echo QUIT | nc -w 3 {address} 6379'");
+    assert_has(&operator.run(&format!("corediscover app exec web {connect}")), "+OK");
+    operator.expect(1, &format!("corediscover app -p other exec web {connect}"));
+    operator.run("corediscover app rm other");
+}
+
+fn web_replicas_leave_a_dead_machine(operator: &Operator, machines: &[Machine], spared: [&Machine; 2]) {
+    let replicas = operator.replicas("web");
+    let has_replica = |machine: &Machine| replicas.iter().any(|row| row["machine"] == machine.name);
+    let mut candidates =
+        machines.iter().filter(|machine| spared.iter().all(|other| other.name != machine.name));
+    let victim = candidates.find(|machine| has_replica(machine)).unwrap();
+    victim.power_off();
+    let list = format!("corediscover app --machines {} ps --json web", spared[1].name);
+    spared[1].until(&["corediscover", "fleet", "list-units"], |text| !text.contains(&victim.address));
+    eventually(TIMEOUT, "three replicas are healthy on the other machines", || {
+        let rows: Vec<Value> = serde_json::from_str(&operator.run(&list)).unwrap();
+        rows.iter().all(|row| row["state"] == "healthy" && row["machine"] != victim.name).then_some(())
+    });
+    victim.power_on();
+    spared[1]
+        .until(&["corediscover", "fleet", "list-machines", "--no-legend"], |text| text.lines().count() == 4);
+    spared[1].until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
+}
+
+/// Prints the figures of docs/applications.md.
+#[test]
+#[ignore = "measures speed; `make test-matrix` runs it"]
+#[allow(clippy::print_stdout, reason = "the durations are the result")]
+fn ten_services_are_deployed_beside_compose() {
+    let network = Network::new(27);
+    let machines = boot(&network, [1, 2, 3]);
+    let mut operator = Workstation::new(&machines);
+    symlink(crate::compose::program(), operator.home.path().join("docker-compose")).unwrap();
+    let service = "{image: 'busybox:1', command: [sleep, 1d], stop_grace_period: 0s}";
+    let services: Vec<String> = (0..10).map(|number| format!("s{number}: {service}")).collect();
+    let file = format!("services: {{{}}}", services.join(", "));
+    operator.write("compose.yaml", &file);
+    for machine in &machines {
+        import_busybox(machine, "busybox:1", &[]);
+    }
+    let root = tempfile::tempdir().unwrap();
+    std::fs::copy(crate::compose::program(), root.path().join("docker-compose")).unwrap();
+    std::fs::write(root.path().join("compose.yaml"), file).unwrap();
+    let [one, _, three] = &machines;
+    one.copy_in(root.path());
+    operator.run("fleetctl up --apps; fleetctl grace 10s");
+    let measure = |what: &str, work: &dyn Fn() -> String| {
+        let begin = Instant::now();
+        let output = work();
+        println!("{what}: {:.1} s", begin.elapsed().as_secs_f64());
+        output
+    };
+    for _ in 0..2 {
+        measure("docker compose up --wait", &|| one.shell("cd / && ./docker-compose -p peer up --wait"));
+        one.shell("cd / && ./docker-compose -p peer down");
+    }
+    for name in ["first", "second"] {
+        let deploy = || operator.run(&format!("corediscover deploy -p {name}"));
+        assert_has(&measure("first deploy", &deploy), "is healthy");
+        assert_has(&measure("unchanged deploy", &deploy), "is up to date");
+    }
+    operator.machines.clone_from(&one.name);
+    operator.run("corediscover app rm second");
+    three.power_off();
+    measure("recovery with a grace period of 10 s", &|| {
+        one.until(&["corediscover", "fleet", "list-units"], |text| {
+            !text.contains(&three.address) && text.matches("running").count() == 10
+        })
+    });
+}
