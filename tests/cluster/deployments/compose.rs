@@ -4,6 +4,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 use std::time::Instant;
 
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
 use super::{Workstation, assert_has, boot, others};
@@ -197,7 +198,7 @@ fn web_replicas_leave_a_dead_machine(operator: &Operator, machines: &[Machine], 
     spared[1].until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
 }
 
-/// Prints the figures of docs/applications.md.
+/// Prints the times of `deploy`, of `docker compose up --wait`, and of the recovery from a dead machine.
 #[test]
 #[ignore = "measures speed; `make test-matrix` runs it"]
 #[allow(clippy::print_stdout, reason = "the durations are the result")]
@@ -215,7 +216,7 @@ fn ten_services_are_deployed_beside_compose() {
     }
     let root = tempfile::tempdir().unwrap();
     std::fs::copy(crate::compose::program(), root.path().join("docker-compose")).unwrap();
-    std::fs::write(root.path().join("compose.yaml"), file).unwrap();
+    write_atomic(&root.path().join("compose.yaml"), file.as_bytes(), MODE_PRIVATE).unwrap();
     let [one, _, three] = &machines;
     one.copy_in(root.path());
     operator.run("fleetctl up --apps; fleetctl grace 10s");
