@@ -334,18 +334,20 @@ screenshot: build
 	$(call need,chromium:chromium curl:curl fc-list:fontconfig /usr/share/fonts/truetype/dejavu:fonts-dejavu-core)
 	docs/screenshot target/debug/corediscover docs/web-ui.png
 
-# Only the part `consul` needs micromamba, and only `network` needs the node image.
+# Only the parts `consul`, `network` and `apps` need micromamba, and only the last two need the node image.
 # All parts run if ARGS has nothing but options and numbers.
 BENCH_PARTS := $(filter-out --% $(addsuffix %,0 1 2 3 4 5 6 7 8 9),$(ARGS))
 BENCH_CONSUL := $(if $(CONSUL),,$(if $(filter consul,$(or $(BENCH_PARTS),consul)),$(CONSUL_INSTALLED)))
 BENCH_NETWORK := $(if $(filter network,$(or $(BENCH_PARTS),network)),bench-network-tools)
+BENCH_APPS := $(if $(filter apps,$(or $(BENCH_PARTS),apps)),node-image)
 
 # Prints the tables for docs/benchmarks.md, which takes about 25 minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
 # ARGS=scale and ARGS=churn run the two parts that take much memory or time.
-bench: bench-tools $(BENCH_CONSUL) $(BENCH_NETWORK) release
+bench: bench-tools $(BENCH_CONSUL) $(BENCH_NETWORK) $(BENCH_APPS) release
 	$(STATIC_BUILD) --features bench --bin corediscover-bench
 	cmp --silent $(BUILT)/corediscover-bench $(RELEASE)-bench || install $(BUILT)/corediscover-bench $(RELEASE)-bench
-	COREDISCOVER_CONSUL='$(or $(CONSUL),target/consul/bin/consul)' $(RELEASE)-bench $(ARGS)
+	COREDISCOVER_CONSUL='$(or $(CONSUL),target/consul/bin/consul)' \
+	  COREDISCOVER_COMPOSE='$(or $(COREDISCOVER_COMPOSE),target/compose/bin/docker-compose)' $(RELEASE)-bench $(ARGS)
 
 # Runs each target for SECONDS with libFuzzer, JOBS at a time, starting from its seeds and earlier findings. With an empty
 # corpus, the same SEED gives the same inputs. No target reaches unsafe code, so no sanitizer and no nightly toolchain is needed.

@@ -1,13 +1,14 @@
 //! The benchmarks of `make bench`: each figure is compared with another program measured in the same run. The output
 //! is a Markdown table.
 //!
-//! Uses only loopback addresses, plus Docker for `containers` and `network`. All processes are stopped and all
+//! Uses only loopback addresses, plus Docker for `containers`, `network` and `apps`. All processes are stopped and all
 //! directories removed afterwards. The binary under test is `COREDISCOVER_PROGRAM`, or else `corediscover` in the
-//! same directory. Consul's binary is `COREDISCOVER_CONSUL`.
+//! same directory. Consul's binary is `COREDISCOVER_CONSUL`, and Compose's is `COREDISCOVER_COMPOSE`.
 //!
 //! Usage: `corediscover-bench [--seconds N] [--only TEXT]… [PART]…`, where the parts are [`PARTS`], [`CHURN`] and [`SCALE`].
 
 mod agents;
+mod apps;
 mod bootstrap;
 mod checks;
 mod consul;
@@ -24,6 +25,7 @@ mod latency;
 mod load;
 mod locks;
 mod lookup;
+mod machine;
 mod names;
 mod network;
 mod place;
@@ -68,6 +70,7 @@ const PARTS: &[&str] = &[
     "proxy",
     "containers",
     "network",
+    "apps",
     "placement",
     GROWTH,
 ];
@@ -141,6 +144,7 @@ async fn bench(arguments: &[String]) -> Result<()> {
             "proxy" => proxy::measure(&place, seconds).await,
             "containers" => containers::measure(&place).await,
             "network" => network::measure(&place, seconds).await,
+            "apps" => apps::measure(&place).await,
             "placement" => placement::measure(),
             GROWTH => growth::report(&place, seconds, &only).await.map(|()| Vec::new()),
             CHURN => growth::churn::report(&place, seconds).await.map(|()| Vec::new()),

@@ -32,6 +32,13 @@ impl Figure {
     pub(crate) fn noted(name: &str, value: f64, note: String) -> Self {
         Self { note, ..Self::new(name, value) }
     }
+
+    /// The median of the values, with their range as a note.
+    pub(crate) fn median(name: &str, values: &mut [f64]) -> Self {
+        values.sort_by(f64::total_cmp);
+        let range = format!("{} to {}", number(values[0]), number(values[values.len() - 1]));
+        Self::noted(name, values[values.len() / 2], range)
+    }
 }
 
 /// A row of the table.

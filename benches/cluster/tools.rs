@@ -14,6 +14,7 @@ const TOOLS: &[(&str, &str, Option<&str>, &[&str])] = &[
     ("dnsperf", "dnsperf", None, &["consul", "datacenters", "dns", "resources"]),
     ("iperf3", "iperf3", None, &["network"]),
     ("wg", "wireguard-tools", None, &["network"]),
+    ("busybox", "busybox-static", None, &["apps"]),
 ];
 
 /// Returns the versions of the peers of these parts.
@@ -22,6 +23,9 @@ pub(crate) fn versions(parts: &[String]) -> Result<Vec<String>> {
     let mut versions = Vec::new();
     if is_selected(&"consul") {
         versions.push(format!("Consul {}", version(&consul()?, "version")?));
+    }
+    if is_selected(&"apps") {
+        versions.push(format!("Compose {}", version(&compose()?, "version")?));
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     for (name, package, flag, _) in TOOLS.iter().filter(|(.., parts)| parts.iter().any(is_selected)) {
@@ -37,8 +41,17 @@ pub(crate) fn versions(parts: &[String]) -> Result<Vec<String>> {
 
 /// Consul's binary. PATH is not searched, because `consul` may be a link to corediscover there.
 pub(crate) fn consul() -> Result<PathBuf> {
-    let program = PathBuf::from(std::env::var_os("COREDISCOVER_CONSUL").unwrap_or_default());
-    ensure!(program.is_file(), "COREDISCOVER_CONSUL does not name Consul's binary; `make bench` installs it");
+    from_variable("COREDISCOVER_CONSUL", "Consul")
+}
+
+/// Compose's binary. PATH is not searched, because Debian 12's package is too old for `deploy`.
+pub(crate) fn compose() -> Result<PathBuf> {
+    from_variable("COREDISCOVER_COMPOSE", "Compose")
+}
+
+fn from_variable(variable: &str, name: &str) -> Result<PathBuf> {
+    let program = PathBuf::from(std::env::var_os(variable).unwrap_or_default());
+    ensure!(program.is_file(), "{variable} does not name {name}'s binary; `make bench` installs it");
     Ok(program)
 }
 

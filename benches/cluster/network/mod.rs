@@ -3,8 +3,6 @@
 //!
 //! The tunnels, routes and firewall rules exist only inside the machines, so they are removed with them.
 
-mod machine;
-
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -13,10 +11,9 @@ use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::machine::{ADDRESS, IMAGE, Machine, TIMEOUT};
-use super::docker::{Cleanup, docker};
+use super::machine::{self, ADDRESS, Machine, Network, TIMEOUT};
 use super::place::Sandbox;
-use super::table::{Better, Figure, Row, number, say};
+use super::table::{Better, Figure, Row, say};
 
 /// The number is odd, so that the median is a measured rate.
 const ROUNDS: usize = 9;
@@ -40,14 +37,10 @@ struct Device {
 }
 
 pub(crate) async fn measure(place: &Sandbox, seconds: Duration) -> Result<Vec<Row>> {
-    if let Err(error) = docker(&["image", "inspect", "--format", "{{.Id}}", IMAGE]) {
-        say(&format!("not measured: {error:#}; it needs Docker and the image {IMAGE} (make node-image)"));
+    if !machine::has_image() {
         return Ok(Vec::new());
     }
-    let tools = pack_tools(place)?;
-    let network = format!("cd-bench-{}-machines", std::process::id());
-    let _network = Cleanup(&["network", "rm"], network.clone());
-    docker(&["network", "create", "--internal", &network])?;
+    let (tools, network) = (pack_tools(place)?, Network::create()?);
     let machines =
         [Machine::boot(&network, "host-1", &tools).await?, Machine::boot(&network, "host-2", &tools).await?];
     let row = compare(&machines, seconds.max(SHORTEST_TRANSFER)).await;
@@ -83,7 +76,7 @@ async fn compare(machines: &[Machine; 2], seconds: Duration) -> Result<Row> {
             rates[side][round] = transfer(sender, NETWORKS[side], &servers[side], seconds).await?;
         }
     }
-    let peer = median("WireGuard by hand", rates[1]);
+    let peer = Figure::median("WireGuard by hand", &mut rates[1]);
     let Device { implementation, mtu } = device;
     Ok(Row {
         what: format!(
@@ -91,7 +84,7 @@ async fn compare(machines: &[Machine; 2], seconds: Duration) -> Result<Row> {
         ),
         unit: "Mbit/s",
         better: Better::More,
-        ours: median("", rates[0]),
+        ours: Figure::median("", &mut rates[0]),
         goal: Some(peer.value * GOAL),
         peers: vec![peer],
     })
@@ -141,10 +134,4 @@ async fn transfer(machine: &Machine, network: &str, server: &str, time: Duration
     // With --json, some versions of iperf3 exit with status 0 after an error.
     let rate = report["end"]["sum_received"]["bits_per_second"].as_f64().filter(|rate| *rate > 0.0);
     Ok(rate.with_context(|| format!("iperf3 transferred nothing in the network {network}: {report}"))? / 1e6)
-}
-
-/// The median of the rates, with their range as a note.
-fn median(name: &str, mut rates: [f64; ROUNDS]) -> Figure {
-    rates.sort_by(f64::total_cmp);
-    Figure::noted(name, rates[ROUNDS / 2], format!("{} to {}", number(rates[0]), number(rates[ROUNDS - 1])))
 }

@@ -7,11 +7,12 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::docker::{Cleanup, docker, engine};
 use crate::process::corediscover;
+use crate::table::say;
 
 /// The image that `make node-image` builds.
-pub(super) const IMAGE: &str = "corediscover-node";
+const IMAGE: &str = "corediscover-node";
 /// Timeout of a command on a machine.
-pub(super) const TIMEOUT: Duration = Duration::from_mins(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(2);
 /// Docker options for running systemd, Docker and `wireguard-go` inside a container, as in tests/cluster.
 const OPTIONS: &[&str] = &[
     "--cap-add=ALL",
@@ -27,10 +28,34 @@ const OPTIONS: &[&str] = &[
     "--device=/dev/net/tun",
 ];
 /// The format with which `docker inspect` prints the address of a container that is in one network.
-pub(super) const ADDRESS: &str = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
+pub(crate) const ADDRESS: &str = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
 
-pub(super) struct Machine {
-    pub(super) address: String,
+/// Whether machines can be booted. If not, it prints the reason.
+pub(crate) fn has_image() -> bool {
+    let found = docker(&["image", "inspect", "--format", "{{.Id}}", IMAGE]);
+    if let Err(error) = &found {
+        say(&format!("not measured: {error:#}; it needs Docker and the image {IMAGE} (make node-image)"));
+    }
+    found.is_ok()
+}
+
+/// The internal Docker network that connects the machines. It is removed on drop.
+pub(crate) struct Network {
+    name: String,
+    _cleanup: Cleanup,
+}
+
+impl Network {
+    pub(crate) fn create() -> Result<Self> {
+        let name = format!("cd-bench-{}-machines", std::process::id());
+        let cleanup = Cleanup(&["network", "rm"], name.clone());
+        docker(&["network", "create", "--internal", &name])?;
+        Ok(Self { name, _cleanup: cleanup })
+    }
+}
+
+pub(crate) struct Machine {
+    pub(crate) address: String,
     container: String,
     _cleanup: Cleanup,
 }
@@ -38,7 +63,8 @@ pub(super) struct Machine {
 impl Machine {
     /// Boots a machine that has the binary under test. The directory `tools` becomes `/tools`, both on the
     /// machine and in its image `tools`.
-    pub(super) async fn boot(network: &str, name: &str, tools: &Path) -> Result<Self> {
+    pub(crate) async fn boot(network: &Network, name: &str, tools: &Path) -> Result<Self> {
+        let network = &network.name;
         let container = format!("{network}-{name}");
         let cleanup = Cleanup(&["rm", "--force", "--volumes"], container.clone());
         let create = ["create", "--name", &container, "--hostname", name, "--network", network];
@@ -55,12 +81,12 @@ impl Machine {
     }
 
     /// Runs a shell script, which must succeed, and returns its output without the trailing newline.
-    pub(super) async fn run(&self, script: &str) -> Result<String> {
+    pub(crate) async fn run(&self, script: &str) -> Result<String> {
         self.run_with(script, &[], TIMEOUT).await
     }
 
     /// Like [`Self::run`], with arguments for the script and a timeout.
-    pub(super) async fn run_with(
+    pub(crate) async fn run_with(
         &self,
         script: &str,
         arguments: &[&str],
@@ -82,8 +108,13 @@ impl Machine {
         Ok(printed.trim_end().to_owned())
     }
 
+    /// Stops the machine as a power failure would.
+    pub(crate) fn kill(&self) -> Result<()> {
+        docker(&["kill", &self.container]).map(drop)
+    }
+
     /// The end of the units' logs, for error messages.
-    pub(super) async fn journal(&self) -> String {
+    pub(crate) async fn journal(&self) -> String {
         let journal = self.run("journalctl --lines=20 --unit='corediscover-*' --unit=by-hand").await;
         journal.unwrap_or_else(|error| format!("{error:#}"))
     }
