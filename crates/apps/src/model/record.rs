@@ -11,6 +11,8 @@ pub const FORMAT: u64 = 1;
 /// The number of successful revisions to which an application can return.
 pub const KEPT: usize = 5;
 const ENTRIES_MAX: usize = 10;
+/// The action of a rollback is this word and the number of its target.
+pub const ROLLBACK: &str = "rollback";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -102,6 +104,21 @@ impl Record {
     /// The newest comes first.
     pub fn successes(&self) -> impl Iterator<Item = &Revision> {
         self.revisions.iter().rev().filter(|revision| revision.outcome == Outcome::Succeeded)
+    }
+
+    /// The revision to which `app rollback` returns. The default is the last successful one before the latest.
+    /// After an interrupted rollback, that would be the revision that the operator wants to leave, so the
+    /// repeated command continues with the same target instead.
+    pub fn rollback_target(&self, number: Option<u64>) -> Option<&Revision> {
+        let latest = self.revisions.last()?;
+        let interrupted = || match latest.outcome {
+            Outcome::Unfinished => latest.action.strip_prefix(ROLLBACK)?.trim().parse().ok(),
+            _ => None,
+        };
+        match number.or_else(interrupted) {
+            Some(number) => self.successes().find(|revision| revision.number == number),
+            None => self.successes().find(|revision| revision.number < latest.number),
+        }
     }
 
     /// The revision for these services. A repeated command continues the last one, so that its jobs do not run twice.

@@ -17,7 +17,7 @@ use super::revision::Request;
 use super::submission::{Signed, update_anchors};
 use super::{Access, Reporter, UNCHANGED, diagnosis, now, refusal};
 use crate::model::REPLICAS_MAX;
-use crate::model::record::Record;
+use crate::model::record::{ROLLBACK, Record};
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
@@ -76,14 +76,9 @@ impl Control<'_> {
         })
     }
 
-    /// Without a number, returns to the last successful revision before the latest one.
     pub fn rollback(&self, number: Option<u64>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         self.revise(&[], reporter, |record, snapshot| {
-            let latest = record.revisions.last().map_or(0, |revision| revision.number);
-            let found = record
-                .successes()
-                .find(|revision| number.map_or(revision.number < latest, |number| number == revision.number));
-            let revision = found.ok_or_else(|| {
+            let revision = record.rollback_target(number).ok_or_else(|| {
                 let which =
                     number.map_or("an earlier revision".to_owned(), |number| format!("a revision {number}"));
                 fault(
@@ -92,7 +87,7 @@ impl Control<'_> {
                 )
             })?;
             Ok((
-                format!("rollback {}", revision.number),
+                format!("{ROLLBACK} {}", revision.number),
                 Target::of_revision(self.application, revision, snapshot).map_err(refusal)?,
             ))
         })

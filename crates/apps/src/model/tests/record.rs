@@ -61,3 +61,17 @@ fn a_rollback_keeps_the_new_version_of_a_service_that_may_have_changed_its_data(
         assert_eq!(images, [(name, "db:2"), ("web", "web:1")]);
     }
 }
+
+#[test]
+fn a_repeated_rollback_finishes_the_interrupted_one() {
+    let target = |record: &Record, number| record.rollback_target(number).map(|revision| revision.number);
+    let mut record = record(&[Outcome::Succeeded; 2]);
+    assert_eq!(target(&record, None), Some(1));
+
+    let rollback = record.next("rollback 1", services("v0"), 0);
+    record.store(rollback.clone());
+    assert_eq!([None, Some(2), Some(3)].map(|number| target(&record, number)), [Some(1), Some(2), None]);
+
+    record.store(Revision { outcome: Outcome::Succeeded, ..rollback });
+    assert_eq!(target(&record, None), Some(2));
+}
