@@ -203,6 +203,14 @@ pub fn with_surroundings(
                     "run `corediscover fleet up --apps HOST...`",
                 ));
             }
+            let is_displaced =
+                |tags: &[String]| !is_marked(tags) && tags.iter().any(|tag| exposure.displaces(tag));
+            if let Some((other, _)) = found.catalog.iter().find(|(_, tags)| is_displaced(tags)) {
+                problems.push(problem(
+                    format!("{exposure} would disable a route of {other:?}, which belongs to no application"),
+                    "use another host name in x-routes, or remove the urlprefix- tag of that service",
+                ));
+            }
             let may_run_on = |node: &String| {
                 part.replicas.iter().any(|wanted| wanted.home.as_ref().is_none_or(|home| home == node))
             };

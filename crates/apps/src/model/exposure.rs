@@ -75,6 +75,13 @@ impl Exposure {
         }
     }
 
+    /// Whether the proxy would stop serving this tag of a service that belongs to no application.
+    pub fn displaces(&self, tag: &str) -> bool {
+        let Self::Route { route, .. } = self else { return false };
+        let theirs = tag.split_whitespace().next().and_then(|word| word.strip_prefix("urlprefix-"));
+        theirs.and_then(reserved_part).is_some_and(|part| Some(part) == reserved_part(route))
+    }
+
     /// The key in the Compose file that declares it.
     pub fn key(&self) -> &'static str {
         match self {
@@ -82,6 +89,15 @@ impl Exposure {
             _ => "ports",
         }
     }
+}
+
+/// The host of `[HOST[:PORT]]/PATH`, or the path if the route applies to all hosts.
+fn reserved_part(route: &str) -> Option<String> {
+    let (authority, path) = route.split_once('/')?;
+    Some(match authority.split(':').next()? {
+        "" | "*" => format!("/{}", path.trim_end_matches('/')),
+        host => host.to_ascii_lowercase(),
+    })
 }
 
 impl fmt::Display for Exposure {

@@ -238,6 +238,16 @@ mod tests {
     }
 
     #[test]
+    fn default_route_of_an_application_leaves_the_paths_of_other_services() {
+        let all = services(&[
+            ("shop-web", vec![tagged(&["corediscover-app", "urlprefix-/"])]),
+            ("api", vec![Instance { node: "m2".to_owned(), ..tagged(&["only-routes", "urlprefix-/api"]) }]),
+        ]);
+        let found = groups(&all, &settings());
+        assert_eq!((found.groups.len(), found.faults.len()), (2, 0), "{:?}", found.faults);
+    }
+
+    #[test]
     fn rejects_routes_on_ports_of_the_proxy() {
         let mail =
             tagged(&["urlprefix-:80 proto=tcp", "urlprefix-:443 proto=tcp", "urlprefix-:1936 proto=tcp"]);

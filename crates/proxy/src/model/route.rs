@@ -36,10 +36,11 @@ impl Route {
         Self::Url { host, port: None, path: String::new() }
     }
 
-    /// The route without the path and the port of its URL.
+    /// The part that an application reserves: a whole host or a TCP port. A route without a host reserves only
+    /// itself, because a default route must leave the paths of other services alone.
     pub(super) fn origin(&self) -> Self {
         match self {
-            Self::Url { host, .. } => Self::host(host.clone()),
+            Self::Url { host, .. } if !host.is_empty() => Self::host(host.clone()),
             other => other.clone(),
         }
     }

@@ -43,3 +43,19 @@ fn a_port_on_which_another_program_listens_is_taken() {
     assert_eq!(messages(8080), ["services.web.ports: port 8080/tcp is already in use on host-3"]);
     assert_eq!(messages(8081), [""; 0]);
 }
+
+#[test]
+fn a_route_that_would_disable_that_of_another_service_is_taken() {
+    let tags = ["urlprefix-/api/ strip=/api", "urlprefix-Example.com:80/"].map(str::to_owned);
+    let found = Surroundings {
+        machines: [("host-1".to_owned(), MachineFacts { has_proxy: true, ..MachineFacts::default() })].into(),
+        catalog: [("old".to_owned(), tags.into())].into(),
+        ..Surroundings::default()
+    };
+    for (route, count) in [("/api", 1), ("example.com/shop", 1), ("/", 0), ("shop.example.com/api", 0)] {
+        let (target, snapshot) =
+            (target(json!({"web": {"image": "web", "x-routes": [route]}})), empty_cluster());
+        let problems = with_surroundings(&target, &plan(&target, &snapshot), &snapshot, &found);
+        assert_eq!(problems.len(), count, "{route}: {problems:?}");
+    }
+}
