@@ -84,12 +84,15 @@ pub(crate) fn services(facts: &Facts, rules: &Rules) -> Option<Vec<(Port, Desire
         service.check = (is_checked && facts.health.is_none()).then(|| Check::tcp(address, port));
         found.push(service);
     }
+    // Without the check, other containers would resolve a new replica before it listens.
+    let check = found.iter().find_map(|service| service.check.clone());
     for (network, address) in network::memberships(facts) {
         let Some(names) = names.get(network) else { continue };
         let mut service = Service {
             id: format!("{}:{network}:{}:0", rules.hostname, facts.name),
             name: names_service(network),
             address: address.to_owned(),
+            check: check.clone(),
             ..base.clone()
         };
         service.tags.extend(names.iter().cloned());
@@ -137,7 +140,10 @@ mod tests {
         network::add_membership(&mut facts, "front", "10.188.0.2");
         let found = crate::read(&facts, &Rules::default()).services.into_iter();
         found
-            .map(|one| format!("{}:{} {}", one.service.name, one.service.port, one.service.tags.join(",")))
+            .map(|DesiredService { service: Service { name, port, tags, check, .. }, .. }| {
+                let checked = check.and_then(|check| check.tcp).unwrap_or_default();
+                format!("{name}:{port} {} ({checked})", tags.join(","))
+            })
             .collect()
     }
 
@@ -146,15 +152,15 @@ mod tests {
         assert_eq!(
             services("app.shop.web.1"),
             [
-                "shop-web:80 corediscover-app,urlprefix-/",
-                "shop-web-81:81 corediscover-app,urlprefix-:81 proto=tcp",
-                "front-names:0 corediscover-app,web,www"
+                "shop-web:80 corediscover-app,urlprefix-/ (10.188.0.2:80)",
+                "shop-web-81:81 corediscover-app,urlprefix-:81 proto=tcp (10.188.0.2:81)",
+                "front-names:0 corediscover-app,web,www (10.188.0.2:80)"
             ]
         );
     }
 
     #[test]
     fn other_container_gains_nothing_from_the_label_or_the_tag() {
-        assert_eq!(services("app.blog.web.1"), ["other:90 a,no-proxy"]);
+        assert_eq!(services("app.blog.web.1"), ["other:90 a,no-proxy ()"]);
     }
 }
