@@ -6,6 +6,7 @@ use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_fleet::Machine;
 use corediscover_host::hint::fault;
+use corediscover_scheduler::model::executor::CLEAN_EXITS;
 use serde_json::Value;
 
 use super::remote::Remote;
@@ -87,6 +88,8 @@ pub(super) fn explain(
         "for a private registry, run `docker login`, and deploy with --with-registry-auth".to_owned()
     } else if reason.contains("no machine can run it") {
         "free memory, add a machine, or set `deploy.update_config.order: stop-first`".to_owned()
+    } else if CLEAN_EXITS.iter().any(|cause| detail::cause(reason).contains(cause)) {
+        format!("if {} is meant to run once and exit, give it `x-job: true`", name.service)
     } else if *is_timeout {
         "check the service's healthcheck and the port of its route. If it needs more time, raise --wait-timeout".to_owned()
     } else {

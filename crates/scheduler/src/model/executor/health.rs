@@ -12,6 +12,10 @@ use corediscover_catalog::schedule::services::LocalService;
 
 use super::{Entry, Executor, Inputs, Observed};
 
+const EXITED: &str = "it has exited, and systemd restarts it";
+const ENDED_AT_ONCE: &str = "it has ended at once, so its service is not available";
+/// The causes for a service that has exited with status 0. Commands compare with these strings, so they must not change.
+pub const CLEAN_EXITS: [&str; 3] = [EXITED, ENDED_AT_ONCE, NOT_RUNNING];
 const DETACHED: &str =
     "its container runs detached, so systemd considers the unit finished: remove -d from ExecStart=";
 /// Keeps the report of a full machine within the size limit of a request.
@@ -46,7 +50,7 @@ impl Entry {
             ("inactive", _) if is_service && self.installed.is_first_attempt => self.early_end_cause(),
             ("inactive", _) if is_service => NOT_RUNNING,
             ("inactive", _) => "systemd did not start it, or has stopped it",
-            (_, "success") => "it has exited, and systemd restarts it",
+            (_, "success") => EXITED,
             (_, "resources") if is_service => {
                 "systemd cannot prepare its process, as with a missing EnvironmentFile="
             }
@@ -59,11 +63,7 @@ impl Entry {
         let options = unit_options(&self.installed.assignment.unit.text);
         let has_condition =
             options.iter().any(|option| option.key.starts_with("Condition") || option.key == "ExecCondition");
-        if has_condition || !self.matcher.expects_service {
-            FINISHED
-        } else {
-            "it has ended at once, so its service is not available"
-        }
+        if has_condition || !self.matcher.expects_service { FINISHED } else { ENDED_AT_ONCE }
     }
 
     fn health(

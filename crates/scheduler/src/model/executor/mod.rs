@@ -30,6 +30,7 @@ use histories::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 pub use self::fence::Fence;
+pub use self::health::CLEAN_EXITS;
 pub(crate) use self::preparation::Availability;
 use self::preparation::Preparation;
 pub use self::pulls::ImageRequest;
