@@ -44,10 +44,11 @@ impl Image {
     pub fn on_machine(source: &str, inspection: &Value) -> Self {
         let image = Self { volumes: volumes(inspection), ..Self::unresolved(source) };
         let own = repository(source);
+        let digests = texts(&inspection["RepoDigests"]);
+        let exact = digests.iter().find(|digest| own == repository(digest));
         // Docker omits its default registry and namespace from the names that it lists.
-        let is_own =
-            |digest: &String| own == repository(digest) || own.ends_with(&format!("/{}", repository(digest)));
-        match texts(&inspection["RepoDigests"]).into_iter().find(is_own) {
+        let shortened = || digests.iter().find(|digest| own.ends_with(&format!("/{}", repository(digest))));
+        match exact.or_else(shortened).cloned() {
             _ if source.contains('@') => image,
             Some(reference) => Self { reference, ..image },
             None => Self { content: Some(content(inspection)), ..image },
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn tag_is_replaced_only_by_a_digest_of_the_same_repository() {
-        let inspection = json!({"RepoDigests": ["a.test:5000/other@sha256:1", "web@sha256:2"]});
+        let inspection =
+            json!({"RepoDigests": ["other@sha256:0", "a.test:5000/other@sha256:1", "web@sha256:2"]});
         for (source, wanted) in [
             ("web:1", "web@sha256:2"),
             ("hub.test/library/web", "web@sha256:2"),

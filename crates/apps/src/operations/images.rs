@@ -124,8 +124,13 @@ impl<'a> Images<'a> {
     ) -> anyhow::Result<Image> {
         let (source, policy) =
             (image_source(self.project, name), service["pull_policy"].as_str().unwrap_or("missing"));
-        let must_pull = policy != "never"
-            && (self.options.pull || !["missing", "if_not_present", "build"].contains(&policy));
+        // All services with this image get the same digest.
+        let is_pull_requested = self.project.services().any(|(other, settings)| {
+            let policy = settings["pull_policy"].as_str().unwrap_or("missing");
+            image_source(self.project, other) == source
+                && !["missing", "if_not_present", "build", "never"].contains(&policy)
+        });
+        let must_pull = is_pull_requested || (self.options.pull && policy != "never");
         let earlier = self.chosen.get(name).cloned();
         let mut login = earlier.as_ref().and_then(|image| image.login.clone());
         if self.options.with_registry_auth {
@@ -158,7 +163,7 @@ impl<'a> Images<'a> {
         }
         let (node, machine) = machines.first().context("no machine is online")?;
         let mut error = "`pull_policy` is never".to_owned();
-        if policy != "never" {
+        if must_pull || policy != "never" {
             reporter.line(&format!("pulling {source} on {node}"));
             let platform = service["platform"].as_str().map(|platform| format!("--platform={platform}"));
             let words: Vec<&str> = ["sh", "-c", PULL, "sh"]
