@@ -19,7 +19,6 @@ const OPENSSL_CONF: &str =
     "openssl_conf = init\n[init]\nproviders = list\n[list]\nlegacy = on\n[on]\nactivate = 1\n";
 
 #[test]
-#[ignore = "each test in `deployments` has a machine with Debian 13; `make test-matrix` runs it"]
 fn fleet_up_and_health_checks_resolve_host_names() {
     print_panics_at_once();
     let network = Network::new(14);
