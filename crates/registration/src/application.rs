@@ -141,7 +141,8 @@ mod tests {
         let found = crate::read(&facts, &Rules::default()).services.into_iter();
         found
             .map(|DesiredService { service: Service { name, port, tags, check, .. }, .. }| {
-                let checked = check.and_then(|check| check.tcp).unwrap_or_default();
+                let check = serde_json::json!(check);
+                let checked = check["TCP"].as_str().unwrap_or_default();
                 format!("{name}:{port} {} ({checked})", tags.join(","))
             })
             .collect()
