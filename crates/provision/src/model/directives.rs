@@ -35,6 +35,8 @@ pub(super) struct Directives {
     creates_networks: bool,
     /// Whether a process started by the unit may switch to another user.
     changes_user: bool,
+    /// Whether a process started by the unit compiles machine code at run time.
+    generates_code: bool,
 }
 
 impl Directives {
@@ -49,6 +51,7 @@ impl Directives {
             refused_calls: REFUSED_CALLS,
             creates_networks: false,
             changes_user: false,
+            generates_code: false,
         }
     }
 
@@ -58,6 +61,10 @@ impl Directives {
 
     pub(super) fn allow_other_users(&mut self) {
         self.changes_user = true;
+    }
+
+    pub(super) fn allow_generated_code(&mut self) {
+        self.generates_code = true;
     }
 
     /// The header comment of units that are identical on all machines.

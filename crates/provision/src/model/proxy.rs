@@ -27,6 +27,8 @@ pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError>
     let mut directives = Directives::new(spec, manager);
     // HAProxy drops from root to an unprivileged user after binding its ports.
     directives.allow_other_users();
+    // HAProxy rejects a configuration with a regular expression if PCRE's JIT compiler cannot work.
+    directives.allow_generated_code();
     let values = ClientUnit::new(spec, manager, directives);
     Ok(UnitFile { name: PROXY, text: render("proxy", &values)? })
 }
