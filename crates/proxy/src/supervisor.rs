@@ -1,6 +1,6 @@
 //! Keeps one HAProxy process running and in sync with the catalog.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
@@ -26,6 +26,8 @@ const RENEW_DELAY_MAX: Duration = Duration::from_mins(1);
 /// How long unused backends are kept, since services often come back. Ports that were in use are retried at
 /// the same interval.
 const TIDY_INTERVAL: Duration = Duration::from_mins(1);
+/// How long an old process may still hold a port after the reload that has closed it.
+const CLOSE_TIME: Duration = Duration::from_mins(1);
 /// Maximum number of old processes. Each exits when its last connection, such as a WebSocket, closes.
 const RETIRED_MAX: usize = 8;
 
@@ -47,6 +49,8 @@ pub(super) struct Supervisor {
     is_stale: bool,
     /// Service ports that are in use by other programs.
     busy: BTreeSet<u16>,
+    /// The ports that recent reloads have closed, with the time of each reload.
+    closing: BTreeMap<u16, Instant>,
     /// The addresses of this machine, as last read.
     local: Vec<IpAddr>,
     /// The routing problems that have already been logged.
@@ -78,6 +82,7 @@ impl Supervisor {
             has_served: false,
             is_stale: false,
             busy: BTreeSet::new(),
+            closing: BTreeMap::new(),
             local: Vec::new(),
             faults: BTreeSet::new(),
             renewed: None,
@@ -181,10 +186,13 @@ impl Supervisor {
         // can bind them all the same, so they are checked only if it fails to start.
         let own =
             if self.current.is_some() || self.failures == 0 { self.site.ports() } else { BTreeSet::new() };
+        // The same applies to an old process, if a service returns right after a reload has closed its port.
+        self.closing.retain(|_, since| self.failures == 0 && since.elapsed() < CLOSE_TIME);
         let left = listeners.leave_ports_to_instances(&mut wanted);
         for (name, group) in &wanted.groups {
             if let Kind::Tcp(port) = group.kind
                 && !own.contains(&port)
+                && !self.closing.contains_key(&port)
                 && !self.busy.contains(&port)
                 && let Some(error) = self.in_use(port)
             {
@@ -221,7 +229,8 @@ impl Supervisor {
                 }
                 self.retired.retain_mut(|process| !process.has_ended());
                 tracing::info!("HAProxy serves configuration {} (backends: {})", self.number, groups.len());
-                if !self.site.ports().is_subset(&site.ports()) {
+                for port in self.site.ports().difference(&site.ports()) {
+                    self.closing.insert(*port, Instant::now());
                     // Instances at a port that is now closed can be served again.
                     self.renew_at = Some(Instant::now());
                 }

@@ -104,3 +104,32 @@ fn tcp_ports_are_served_again_after_a_crash_of_haproxy() {
     assert!(!proxy.log().contains("is not served"), "{}", proxy.log());
     eventually(TIMEOUT, "the port is served", || HttpClient::new((address, 5432).into()).get("", "any", "/"));
 }
+
+#[test]
+fn a_port_is_opened_again_while_the_old_haproxy_still_holds_it() {
+    let proxy = Proxy::start(&[]);
+    let address = proxy.machine.address;
+    let (port, tags) = (instance(address, "db"), json!({ "Tags": ["urlprefix-:5432 proto=tcp"] }));
+    let has_backends = || {
+        let log = proxy.log();
+        log.lines()
+            .rfind(|line| line.contains("HAProxy serves"))
+            .is_some_and(|line| !line.contains("backends: 0"))
+    };
+    proxy.register("db", "db", port, tags.clone());
+    eventually(TIMEOUT, "the port is open", || has_backends().then_some(()));
+    // A stopped master process does not tell its worker to close the listeners.
+    let old = proxy.children();
+    let signal_old = |signal| old.iter().filter(|pid| kill(**pid, signal).is_ok()).count();
+    assert!(signal_old(Signal::SIGSTOP) > 0);
+    proxy.deregister("db");
+    eventually(TIMEOUT, "a reload removes the port", || {
+        proxy.process.signal(Signal::SIGHUP);
+        (!has_backends()).then_some(())
+    });
+    proxy.register("db", "db", port, tags);
+    eventually(TIMEOUT, "the service is back", || has_backends().then_some(()));
+    signal_old(Signal::SIGCONT);
+    assert!(!proxy.log().contains("is not served"), "{}", proxy.log());
+    eventually(TIMEOUT, "the port is served", || HttpClient::new((address, 5432).into()).get("", "any", "/"));
+}
