@@ -96,9 +96,10 @@ impl Rollout {
                 part.action == Action::Create || (is_direct && part.action == Action::Update)
             })
         };
+        let states = target.states();
         let lanes = plan.services.iter().map(|(name, part)| {
             let service = target.services.get(name);
-            let depends_on = service.map(|service| service.state.depends_on.clone()).unwrap_or_default();
+            let depends_on = steps::dependencies(&states, name);
             let stage = match service {
                 Some(_) => Stage::Main,
                 None if steps::is_in_the_way(part, target, snapshot) => Stage::First,
@@ -171,12 +172,11 @@ impl Rollout {
                 .or_default()
                 .push(unit);
         }
+        let states = revision.map(|revision| revision.services.clone()).unwrap_or_default();
         let lanes = by_service.into_iter().map(|(name, units)| {
-            let dependents = revision
-                .into_iter()
-                .flat_map(|revision| &revision.services)
-                .filter(|(_, state)| state.depends_on.contains_key(&name));
-            let depends_on = dependents.map(|(other, _)| (other.clone(), Condition::Ready)).collect();
+            let dependents =
+                states.keys().filter(|other| steps::dependencies(&states, other).contains_key(&name));
+            let depends_on = dependents.map(|other| (other.clone(), Condition::Ready)).collect();
             (name, Lane { steps: [Step::Stop(units)].into(), depends_on, ..Lane::default() })
         });
         Self::with_lanes(lanes.collect(), BTreeSet::new(), timeout)

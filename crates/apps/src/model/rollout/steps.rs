@@ -1,11 +1,12 @@
 //! Orders the changes of one service.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
 use crate::model::plan::{ServicePlan, Wanted};
+use crate::model::record::{Condition, ServiceState};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::{Service, Target};
 
@@ -74,6 +75,25 @@ pub(super) fn of_service(
     steps.push(Step::Stop(serving));
     steps.retain(|step| !matches!(step, Step::Start(units) | Step::Stop(units) if units.is_empty()));
     steps.into()
+}
+
+/// The dependencies of a service, including those of its jobs. A rollback and a removal run no jobs, but a web
+/// service that depends only on its migration still needs the database.
+pub(super) fn dependencies(
+    states: &BTreeMap<String, ServiceState>,
+    service: &str,
+) -> BTreeMap<String, Condition> {
+    let mut found = BTreeMap::new();
+    let mut pending = Vec::from_iter(states.get(service));
+    while let Some(state) = pending.pop() {
+        for (name, condition) in &state.depends_on {
+            if !found.contains_key(name) {
+                found.insert(name.clone(), *condition);
+                pending.extend(states.get(name).filter(|other| other.is_job));
+            }
+        }
+    }
+    found
 }
 
 /// Whether a service that is being removed has data or a port that another service needs.

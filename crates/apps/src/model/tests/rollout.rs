@@ -116,6 +116,17 @@ fn a_service_starts_after_its_dependencies() {
 }
 
 #[test]
+fn the_order_through_a_job_holds_although_the_job_does_not_run() {
+    let target = target(json!({
+        "api": {"image": "api", "depends_on": after("migrate", "service_completed_successfully")},
+        "migrate": {"image": "api", "scale": 0, "depends_on": after("store", "service_healthy")},
+        "store": database("db"),
+    }));
+    let events = ["start store", "ready store", "start api", "ready api"];
+    assert_eq!(roll_out(&target, &empty_cluster(), Health::Ready).events, events);
+}
+
+#[test]
 fn two_versions_never_use_one_volume_at_the_same_time() {
     let snapshot = deployed(&target(json!({"db": database("db:1")})));
     // The new version replaces the unit, so systemd stops the old container first.
