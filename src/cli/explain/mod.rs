@@ -79,9 +79,11 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
             output.note(&corediscover_host::hint::answer(&error));
             Overview::default()
         });
-    // A name such as `web@1`, or that of a unit without services, is not meant to be in DNS.
+    // A name such as `web@1`, or that of an application or of a unit without services, is not meant to be in DNS.
     let unit = related.units.get(&whole_name(name)).filter(|_| explanation.kind == Kind::Nothing);
-    let is_unit = unit.is_some_and(|unit| name.contains(['@', '.']) || unit.services.is_empty());
+    let is_application = explanation.kind == Kind::Nothing && related.applications().contains_key(name);
+    let is_unit =
+        is_application || unit.is_some_and(|unit| name.contains(['@', '.']) || unit.services.is_empty());
     output.data(&if args.json {
         serde_json::to_string_pretty(&Document { explanation: &explanation, units: &related.units })? + "\n"
     } else if is_unit {
