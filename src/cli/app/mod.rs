@@ -58,7 +58,7 @@ enum ApplicationCommand {
         /// Keep printing new lines.
         #[arg(long, short)]
         follow: bool,
-        /// Number of lines to print, or `all`.
+        /// Number of lines to print for all replicas together, or `all`.
         #[arg(long, short = 'n', value_name = "LINES", default_value = "all", value_parser = parse_tail)]
         tail: u32,
         /// Begin at this time, such as `10m` or `2026-03-05 14:30`.

@@ -199,8 +199,8 @@ pub fn with_surroundings(
             let problem = |reason: String, fix| Problem::in_service(service, exposure.key(), reason, fix);
             if !exposure.is_host() && !found.machines.values().any(|machine| machine.has_proxy) {
                 problems.push(problem(
-                    "no machine has the proxy".to_owned(),
-                    "run `corediscover fleet up --apps HOST...`",
+                    "the proxy is not running on any machine".to_owned(),
+                    "install it with `corediscover fleet up --apps HOST...`, or run `corediscover doctor` on a machine",
                 ));
             }
             let is_displaced =

@@ -10,7 +10,7 @@ use corediscover_scheduler::model::progress::{Progress, progress};
 use serde::Serialize;
 
 use super::plan::{Action, Plan};
-use super::record::{Record, Revision};
+use super::record::{Outcome, Record, Revision};
 use super::snapshot::Snapshot;
 use super::target::Target;
 
@@ -29,6 +29,16 @@ pub fn label(unit: &str) -> String {
     }
 }
 
+/// Whether a replica of another version of the same service was launched after this one.
+pub fn is_outdated(overview: &Overview, unit: &str) -> bool {
+    let (Some(own), Some(own_view)) = (UnitName::parse(unit), overview.units.get(unit)) else { return false };
+    overview.application_units().any(|(other, view)| {
+        (other.application, other.service) == (own.application, own.service)
+            && other.replica().zip(own.replica()).is_some_and(|((theirs, _), (ours, _))| theirs != ours)
+            && view.version > own_view.version
+    })
+}
+
 #[derive(Debug, Clone, Serialize)]
 pub struct PlanRow {
     pub service: String,
@@ -40,7 +50,8 @@ pub struct PlanRow {
     pub endpoints: Vec<String>,
     #[serde(skip)]
     is_global: bool,
-    #[serde(skip)]
+    /// Without a cluster, a pinned service has no machine yet.
+    #[serde(rename = "pinned")]
     is_pinned: bool,
 }
 
@@ -85,6 +96,8 @@ pub struct ReplicaRow {
     pub service: String,
     pub replica: Option<u32>,
     pub unit: String,
+    /// Whether an unfinished update has yet to replace it.
+    pub outdated: bool,
     pub machine: Option<String>,
     /// `healthy`, `finished`, `waiting`, `failed` or `stopped`.
     pub state: &'static str,
@@ -110,6 +123,7 @@ impl ReplicaRow {
                     service: name.service.to_owned(),
                     replica: name.replica().map(|(_, number)| number),
                     unit: unit.clone(),
+                    outdated: is_outdated(&snapshot.overview, &unit),
                     machine: node.cloned(),
                     state: if is_job && state == "healthy" { "finished" } else { state },
                     reason,
@@ -130,7 +144,7 @@ impl ReplicaRow {
                 format!("{}: {}", row.state, row.reason)
             };
             [
-                label(&row.unit),
+                label(&row.unit) + if row.outdated { " (old)" } else { "" },
                 row.image.clone(),
                 row.machine.clone().unwrap_or_default(),
                 row.endpoints.join(", "),
@@ -163,7 +177,7 @@ pub struct HistoryRow {
     pub action: String,
     pub outcome: &'static str,
     pub reason: String,
-    /// The services that differ from the successful revision before.
+    /// The services that differ from the revision that was in effect before, if the record still has it.
     pub changed: BTreeSet<String>,
     pub finished_jobs: BTreeSet<String>,
 }
@@ -171,11 +185,14 @@ pub struct HistoryRow {
 impl HistoryRow {
     pub fn all(record: &Record) -> Vec<Self> {
         let row = |revision: &Revision| {
-            let before = record.successes().find(|other| other.number < revision.number);
+            let in_effect = record.revisions.iter().filter(|other| other.outcome != Outcome::RolledBack);
+            let before = in_effect.take_while(|other| other.number < revision.number).last();
+            let is_known = before.is_some() || revision.number == 1;
             let names =
                 revision.services.keys().chain(before.into_iter().flat_map(|before| before.services.keys()));
             let differs = |name: &&String| {
-                before.and_then(|before| before.services.get(*name)) != revision.services.get(*name)
+                is_known
+                    && before.and_then(|before| before.services.get(*name)) != revision.services.get(*name)
             };
             Self {
                 revision: revision.number,

@@ -17,7 +17,7 @@ use super::revision::Request;
 use super::submission::{Signed, update_anchors};
 use super::{Access, Reporter, UNCHANGED, diagnosis, now, refusal};
 use crate::model::REPLICAS_MAX;
-use crate::model::record::{ROLLBACK, Record};
+use crate::model::record::{Outcome, ROLLBACK, Record};
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
@@ -55,6 +55,16 @@ impl Control<'_> {
     pub fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         let services: Vec<String> = counts.iter().map(|(name, _)| name.clone()).collect();
         self.revise(&services, reporter, |record, snapshot| {
+            // Scaling starts from the last successful revision, so it would undo a part of the interrupted one.
+            if let Some(last) = record.revisions.last()
+                && last.outcome == Outcome::Unfinished
+                && !last.action.starts_with("scale")
+            {
+                return Err(fault(
+                    format!("revision {} ({}) was interrupted", last.number, last.action),
+                    "first run `corediscover deploy` or `corediscover app rollback`",
+                ));
+            }
             let never = || fault("no deployment has succeeded yet", "run `corediscover deploy`");
             let current = record.current().ok_or_else(never)?;
             let mut target = Target::of_revision(self.application, current, snapshot)
@@ -170,7 +180,7 @@ fn set_replicas(target: &mut Target, name: &str, count: u32) -> anyhow::Result<(
     } else if count > 1 && description.shares_data() && service.state.replicas < 2 {
         (
             "its replicas would write to the same files",
-            "if that is safe, set `deploy.replicas` in the Compose file",
+            "if that is safe, set `deploy.replicas` and `x-pinned: true` in the Compose file",
         )
     } else {
         service.state.replicas = count;

@@ -86,6 +86,8 @@ pub(super) fn explain(
     let name = UnitName::parse(unit).unwrap_or(UnitName { application: "", service: "", instance: "" });
     let advice = if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
         "for a private registry, run `docker login`, and deploy with --with-registry-auth".to_owned()
+    } else if reason.contains("pinned to this machine") {
+        "bring its machine back, or see `corediscover app move --help`".to_owned()
     } else if reason.contains("no machine can run it") {
         "free memory, add a machine, or set `deploy.update_config.order: stop-first`".to_owned()
     } else if CLEAN_EXITS.iter().any(|cause| detail::cause(reason).contains(cause)) {

@@ -13,7 +13,7 @@ use super::remote::Remote;
 use super::submission::{self, Signed};
 use super::{Reporter, diagnosis};
 use crate::model::rollout::{Failure, Order, Rollout, Turn};
-use crate::model::summary::label;
+use crate::model::summary::{is_outdated, label};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A delay is explained after this time.
@@ -136,6 +136,9 @@ impl Driver<'_, '_> {
                 Order::Launch { unit, .. } => format!("starting {}", label(unit)),
                 Order::Advance { unit, node } => format!("replacing {} on {node}", label(unit)),
                 Order::Restart(unit) => format!("restarting {}{}", label(unit), place(unit)),
+                Order::Destroy(unit) if is_outdated(overview, unit) => {
+                    format!("removing the old {}{}", label(unit), place(unit))
+                }
                 Order::Destroy(unit) => format!("removing {}{}", label(unit), place(unit)),
             });
         }

@@ -48,8 +48,9 @@ pub fn exec(
     let (name, node, _) = running
         .min_by_key(|(name, node, _)| progress(overview, &name.unit(), Some(node), true))
         .ok_or_else(|| {
+            let which = index.map(|index| format!(" with the number {index}")).unwrap_or_default();
             fault(
-                format!("{service} has no such running replica"),
+                format!("{service} has no running replica{which}"),
                 "see `corediscover app ps`, or start a new container with `corediscover app run`",
             )
         })?;

@@ -254,6 +254,11 @@ impl<'a> Images<'a> {
             docker(&["image", "rm", "--", reference]).ok();
         }
         pushed?;
+        for node in overview.machines.keys().filter(|node| !is_online(overview, node)) {
+            console.note(&format!(
+                "WARNING: {node} is down, so it cannot run the new images. Repeat this command when it is back"
+            ));
+        }
         let is_reported = |overview: &Overview| {
             references.iter().all(|reference| !holders(overview, reference).contains(&false))
         };

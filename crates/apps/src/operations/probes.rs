@@ -70,7 +70,7 @@ pub(super) fn find_stores(
 
 pub(super) fn surroundings(remote: &Remote<'_>, overview: &Overview) -> anyhow::Result<Surroundings> {
     let machines = on_nodes(remote, overview, MachineFacts::SCRIPT, &[])?.into_iter().map(|(node, text)| {
-        let has_proxy = remote.session.machine(overview, &node).is_some_and(Machine::has_proxy);
+        let has_proxy = remote.session.machine(overview, &node).and_then(Machine::runs_proxy) == Some(true);
         (node, MachineFacts { has_proxy, ..MachineFacts::parse(&text) })
     });
     Ok(Surroundings {

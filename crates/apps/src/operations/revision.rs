@@ -20,6 +20,7 @@ use super::remote::Remote;
 use super::submission::{self, Signed};
 use super::{Reporter, UNCHANGED, cleanup, diagnosis, now, probes, refusal};
 use crate::model::clashes;
+use crate::model::exposure::Exposure;
 use crate::model::plan::{Action, Plan, Wanted};
 use crate::model::record::{Outcome, Revision};
 use crate::model::rollout::{Failure, Rollout};
@@ -163,6 +164,7 @@ impl Checked {
         if error.is_none() && self.request.runs_jobs {
             cleanup::sign_again(remote, self.application(), &self.snapshot, reporter.console)?;
         }
+        self.warn_about_proxies(remote, reporter);
         let (application, number) = (self.application(), self.revision.number);
         let state = if is_settled { "up to date" } else { "healthy" };
         let text =
@@ -178,6 +180,21 @@ impl Checked {
         });
         reporter.result(&document, if error.is_some() { "" } else { &text })?;
         Ok(if error.is_some() { EXIT_FAILED } else { EXIT_SUCCESS })
+    }
+
+    fn warn_about_proxies(&self, remote: &Remote<'_>, reporter: &mut Reporter<'_>) {
+        let services = self.request.target.services.values();
+        if services.flat_map(|service| &service.description.exposures).all(Exposure::is_host) {
+            return;
+        }
+        for (node, machine) in remote.nodes(&self.snapshot.overview) {
+            if machine.runs_proxy() == Some(false) {
+                reporter.console.note(&format!(
+                    "WARNING: the proxy is not running on {node}, so the routes and ports do not work there. \
+                     Run `corediscover doctor` on that machine"
+                ));
+            }
+        }
     }
 
     /// One line for each URL and port.

@@ -113,8 +113,9 @@ impl<'a> Session<'a> {
 }
 
 impl Machine {
-    pub fn has_proxy(&self) -> bool {
-        self.survey.all_units().any(|unit| unit.name == PROXY)
+    /// Whether the proxy was running when the connection was made; `None` if it is not installed.
+    pub fn runs_proxy(&self) -> Option<bool> {
+        self.survey.all_units().find(|unit| unit.name == PROXY).map(|unit| unit.active == "active")
     }
 
     /// Runs a command as root with this process's input and output, and returns its exit status.
