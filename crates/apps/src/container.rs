@@ -1,6 +1,8 @@
 //! Creates and removes the container of a unit, on its machine.
 
 use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt as _, lchown};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -104,14 +106,59 @@ async fn prepare(docker: &Docker, file: &ContainerFile) -> anyhow::Result<()> {
     for path in &file.directories {
         fs::create_dir_all(path).with_context(|| format!("cannot create {path}"))?;
     }
-    for path in file.files.iter().map(Path::new).filter(|path| !path.exists()) {
-        let created = path
-            .parent()
-            .map_or(Ok(()), fs::create_dir_all)
-            .and_then(|()| OpenOptions::new().append(true).create(true).open(path));
-        created.with_context(|| format!("cannot create {}", path.display()))?;
+    for source in &file.required {
+        require(docker, source).await?;
+    }
+    create_data(docker, file).await
+}
+
+async fn require(docker: &Docker, source: &str) -> anyhow::Result<()> {
+    let advice = "create it here, or select other machines with `deploy.placement.constraints`";
+    let found = if source.starts_with('/') {
+        fs::metadata(source).map(drop).map_err(|error| error.to_string())
+    } else {
+        docker.inspect_volume(source).await.map(drop).map_err(|error| error.to_string())
+    };
+    found.map_err(|cause| fault(format!("{source} must exist on this machine: {cause}"), advice))
+}
+
+/// Creates the missing sources of relative bind mounts. With Compose, operators do that themselves, because Docker
+/// would give them to root.
+async fn create_data(docker: &Docker, file: &ContainerFile) -> anyhow::Result<()> {
+    let directories = file.data_directories.iter().map(|path| (Path::new(path), None));
+    let files = file.data_files.iter().map(|(path, mode)| (Path::new(path), Some(*mode)));
+    for (path, file_mode) in directories.chain(files) {
+        if path.exists() {
+            continue;
+        }
+        let user = user(docker, file).await?;
+        let mut ids = user.split(':').map(|id| id.parse().ok());
+        let (owner, group) = (ids.next().flatten(), ids.next().flatten());
+        match create_empty(path, file_mode).and_then(|()| lchown(path, owner, group)) {
+            // Another service may share the path.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            other => other.with_context(|| format!("cannot create {}", path.display()))?,
+        }
     }
     Ok(())
+}
+
+fn create_empty(path: &Path, file_mode: Option<u32>) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    match file_mode {
+        Some(mode) => OpenOptions::new().append(true).create_new(true).mode(mode).open(path).map(drop),
+        None => fs::create_dir(path),
+    }
+}
+
+/// The container's user as `USER[:GROUP]`, or an empty string for root.
+async fn user(docker: &Docker, file: &ContainerFile) -> anyhow::Result<String> {
+    if let Some(user) = file.create["User"].as_str() {
+        return Ok(user.to_owned());
+    }
+    let name = file.create["Image"].as_str().unwrap_or_default();
+    let image = docker.inspect_image(name).await.with_context(|| format!("cannot inspect {name}"))?;
+    Ok(image.config.and_then(|config| config.user).unwrap_or_default())
 }
 
 async fn wait_for_network(docker: &Docker, name: &str) -> anyhow::Result<()> {

@@ -2,19 +2,19 @@
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
-use std::time::Instant;
 
-use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
-use super::{Workstation, assert_has, boot, others};
+use super::{Workstation, assert_has, boot, holder, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
-use crate::story::{RequestLoop, import_busybox};
+use crate::story::RequestLoop;
 use crate::wait::eventually;
 
 const IMAGE: &str = "corediscover-test-guestbook:1";
 const PASSWORD: &str = "guestbook-secret-4417";
+/// A wildcard makes HAProxy compile a regular expression, which the sandbox of its unit must allow.
+const DOMAIN: &str = "*.example.com";
 const GET: &str = "curl -fsS --max-time 30 -H Host:guestbook.example.com http://127.0.0.1";
 
 /// Runs scripts in the project's directory, without a list of machines.
@@ -26,7 +26,7 @@ impl Operator {
         symlink(crate::compose::program(), workstation.home.path().join("docker-compose")).unwrap();
         workstation.run(&format!(
             "cp -r {}/examples/guestbook .
-            printf '%s\\n' BASE_IMAGE={IMAGE} REDIS_IMAGE={IMAGE} DB_PASSWORD={PASSWORD} >guestbook/.env
+            printf '%s\\n' BASE_IMAGE={IMAGE} REDIS_IMAGE={IMAGE} DB_PASSWORD={PASSWORD} 'DOMAIN={DOMAIN}' >guestbook/.env
             umask 022; mkdir -p root/bin; install -d -o 999 -g 999 root/data; install -d -m 1777 root/tmp
             cp /usr/bin/redis-server /usr/bin/redis-cli /bin/busybox root/bin
             for name in sh cat date echo httpd nc printf sed sleep tr wget; do ln -s busybox root/bin/$name; done
@@ -76,7 +76,7 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
 
     let output = operator.run("corediscover deploy");
     assert_has(&output, "migrate has finished");
-    assert_has(&output, "web: http://guestbook.example.com/");
+    assert_has(&output, &format!("web: http://{DOMAIN}/"));
     assert_has(&operator.run("corediscover deploy --no-build"), "guestbook is up to date, at revision 1");
     let home = operator.replicas("db")[0]["machine"].clone();
     let home = machines.iter().find(|machine| home == machine.name).unwrap();
@@ -84,6 +84,7 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
     client.shell_until(&format!("{GET}/"), &|page| page.contains("Guestbook"));
     client.shell(&format!("for entry in 1 2 3 4 5; do {GET}/cgi-bin/sign; done"));
     client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "5");
+    client.until(&["corediscover", "explain", "guestbook"], |text| !text.contains("NXDOMAIN"));
     mistakes_change_nothing(&operator);
 
     let request = format!("{GET}/");
@@ -92,7 +93,11 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
     broken_version_is_rolled_back(&operator, client);
     requests.assert_no_failures();
 
+    // A request fails if its replica's machine dies while serving it, so this client retries.
+    let request = format!("{GET}/ --retry 5 --retry-all-errors && sleep 0.5");
+    let requests = RequestLoop::repeat(client, "/run/retried", &["sh", "-c", &request]);
     second_application_is_isolated(&operator, client);
+    second_application_is_operated(&operator, &machines);
     web_replicas_leave_a_dead_machine(&operator, &machines, [home, client]);
 
     client.shell_until(&format!("{GET}/cgi-bin/sign"), &|page| page == "Thank you.");
@@ -104,6 +109,7 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
     client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "6");
     operator.run(&format!("corediscover app move db {}", client.name));
     client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "6");
+    requests.assert_no_failures();
 
     assert_has(
         &operator.run("corediscover app rm"),
@@ -166,9 +172,10 @@ fn second_application_is_isolated(operator: &Operator, client: &Machine) {
     );
     let service =
         format!("{{image: '{IMAGE}', init: true, command: [redis-server, --protected-mode, 'no']}}");
-    operator
-        .0
-        .write("guestbook/other.yaml", &format!("name: other\nservices: {{db: {service}, web: {service}}}"));
+    let sidecar =
+        format!("{{image: '{IMAGE}', init: true, command: [sleep, 1d], network_mode: 'service:db'}}");
+    let file = format!("name: other\nservices: {{db: {service}, web: {service}, sidecar: {sidecar}}}");
+    operator.0.write("guestbook/other.yaml", &file);
     operator.run("corediscover deploy -f other.yaml");
     // The first application's database would ask for a password.
     assert_eq!(operator.run("corediscover app -p other run web redis-cli -h db ping"), "PONG\n");
@@ -176,6 +183,19 @@ fn second_application_is_isolated(operator: &Operator, client: &Machine) {
     let connect = format!("sh -c 'echo QUIT | nc -w 3 {address} 6379'");
     assert_has(&operator.run(&format!("corediscover app exec web {connect}")), "+OK");
     operator.expect(1, &format!("corediscover app -p other exec web {connect}"));
+}
+
+fn second_application_is_operated(operator: &Operator, machines: &[Machine]) {
+    let machine = holder(machines, "app.other.db@1.service");
+    machine.shell("docker kill app.other.db.1");
+    // The sidecar has to join the network namespace of the new container.
+    machine.shell_until("docker exec app.other.sidecar.1 redis-cli ping", &|text| text == "PONG");
+
+    operator.run("corediscover app -p other scale web=2");
+    assert_eq!(operator.replicas("web -p other").len(), 2);
+    operator.run("corediscover app -p other rollback");
+    assert_eq!(operator.replicas("web -p other").len(), 1);
+    assert_has(&operator.run("corediscover app list"), "db,sidecar,web");
     operator.run("corediscover app rm other");
 }
 
@@ -196,51 +216,4 @@ fn web_replicas_leave_a_dead_machine(operator: &Operator, machines: &[Machine], 
     spared[1]
         .until(&["corediscover", "fleet", "list-machines", "--no-legend"], |text| text.lines().count() == 4);
     spared[1].until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
-}
-
-/// Prints the times of `deploy`, of `docker compose up --wait`, and of the recovery from a dead machine.
-#[test]
-#[ignore = "measures speed; `make test-matrix` runs it"]
-#[allow(clippy::print_stdout, reason = "the durations are the result")]
-fn ten_services_are_deployed_beside_compose() {
-    let network = Network::new(27);
-    let machines = boot(&network, [1, 2, 3]);
-    let mut operator = Workstation::new(&machines);
-    symlink(crate::compose::program(), operator.home.path().join("docker-compose")).unwrap();
-    let service = "{image: 'busybox:1', command: [sleep, 1d], stop_grace_period: 0s}";
-    let services: Vec<String> = (0..10).map(|number| format!("s{number}: {service}")).collect();
-    let file = format!("services: {{{}}}", services.join(", "));
-    operator.write("compose.yaml", &file);
-    for machine in &machines {
-        import_busybox(machine, "busybox:1", &[]);
-    }
-    let root = tempfile::tempdir().unwrap();
-    std::fs::copy(crate::compose::program(), root.path().join("docker-compose")).unwrap();
-    write_atomic(&root.path().join("compose.yaml"), file.as_bytes(), MODE_PRIVATE).unwrap();
-    let [one, _, three] = &machines;
-    one.copy_in(root.path());
-    operator.run("fleetctl up --apps; fleetctl grace 10s");
-    let measure = |what: &str, work: &dyn Fn() -> String| {
-        let begin = Instant::now();
-        let output = work();
-        println!("{what}: {:.1} s", begin.elapsed().as_secs_f64());
-        output
-    };
-    for _ in 0..2 {
-        measure("docker compose up --wait", &|| one.shell("cd / && ./docker-compose -p peer up --wait"));
-        one.shell("cd / && ./docker-compose -p peer down");
-    }
-    for name in ["first", "second"] {
-        let deploy = || operator.run(&format!("corediscover deploy -p {name}"));
-        assert_has(&measure("first deploy", &deploy), "is healthy");
-        assert_has(&measure("unchanged deploy", &deploy), "is up to date");
-    }
-    operator.machines.clone_from(&one.name);
-    operator.run("corediscover app rm second");
-    three.power_off();
-    measure("recovery with a grace period of 10 s", &|| {
-        one.until(&["corediscover", "fleet", "list-units"], |text| {
-            !text.contains(&three.address) && text.matches("running").count() == 10
-        })
-    });
 }

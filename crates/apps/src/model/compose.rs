@@ -13,6 +13,10 @@ pub struct Project {
     pub model: Value,
     /// The same model before Compose has resolved relative paths, as far as it is known.
     pub unresolved: Value,
+    /// Whether a bind mount without `create_host_path` needs an existing source. Releases of Compose differ in that.
+    pub requires_sources: bool,
+    /// The sources of the bind mounts that are written with `~`, each with that spelling.
+    home_paths: BTreeMap<PathBuf, String>,
 }
 
 impl Project {
@@ -25,7 +29,12 @@ impl Project {
                 service[key] = value.clone();
             }
         }
-        Self { directory: directory.to_owned(), model, unresolved: yaml }
+        let project = Self { directory: directory.to_owned(), model, unresolved: yaml, ..Self::default() };
+        let home_paths = project.binds().filter_map(|(service, mount)| {
+            let written = project.written_source(service, mount).filter(|path| path.starts_with('~'))?;
+            Some((mount["source"].as_str()?.into(), written.trim_end_matches('/').to_owned()))
+        });
+        Self { home_paths: home_paths.collect(), ..project }
     }
 
     pub fn name(&self) -> &str {
@@ -36,18 +45,43 @@ impl Project {
         entries(&self.model["services"])
     }
 
+    /// All bind mounts, with the names of their services.
+    fn binds(&self) -> impl Iterator<Item = (&str, &Value)> {
+        self.services()
+            .flat_map(|(name, service)| items(&service["volumes"]).map(move |mount| (name, mount)))
+            .filter(|(_, mount)| mount["type"] == "bind")
+    }
+
+    fn written_source(&self, service: &str, mount: &Value) -> Option<&str> {
+        items(&self.unresolved["services"][service]["volumes"])
+            .find(|other| other["target"] == mount["target"])
+            .and_then(|other| other["source"].as_str())
+    }
+
     /// Whether a bind mount names a path on the workstation, and not on the machines.
     pub fn is_local(&self, service: &str, mount: &Value) -> bool {
         let source = Path::new(mount["source"].as_str().unwrap_or_default());
-        let written = items(&self.unresolved["services"][service]["volumes"])
-            .find(|other| other["target"] == mount["target"])
-            .and_then(|other| other["source"].as_str());
-        written.is_some_and(|path| !path.starts_with('/'))
-            || (self.directory.parent().is_some() && source.starts_with(&self.directory))
+        (self.directory.parent().is_some() && source.starts_with(&self.directory))
+            || self.written_source(service, mount).is_some_and(|path| !path.starts_with('/'))
+    }
+
+    /// The bind mounts of paths on the workstation, with those paths.
+    pub fn local_mounts(&self) -> impl Iterator<Item = (&Path, &Value)> {
+        self.binds()
+            .filter(|(service, mount)| self.is_local(service, mount))
+            .filter_map(|(_, mount)| Some((Path::new(mount["source"].as_str()?), mount)))
+    }
+
+    /// Whether a missing source of a bind mount is an error. Otherwise, Docker creates a directory.
+    pub fn requires_source(&self, mount: &Value) -> bool {
+        mount["bind"]["create_host_path"].as_bool().map_or(self.requires_sources, |creates| !creates)
     }
 
     /// A local path as the operator would write it.
     pub fn relative(&self, path: &Path) -> String {
+        if let Some(written) = self.home_paths.get(path) {
+            return written.clone();
+        }
         let mut ancestors = self.directory.ancestors().enumerate();
         let Some((up, rest)) = ancestors.find_map(|(up, base)| Some((up, path.strip_prefix(base).ok()?)))
         else {

@@ -1,5 +1,7 @@
 //! The attached file from which a machine creates a unit's container.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_registration::application::{LABEL, Registration};
 use serde::{Deserialize, Serialize};
@@ -24,10 +26,14 @@ pub struct ContainerFile {
     pub networks: Vec<Membership>,
     /// The bodies of `POST /volumes/create`.
     pub volumes: Vec<Value>,
-    /// The paths to create if they are missing, because Docker would create a directory in place of a file, and
-    /// attachments cannot contain empty directories.
+    /// The directories to create among the attachments, which cannot contain empty ones.
     pub directories: Vec<String>,
-    pub files: Vec<String>,
+    /// The directories of data. A missing one is created for the container's user.
+    pub data_directories: BTreeSet<String>,
+    /// The files of data, with their modes. Docker would create a directory in place of a missing one.
+    pub data_files: BTreeMap<String, u32>,
+    /// The paths and volumes that must exist. Docker would create empty ones.
+    pub required: BTreeSet<String>,
     /// Whether the image may come from a registry.
     pub may_pull: bool,
 }

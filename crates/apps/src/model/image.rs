@@ -69,9 +69,12 @@ pub fn is_pushed(reference: &str) -> bool {
     reference.starts_with(PUSHED_PREFIX)
 }
 
-/// Whether a reference can be written into a unit file and a command line.
+/// Whether a reference can be written into a unit file and a command line, and has none of the usual typing errors.
 pub fn is_valid(reference: &str) -> bool {
+    let path = repository(&reference[registry(reference).map_or(0, str::len)..]);
     reference.len() <= 400
+        && path.ends_with(|last: char| last.is_ascii_alphanumeric())
+        && !path.contains(|one: char| one.is_ascii_uppercase())
         && reference.starts_with(|first: char| first.is_ascii_alphanumeric())
         && reference.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.:@-".contains(&byte))
 }
@@ -105,7 +108,13 @@ fn content(inspection: &Value) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::Image;
+    use super::{Image, is_valid};
+
+    #[test]
+    fn only_the_registry_and_the_tag_may_have_capital_letters() {
+        assert!(["A.test:5000/team/web:RC1", "web@sha256:1"].into_iter().all(is_valid));
+        assert!(!["WEB", "web.", "a.test/Team/web", "-web"].into_iter().any(is_valid));
+    }
 
     #[test]
     fn tag_is_replaced_only_by_a_digest_of_the_same_repository() {

@@ -146,7 +146,7 @@ const OTHER_KEYS: &[(&str, Support)] = &[
     (
         "networks.*.internal",
         Refused(
-            "containers in the cluster's networks can connect to the outside",
+            "the cluster cannot prevent a network's containers from connecting to the outside",
             "remove the key; other containers and hosts still cannot connect to the network",
         ),
     ),

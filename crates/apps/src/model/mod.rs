@@ -23,6 +23,8 @@ use std::fmt;
 pub const SERVICES_MAX: usize = 64;
 /// The number of replicas in one application.
 pub const REPLICAS_MAX: u32 = 256;
+/// The number of mounts in one application. A plan compares each mount with all others.
+pub const MOUNTS_MAX: usize = 1024;
 
 /// A reason why an application cannot be deployed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

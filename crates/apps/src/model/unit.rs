@@ -70,7 +70,8 @@ impl Description {
         ];
         let leader =
             self.follows.as_deref().map(|service| UnitName { application, service, instance: "1" }.unit());
-        lines.extend(leader.iter().map(|unit| format!("BindsTo={unit}\nAfter={unit}")));
+        // `BindsTo=` would stop this unit for good when the other one crashes, instead of restarting both.
+        lines.extend(leader.iter().map(|unit| format!("PartOf={unit}\nAfter={unit}")));
         lines.push("\n[Service]".to_owned());
         let Supervision { restart, restart_seconds, stop_seconds } = supervision;
         lines.push(if self.is_job {

@@ -1,7 +1,7 @@
 //! `corediscover deploy`: turns a Compose project into a revision.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -79,6 +79,7 @@ fn read_inputs(compose: &Compose<'_>, project: &Project, options: &Options) -> a
         let is_same = |known: &&PathBuf| {
             let real = known.canonicalize().ok();
             **known == project.directory.join(path)
+                || Path::new(&project.relative(known)) == path
                 || [project.directory.join(path), path.clone()]
                     .iter()
                     .any(|one| real.is_some() && one.canonicalize().ok() == real)
@@ -217,7 +218,10 @@ fn plan_without_cluster(translator: &mut Translator<'_>, reporter: &mut Reporter
     let target = translator
         .target(&mut Images::new(translator.project, &snapshot, ImageOptions::default()), reporter)?;
     reporter.refuse(clashes::with_applications(&target, &snapshot))?;
-    translator.notes.push("no cluster is known, so only the file was checked".to_owned());
+    translator.notes.push(
+        "no cluster is known, so only the file was checked. A VOLUME in an image also pins its service"
+            .to_owned(),
+    );
     translator.print_notes(reporter);
     print_plan(
         &Plan::new(&target, &Revision::default(), &snapshot, &|_| true).map_err(refusal)?,

@@ -1,6 +1,6 @@
 //! Runs Compose, which merges the files, replaces the variables and builds the images.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::{Component, Path, PathBuf};
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::model::compose::{Project, entries, text_map, unescaped};
 
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const FILE_VARIABLE: &str = "COMPOSE_FILE";
 /// The size of a project as Compose prints it.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
@@ -112,49 +113,87 @@ impl<'a> Compose<'a> {
 
     pub fn project(&self, output: &mut dyn Console) -> anyhow::Result<Project> {
         let config = |flags: &[&str]| self.config(self.options, flags, &self.input);
-        let (json, yaml) = std::thread::scope(|scope| {
-            // Some releases lack the flag.
-            let yaml = scope.spawn(|| self.unresolved().or_else(|_| config(&[])));
-            (config(&["--format=json"]), yaml.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        });
-        let (json, warnings) = json?;
+        let (json, warnings) = config(&["--format=json"])?;
         warnings.lines().for_each(|line| output.note(&format!("note: Compose: {}", message_of(line))));
-        // The parser's own message would quote the file, which has secrets.
-        let yaml = serde_saphyr::from_str(&yaml?.0)
-            .ok()
-            .context("cannot parse the YAML that Compose has printed")?;
-        Ok(Project::new(&self.directory(), parse(&json)?, yaml))
-    }
-
-    /// Prints the paths as they are written. Compose then finds an `env_file` only from the project's directory.
-    fn unresolved(&self) -> anyhow::Result<(String, String)> {
-        let absolute = |path: &PathBuf| {
-            if path == Path::new("-") { path.clone() } else { self.working_directory.join(path) }
-        };
-        let options = ProjectOptions {
-            files: self.options.files.iter().map(absolute).collect(),
-            env_files: self.options.env_files.iter().map(absolute).collect(),
-            directory: self.options.directory.as_ref().map(absolute),
-            ..self.options.clone()
-        };
+        let probed = self.probe_defaults()?;
+        let (options, directory) = self.locate(&probed);
+        // Without path resolution, Compose finds an `env_file` only from the project's directory.
         let there = Compose {
             program: self.program,
             options: &options,
-            working_directory: self.directory(),
+            working_directory: directory.clone(),
             input: Vec::new(),
         };
-        there.config(&options, &["--no-path-resolution"], &self.input)
+        let (yaml, _) = there.config(&options, &["--no-path-resolution"], &self.input).or_else(|_| {
+            output.note(
+                "note: Compose cannot print the paths of this project as they are written, so all bind mounts \
+                 outside the project's directory refer to the machines",
+            );
+            config(&[])
+        })?;
+        // The parser's own message would quote the file, which has secrets.
+        let yaml =
+            serde_saphyr::from_str(&yaml).ok().context("cannot parse the YAML that Compose has printed")?;
+        let mut project = Project::new(&directory, parse(&json)?, yaml);
+        // The short syntax creates its source, and Compose prints the key only if that is not its default.
+        project.requires_sources = probed["volumes"][0]["bind"]["create_host_path"] == true;
+        Ok(project)
+    }
+
+    /// Lets Compose complete a service that has these variables, which may be in `.env`, and one bind mount.
+    fn probe<'n>(
+        &self,
+        options: &ProjectOptions,
+        variables: impl IntoIterator<Item = &'n str>,
+    ) -> anyhow::Result<Value> {
+        let environment: BTreeSet<&str> = variables.into_iter().collect();
+        let service = json!({"image": "none", "environment": environment, "volumes": ["/source:/target"]});
+        let file = json!({"name": "probe", "services": {"probe": service}});
+        let options = ProjectOptions { files: vec!["-".into()], ..options.clone() };
+        let (json, _) = self.config(&options, &["--format=json"], file.to_string().as_bytes())?;
+        Ok(parse(&json)?["services"]["probe"].take())
+    }
+
+    fn probe_defaults(&self) -> anyhow::Result<Value> {
+        // With `--file`, the `.env` of the working directory does not belong to the project.
+        let mut options = self.options.clone();
+        if !options.files.is_empty() {
+            options.directory = Some(self.directory(&options));
+        }
+        self.probe(&options, [FILE_VARIABLE])
+    }
+
+    /// Returns flags that select the same files from any working directory, and the project's directory.
+    fn locate(&self, probed: &Value) -> (ProjectOptions, PathBuf) {
+        let mut options = self.options.clone();
+        let listed = probed["environment"][FILE_VARIABLE].as_str().unwrap_or_default();
+        let is_listed = options.files.is_empty() && !listed.is_empty();
+        if is_listed {
+            options.files = std::env::split_paths(listed).collect();
+        }
+        let directory = self.directory(&options);
+        if options.env_files.is_empty() {
+            let names = std::env::var("COMPOSE_ENV_FILES").unwrap_or_default();
+            options.env_files = names.split_terminator(',').map(PathBuf::from).collect();
+        }
+        // In this case, Compose also reads the `.env` of the working directory, which takes precedence.
+        if is_listed && options.env_files.is_empty() && options.directory.is_none() {
+            let files = [&directory, &self.working_directory].map(|parent| parent.join(".env"));
+            options.env_files = files.into_iter().filter(|file| file.is_file()).collect();
+        }
+        let paths = options.files.iter_mut().chain(&mut options.env_files);
+        for path in paths.filter(|path| path.as_os_str() != "-") {
+            *path = self.working_directory.join(&path);
+        }
+        (ProjectOptions { directory: Some(directory.clone()), ..options }, directory)
     }
 
     /// The directory against which Compose resolves relative paths.
-    fn directory(&self) -> PathBuf {
-        let listed = std::env::var_os("COMPOSE_FILE").and_then(|list| std::env::split_paths(&list).next());
-        let first =
-            self.options.files.first().cloned().or(listed).filter(|file| !file.as_os_str().is_empty());
+    fn directory(&self, options: &ProjectOptions) -> PathBuf {
+        let of_first_file = || Some(options.files.first()?.parent()?.to_owned());
         let has_file = |directory: &&Path| FILE_NAMES.iter().any(|name| directory.join(name).exists());
         let found = || self.working_directory.ancestors().find(has_file).map(Path::to_owned);
-        let directory =
-            self.options.directory.clone().or_else(|| Some(first?.parent()?.to_owned())).or_else(found);
+        let directory = options.directory.clone().or_else(of_first_file).or_else(found);
         let mut cleaned = PathBuf::new();
         for component in self.working_directory.join(directory.unwrap_or_default()).components() {
             if component == Component::ParentDir {
@@ -166,23 +205,16 @@ impl<'a> Compose<'a> {
         cleaned
     }
 
-    /// The variables that secrets and configs name. Compose looks them up, because they may be in `.env`.
+    /// The variables that secrets and configs name.
     pub fn variables(&self, project: &Project) -> anyhow::Result<BTreeMap<String, String>> {
         let definitions = entries(&project.model["secrets"]).chain(entries(&project.model["configs"]));
-        let names: BTreeMap<&str, Value> = definitions
-            .filter_map(|(_, definition)| Some((definition["environment"].as_str()?, Value::Null)))
-            .collect();
+        let names: Vec<&str> =
+            definitions.filter_map(|(_, definition)| definition["environment"].as_str()).collect();
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let file = json!({"name": "variables", "services": {"all": {"image": "none", "environment": names}}});
-        let options = ProjectOptions {
-            files: vec!["-".into()],
-            directory: Some(project.directory.clone()),
-            ..self.options.clone()
-        };
-        let (json, _) = self.config(&options, &["--format=json"], file.to_string().as_bytes())?;
-        Ok(text_map(&parse(&json)?["services"]["all"]["environment"]))
+        let (options, _) = self.locate(&self.probe_defaults()?);
+        Ok(text_map(&self.probe(&options, names)?["environment"]))
     }
 
     /// Compose's output goes to standard error, so that it does not mix with JSON.

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use corediscover_apps::model::compose::{Project, entries, items, texts, unescaped};
 use corediscover_apps::model::image::Image;
-use corediscover_apps::model::translate::{Inputs, Translated, local_paths, translate};
+use corediscover_apps::model::translate::{DATA_DIRECTORY, Inputs, Translated, local_paths, translate};
 use corediscover_apps::model::unit::Description;
 use corediscover_apps::workstation::read_local;
 use corediscover_catalog::network::DOCKER_LABEL;
@@ -68,8 +68,8 @@ impl Application {
         translate(&project, &inputs).unwrap().services
     }
 
-    /// Does the work of the executor and of the network's daemon. Returns the name of the container.
-    fn create(&mut self, service: &str, translated: &Translated) -> String {
+    /// Does the work of the executor and of the network's daemon. Returns the name of the container, or the error.
+    fn create(&mut self, service: &str, translated: &Translated) -> Result<String, String> {
         let name = UnitName { application: &self.name, service, instance: "1" };
         self.units.push(name.unit());
         for (relative, file) in &translated.attachments.files {
@@ -84,8 +84,7 @@ impl Application {
             }
         }
         let output = corediscover().args(["app", "create-container", &name.unit()]).output().unwrap();
-        assert!(output.status.success(), "{service}: {}", decode_output(&output).2);
-        name.container()
+        if output.status.success() { Ok(name.container()) } else { Err(decode_output(&output).2) }
     }
 }
 
@@ -96,6 +95,7 @@ impl Drop for Application {
             drop(corediscover().args(["app", "remove-container", unit]).output());
             drop(fs::remove_dir_all(Path::new(DIRECTORY).join(unit)));
         }
+        drop(fs::remove_dir_all(Path::new(DATA_DIRECTORY).join(&self.name)));
         drop(bare_command("docker").args(["network", "rm"]).args(&self.networks).output());
         drop(self.compose_command(&["down", "--volumes"]).output());
         let volumes = docker(&["volume", "ls", "--quiet", "--filter", &format!("name=^{}_", self.name)]);
@@ -197,7 +197,7 @@ fn containers_have_the_same_settings_as_those_of_compose() {
 
     let mut differences = Vec::new();
     for (service, translated) in &services {
-        let mut ours = settings(&inspect(&application.create(service, translated)));
+        let mut ours = settings(&inspect(&application.create(service, translated).expect(service)));
         // Compose copies the secrets and configs that are not files into the container.
         ours.retain(|key, _| !key.starts_with("mount /copied/"));
         let is_same = |other: &&Value| other["Config"]["Labels"]["com.docker.compose.service"] == **service;
@@ -232,8 +232,39 @@ fn awkward_values_reach_the_container_unchanged_and_stay_out_of_the_unit() {
     let translated = &application.translate()["values"];
     assert!(!translated.text.contains("marker"), "{}", translated.text);
 
-    let container = application.create("values", translated);
+    let container = application.create("values", translated).unwrap();
     assert_eq!(inspect(&container)["Config"]["Labels"]["value"], AWKWARD);
     let output = docker(&["start", "--attach", &container]);
     assert_eq!(output, format!("<{AWKWARD}><{AWKWARD}>{AWKWARD}{AWKWARD}end"));
+}
+
+#[test]
+fn new_data_belongs_to_the_user_of_the_container() {
+    let mut application = Application::new(
+        "services:
+          web:
+            image: ${IMAGE}
+            network_mode: none
+            user: '1234:56'
+            command: [/bin/sh, -c, 'echo a > /data/a && busybox stat -c %u:%g:%a /acme.json']
+            volumes: ['./data:/data', './acme.json:/acme.json']",
+    );
+    application.workstation.write("acme.json", "");
+    let file = application.workstation.project().join("acme.json");
+    fs::set_permissions(file, fs::Permissions::from_mode(0o600)).unwrap();
+    let container = application.create("web", &application.translate()["web"]).unwrap();
+    assert_eq!(docker(&["start", "--attach", &container]), "1234:56:600");
+}
+
+#[test]
+fn a_missing_external_volume_is_not_replaced_by_an_empty_one() {
+    let mut application = Application::new(
+        "services: {web: {image: '${IMAGE}', command: [sh], network_mode: none, x-pinned: false, volumes: ['nas:/data']}}\n\
+         volumes: {nas: {external: true, name: '${COMPOSE_PROJECT_NAME}_nas'}}",
+    );
+    let (translated, volume) = (&application.translate()["web"], format!("{}_nas", application.name));
+    let error = application.create("web", translated).unwrap_err();
+    assert!(error.contains(&format!("{volume} must exist on this machine")), "{error}");
+    docker(&["volume", "create", &volume]);
+    application.create("web", translated).unwrap();
 }

@@ -27,10 +27,13 @@ fn the_plan_is_a_table_or_json_and_notes_go_to_standard_error() {
     assert!(errors.contains("no cluster is known"), "{errors}");
 
     let rows = json!([
-        {"service": "migrate", "action": "run", "replicas": 1, "image": "web:1", "pinned_to": [], "endpoints": []},
+        {
+            "service": "migrate", "action": "run", "replicas": 1, "image": "web:1", "pinned_to": [],
+            "pinned": false, "endpoints": [],
+        },
         {
             "service": "web", "action": "create", "replicas": 3, "image": "web:1", "pinned_to": [],
-            "endpoints": ["http://shop.example.com/"],
+            "pinned": false, "endpoints": ["http://shop.example.com/"],
         },
     ]);
     assert_eq!(plan(&workstation, &[]), json!({"application": "shop", "outcome": "planned", "plan": rows}));
@@ -113,4 +116,37 @@ fn a_writable_directory_needs_a_choice_unless_its_files_have_their_own_mounts() 
     workstation.write("state/other", "data");
     workstation.assert_refused(&[], &["./state has content", "--files ./state", "--data ./state"]);
     assert_eq!(plan(&workstation, &["--data", "./state"])["outcome"], "planned");
+}
+
+#[test]
+fn a_file_that_dot_env_selects_keeps_its_own_directory_and_the_variables() {
+    let workstation = Workstation::with_compose("services: {unused: {image: unused}}");
+    workstation.write(".env", "COMPOSE_FILE=deploy/compose.yaml\nDOMAIN=live.test\nTOKEN=hunter2\n");
+    workstation.write(
+        "deploy/compose.yaml",
+        "services:
+          web:
+            image: web
+            env_file: web.env
+            secrets: [token]
+            volumes: ['../web.conf:/web.conf:ro']
+            x-routes: ['${DOMAIN:-default.test}']\nsecrets: {token: {environment: TOKEN}}",
+    );
+    workstation.write("deploy/web.env", "A=1");
+    workstation.write("web.conf", "setting");
+    let (status, output, errors) = workstation.dry_run(&[]);
+    assert_eq!(status, 0, "{errors}");
+    assert!(output.contains("http://live.test/"), "{output}");
+    assert!(errors.contains("../web.conf is read on this computer"), "{errors}");
+}
+
+#[test]
+fn a_missing_source_is_refused_without_create_host_path() {
+    let mount = "type: bind, source: ./conf, target: /conf, read_only: true, bind: {create_host_path: false}";
+    let workstation =
+        Workstation::with_compose(&format!("services: {{web: {{image: web, volumes: [{{{mount}}}]}}}}"));
+    workstation.assert_refused(&[], &["services.web.volumes: ./conf does not exist", "hint: create it"]);
+
+    workstation.write("compose.yaml", "services: {web: {image: web, volumes: ['./conf:/conf:ro']}}");
+    assert_eq!(plan(&workstation, &[])["outcome"], "planned");
 }

@@ -47,5 +47,5 @@ fn a_unit_of_format_1_opens_whole_and_keeps_its_version() {
     parse_unit("app.shop.db@1.service", UNIT).unwrap();
     let supervision = Supervision { restart: "always", restart_seconds: 2, stop_seconds: 10 };
     assert_eq!(Description::parse(UNIT).render("shop", "db", &supervision), without_replica_rules(UNIT));
-    assert_eq!(version_of(UNIT), "ve2897e782d");
+    assert_eq!(version_of(UNIT), "v28043b1dc7");
 }

@@ -5,6 +5,7 @@ mod formats;
 mod homes;
 mod record;
 mod rollout;
+mod translate;
 
 use std::path::Path;
 

@@ -43,11 +43,8 @@ impl LocalPath {
 
 /// The paths on the workstation that a translation needs.
 pub fn local_paths(project: &Project) -> BTreeSet<PathBuf> {
-    let mut paths = BTreeSet::new();
-    for (name, service) in project.services() {
-        let binds = items(&service["volumes"])
-            .filter(|mount| mount["type"] == "bind" && project.is_local(name, mount));
-        paths.extend(binds.filter_map(|mount| mount["source"].as_str()).map(PathBuf::from));
+    let mut paths: BTreeSet<PathBuf> = project.local_mounts().map(|(path, _)| path.to_owned()).collect();
+    for (_, service) in project.services() {
         for kind in ["secrets", "configs"] {
             let sources = items(&service[kind]).filter_map(|entry| entry["source"].as_str());
             paths.extend(

@@ -1,6 +1,7 @@
 //! Translates a Compose project into one unit file and its attachments for each service.
 
 mod files;
+mod local;
 mod mounts;
 mod networks;
 mod placement;
@@ -17,13 +18,13 @@ use corediscover_registration::application::{LABEL, Registration};
 use serde_json::Value;
 
 pub use self::files::{LocalPath, LocalTree, local_paths};
-pub use self::mounts::DATA_DIRECTORY;
-use super::compose::{Project, entries, is_unset};
+pub use self::local::DATA_DIRECTORY;
+use super::compose::{Project, entries, is_unset, items};
 use super::container::{self, ContainerFile};
 use super::image::{self, Image};
 use super::record::Condition;
 use super::unit::Description;
-use super::{Problem, REPLICAS_MAX, SERVICES_MAX, keys};
+use super::{MOUNTS_MAX, Problem, REPLICAS_MAX, SERVICES_MAX, keys};
 
 /// A DNS label has 63 bytes, and the name of a second port adds up to six.
 const CATALOG_NAME_BYTES_MAX: usize = 57;
@@ -79,7 +80,7 @@ pub fn image_source(project: &Project, service: &str) -> String {
 
 /// Returns all problems at once, so that the operator need not find them one by one.
 pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<Problem>> {
-    check_names(project).map_err(|problem| vec![problem])?;
+    check_size(project).and_then(|()| check_names(project)).map_err(|problem| vec![problem])?;
     let mut problems = Vec::new();
     let mut notes = keys::check(project, &mut problems);
     let mut builders = Vec::new();
@@ -122,24 +123,29 @@ pub fn check_application(name: &str) -> Result<(), Problem> {
     Err(Problem::new("name", reason, "use -p with a short name of lower-case letters, digits, `-` and `_`"))
 }
 
-fn check_names(project: &Project) -> Result<(), Problem> {
-    let application = project.name();
-    check_application(application)?;
-    match project.services().count() {
-        0 => {
-            let fix = "select services with --profile, or remove the application with `corediscover app rm`";
-            return Err(Problem::new("services", "the project has no services", fix));
-        }
-        1..=SERVICES_MAX => {}
-        _ => {
-            let reason = format!("an application is limited to {SERVICES_MAX} services");
+fn check_size(project: &Project) -> Result<(), Problem> {
+    let services = project.services().count();
+    if services == 0 {
+        let fix = "select services with --profile, or remove the application with `corediscover app rm`";
+        return Err(Problem::new("services", "the project has no services", fix));
+    }
+    let mounts = project.services().flat_map(|(_, service)| items(&service["volumes"])).count();
+    for (count, limit, what) in [(services, SERVICES_MAX, "services"), (mounts, MOUNTS_MAX, "mounts")] {
+        if count > limit {
+            let fix = "split it into applications that share an external network";
             return Err(Problem::new(
                 "services",
-                reason,
-                "split it into applications that share an external network",
+                format!("an application is limited to {limit} {what}"),
+                fix,
             ));
         }
     }
+    Ok(())
+}
+
+fn check_names(project: &Project) -> Result<(), Problem> {
+    let application = project.name();
+    check_application(application)?;
     let mut names = BTreeSet::new();
     for (service, _) in project.services() {
         let name = UnitName { application, service, instance: "" }.catalog_name();
@@ -233,8 +239,8 @@ impl<'a> Builder<'a> {
         if !image::is_valid(&self.description.image.source) {
             return Err(self.problem(
                 "image",
-                "this is not a valid image name",
-                "write [REGISTRY/]NAME[:TAG]",
+                format!("{:?} is not a valid image name", self.description.image.source),
+                "write [REGISTRY/]NAME[:TAG], with the name in lower case",
             ));
         }
         let label = serde_json::json!(self.registration).to_string();

@@ -1,18 +1,16 @@
-//! `volumes`: decides for each mount whether it is data on a machine, or files that travel.
+//! `volumes`: named and anonymous volumes, tmpfs, and bind mounts of paths on the machines.
 
 use std::path::Path;
 
 use corediscover_scheduler::model::unit_data::Store;
 use serde_json::{Value, json};
 
-use super::{Builder, Choice, LocalPath};
+use super::Builder;
 use crate::model::compose::{integer, is_unset, items, mode, text_map, texts};
 use crate::model::unit::{Mount, is_literal};
 use crate::model::{Problem, short_digest};
 
-/// Each application has a subdirectory for the data of its relative bind mounts.
-pub const DATA_DIRECTORY: &str = "/var/lib/apps";
-const KEY: &str = "volumes";
+pub(super) const KEY: &str = "volumes";
 
 impl Builder<'_> {
     pub(super) fn add_mounts(&mut self) -> Result<(), Problem> {
@@ -78,7 +76,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    fn add_data(&mut self, source: &str, target: &str, options: &[&str]) -> Result<(), Problem> {
+    pub(super) fn add_data(&mut self, source: &str, target: &str, options: &[&str]) -> Result<(), Problem> {
         self.description
             .mounts
             .push(Mount { source: source.to_owned(), is_writable: !options.contains(&"ro") });
@@ -111,6 +109,7 @@ impl Builder<'_> {
                 .push(json!({"Name": name, "Driver": driver, "DriverOpts": settings, "Labels": labels}));
         } else {
             self.description.external.insert(name.to_owned());
+            self.container.required.insert(name.to_owned());
         }
         let (kind, options) = (settings.get("type").map_or("", String::as_str), options(mount));
         if driver != "local" || ["nfs", "nfs4", "cifs"].contains(&kind) {
@@ -132,129 +131,46 @@ impl Builder<'_> {
             )
         })?;
         if is_local {
-            return self.add_local(Path::new(source), &shown, target, options);
+            return self.add_local(Path::new(source), mount, target);
+        }
+        if self.project.requires_source(mount) {
+            self.container.required.insert(source.to_owned());
         }
         if !store.is_system() {
             return self.add_data(source, target, &options);
         }
         if source.ends_with("/docker.sock") {
             self.note(KEY, "through Docker's socket, the container sees only its own machine, and is root in the whole cluster");
-        } else if ["/home", "/opt", "/root"].contains(&source.trim_end_matches('/'))
-            && !options.contains(&"ro")
-        {
-            let reason = format!(
-                "{source} belongs to the machine, so its data could neither pin the service nor move with it"
-            );
-            return Err(self.problem(KEY, reason, "mount a subdirectory"));
+        } else if !options.contains(&"ro") {
+            self.check_written_system_path(&store.to_string())?;
         }
         self.bind(KEY, source, target, &options)
     }
 
-    /// `shown` is the path relative to the project.
-    fn add_local(
-        &mut self,
-        path: &Path,
-        shown: &str,
-        target: &str,
-        mut options: Vec<&str>,
-    ) -> Result<(), Problem> {
-        let content = self.local(path);
-        let on_machine = data_path(self.project.name(), shown);
-        if self.choose(path, shown, &on_machine)? == Choice::Data {
-            if matches!(content, LocalPath::File(_)) {
-                self.container.files.push(on_machine.clone());
-            } else if matches!(content, LocalPath::Missing)
-                && Path::new(target).extension().is_some_and(|end| end != "d")
-            {
-                self.note(
-                    KEY,
-                    format!(
-                        "{shown} does not exist, so as in Compose it becomes a directory, and not a file"
-                    ),
-                );
+    /// A path that belongs to the machine cannot pin a service, so it must not hold the service's data.
+    fn check_written_system_path(&mut self, path: &str) -> Result<(), Problem> {
+        let fix = if ["/home", "/opt", "/root"].contains(&path) {
+            "mount a subdirectory"
+        } else if path.starts_with("/var/lib/docker/volumes/") {
+            "mount the volume by its name, and declare it `external`"
+        } else if path.starts_with("/run/media/") {
+            "mount the disk at a permanent path, such as one in /mnt"
+        } else {
+            if ["/run", "/tmp", "/var"].iter().any(|tree| Path::new(path).starts_with(tree)) {
+                let text = "differs on each machine, and does not pin the service; use a volume to keep or share files";
+                self.note(KEY, format!("{path} {text}"));
             }
-            return self.add_data(&on_machine, target, &options);
-        }
-        if let LocalPath::Unusable(reason) = content {
-            let fix = format!(
-                "copy it into the image with `build:`, or pass `--data {shown}` to start with an empty directory"
-            );
-            return Err(self.problem(KEY, format!("{shown} cannot be sent: {reason}"), fix));
-        }
-        if !options.contains(&"ro") {
-            self.note(
-                KEY,
-                format!("{shown} is sent to each replica, and the container's changes to it are not kept"),
-            );
-        } else if matches!(content, LocalPath::Missing) {
-            self.note(
-                KEY,
-                format!("{shown} does not exist, so as in Compose the container gets an empty directory"),
-            );
-        }
-        if !options.iter().any(|option| option.eq_ignore_ascii_case("z")) {
-            options.push("z");
-        }
-        let source = self.attach(KEY, content)?;
-        self.bind(KEY, &source, target, &options)
+            return Ok(());
+        };
+        let reason = format!(
+            "{path} belongs to the machine, so its data could neither pin the service nor move with it"
+        );
+        Err(self.problem(KEY, reason, fix))
     }
-
-    fn mounts(&self, path: &Path) -> bool {
-        items(&self.service[KEY]).any(|mount| mount["source"].as_str().map(Path::new) == Some(path))
-    }
-
-    fn choose(&mut self, path: &Path, shown: &str, on_machine: &str) -> Result<Choice, Problem> {
-        let Self { project, inputs, .. } = *self;
-        let stored = inputs.earlier.iter().find_map(|version| {
-            let was_data = version.mounts.iter().any(|mount| mount.source == on_machine);
-            if version.sent.contains(shown) { Some(Choice::Files) } else { was_data.then_some(Choice::Data) }
-        });
-        if let Some(choice) = inputs.choices.get(shown).copied().or(stored) {
-            self.description.sent.extend((choice == Choice::Files).then(|| shown.to_owned()));
-            return Ok(choice);
-        }
-        // One service may write the path, or a directory above it, while another one reads it.
-        let mounts = project
-            .services()
-            .flat_map(|(name, service)| items(&service[KEY]).map(move |mount| (name, mount)));
-        let written: Vec<&Path> = mounts
-            .filter(|(name, mount)| {
-                mount["type"] == "bind" && mount["read_only"] != true && project.is_local(name, mount)
-            })
-            .filter_map(|(_, mount)| mount["source"].as_str().map(Path::new))
-            .filter(|other| path.starts_with(other))
-            .collect();
-        match self.local(path) {
-            _ if written.is_empty() => Ok(Choice::Files),
-            content if content.is_empty() => Ok(Choice::Data),
-            LocalPath::File(_) => Ok(Choice::Files),
-            _ if !written.contains(&path) => Ok(Choice::Files),
-            LocalPath::Directory(tree) if tree.files.keys().all(|name| self.mounts(&path.join(name))) => {
-                self.note(KEY, format!("{shown} starts empty, because each of its files has its own mount"));
-                Ok(Choice::Data)
-            }
-            _ => Err(self.problem(
-                KEY,
-                format!("{shown} has content on this computer, and a container may write to it"),
-                format!(
-                    "if it is configuration, add `:ro` or pass `--files {shown}`. If it is data, pass `--data {shown}`, \
-                     which starts with an empty {on_machine} on the service's machine"
-                ),
-            )),
-        }
-    }
-}
-
-/// The place of a local path's data on a machine.
-fn data_path(application: &str, relative: &str) -> String {
-    let parts = relative.split('/').filter(|part| !["", "."].contains(part));
-    let path: String =
-        parts.map(|part| format!("/{}", if part == ".." { "_parent" } else { part })).collect();
-    format!("{DATA_DIRECTORY}/{application}{path}")
 }
 
 /// The options in the syntax of `docker run --volume`.
-fn options(mount: &Value) -> Vec<&str> {
+pub(super) fn options(mount: &Value) -> Vec<&str> {
     let mut options = vec![if mount["read_only"] == true { "ro" } else { "rw" }];
     options.extend(["selinux", "propagation"].into_iter().filter_map(|key| mount["bind"][key].as_str()));
     options.extend((mount["volume"]["nocopy"] == true).then_some("nocopy"));

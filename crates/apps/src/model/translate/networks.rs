@@ -42,6 +42,11 @@ impl Builder<'_> {
             let reason = format!("`{mode}` exists only on one machine");
             return Err(self.problem("network_mode", reason, "use `networks:`, or `service:NAME`"));
         }
+        if mode == "host" {
+            let text = "all its ports are open on its machine. It reaches another service at localhost only if \
+                        `deploy.placement.constraints` keep both on one machine";
+            self.note("network_mode", text);
+        }
         for (key, settings) in entries(&service["networks"]) {
             let network = self.add_network(key)?;
             let aliases = self.names(texts(&settings["aliases"]))?;
@@ -101,6 +106,16 @@ impl Builder<'_> {
         Ok(names)
     }
 
+    fn most_dots_in_peer_names(&self) -> usize {
+        let mut names = texts(&self.service["links"]);
+        for (name, peer) in self.project.services().filter(|(name, _)| *name != self.name) {
+            names.push(name.to_owned());
+            names.extend(["container_name", "hostname"].into_iter().filter_map(|key| text(&peer[key])));
+            names.extend(entries(&peer["networks"]).flat_map(|(_, settings)| texts(&settings["aliases"])));
+        }
+        names.iter().map(|name| name.matches('.').count()).max().unwrap_or_default()
+    }
+
     fn add_resolver(&mut self) -> Result<(), Problem> {
         let [mut servers, own_domains, mut options] =
             ["dns", "dns_search", "dns_opt"].map(|key| texts(&self.service[key]));
@@ -108,9 +123,9 @@ impl Builder<'_> {
         let mut domains: Vec<String> =
             networks.map(|network| format!("{network}.app.{}", self.inputs.domain)).collect();
         if !domains.is_empty() {
-            // Docker's default, ndots:0, would make musl skip the search domains.
+            // musl skips the search domains for a name that has at least this many dots. Docker's default is 0.
             if !options.iter().any(|option| option.starts_with("ndots:")) {
-                options.push("ndots:1".to_owned());
+                options.push(format!("ndots:{}", self.most_dots_in_peer_names() + 1));
             }
             let has_peers = self.project.services().count() > 1;
             if !servers.is_empty() && has_peers {

@@ -5,7 +5,7 @@ use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
 
 use super::Builder;
 use crate::model::Problem;
-use crate::model::compose::{integer, nanoseconds, texts};
+use crate::model::compose::{entries, integer, nanoseconds, texts};
 use crate::model::unit::{Description, Supervision, is_literal};
 
 /// A smaller reservation has no effect on placement.
@@ -51,6 +51,8 @@ pub(super) fn place(builders: &mut [Builder<'_>]) -> Result<(), Problem> {
     for builder in builders {
         let is_leader = leaders.iter().any(|leader| leader == builder.name);
         builder.choose_update(is_leader)?;
+        builder.note_machine_paths();
+        builder.note_restarts();
     }
     Ok(())
 }
@@ -134,6 +136,13 @@ impl Builder<'_> {
             let reason = "a job, and services that share a network namespace, can have only one replica";
             return Err(self.problem("deploy.replicas", reason, "remove the key"));
         }
+        // More replicas look like more availability, but two databases on one volume destroy its data.
+        if replicas > 1 && self.description.shares_data() && self.service["x-pinned"].is_null() {
+            let reason = "all replicas would run on one machine, and write to the same files";
+            let fix =
+                "use one replica for a database. If the program can share its files, add `x-pinned: true`";
+            return Err(self.problem("deploy.replicas", reason, fix));
+        }
         let limit = integer(&deploy["placement"]["max_replicas_per_node"]).unwrap_or_default();
         if limit > 1 {
             let fix = "remove the key; replicas are spread over the machines anyway";
@@ -164,6 +173,37 @@ impl Builder<'_> {
             self.note("stop_grace_period", "a service that writes to shared storage has only 10s to stop");
         }
         Ok(())
+    }
+
+    fn note_machine_paths(&mut self) {
+        let Description { rules, mounts, .. } = &self.description;
+        if rules.pinned || rules.global || !rules.metadata.is_empty() || self.service["x-pinned"] == false {
+            return;
+        }
+        for mount in mounts.clone() {
+            let text = "the service may run on any machine, so each needs";
+            self.note("volumes", format!("{text} {}; `x-pinned: true` keeps it on one", mount.source));
+        }
+    }
+
+    fn note_restarts(&mut self) {
+        let service = self.service;
+        if service["restart"].as_str().is_some_and(|policy| policy.contains(':')) {
+            self.note(
+                "restart",
+                "the number has no effect, because a failing replica is restarted without a limit",
+            );
+        }
+        for (name, dependency) in entries(&service["depends_on"]) {
+            // For these two keys, Compose adds `restart` itself.
+            let is_implied = self.description.follows.as_deref() == Some(name)
+                || texts(&service["links"]).iter().any(|link| link.split(':').next() == Some(name));
+            if dependency["restart"] == true && !is_implied {
+                let text =
+                    format!("it has no effect; after an update of {name}, use `corediscover app restart`");
+                self.note(&format!("depends_on.{name}.restart"), text);
+            }
+        }
     }
 
     pub(super) fn supervision(&self) -> Result<Supervision, Problem> {

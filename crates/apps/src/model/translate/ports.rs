@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Builder;
 use super::networks::is_dns_name;
 use crate::model::Problem;
-use crate::model::compose::{integer, is_unset, items, text, texts};
+use crate::model::compose::{is_unset, items, text, texts};
 use crate::model::exposure::Exposure;
 
 /// Each port of the proxy is a service in the catalog, and a listener on every machine.
@@ -33,11 +33,13 @@ impl Builder<'_> {
             exposed.extend((first..=last).map(|port| (port, protocol.to_owned())));
         }
         for port in items(&self.service["ports"]) {
-            let target =
-                integer(&port["target"]).and_then(|target| u16::try_from(target).ok()).unwrap_or_default();
-            let protocol = port["protocol"].as_str().unwrap_or("tcp");
+            let target = self.port_field(port, "target", |text| text.parse().ok())?.unwrap_or_default();
+            let protocol = self.port_field(port, "protocol", |text| {
+                ["tcp", "udp", "sctp"].into_iter().find(|known| known.eq_ignore_ascii_case(text))
+            })?;
+            let protocol = protocol.unwrap_or("tcp");
             exposed.insert((target, protocol.to_owned()));
-            self.publish(port, target, protocol);
+            self.publish(port, target, protocol)?;
         }
         let tcp: Vec<u16> =
             exposed.iter().filter(|(_, protocol)| protocol == "tcp").map(|(port, _)| *port).collect();
@@ -61,17 +63,34 @@ impl Builder<'_> {
         self.register(tcp.first().copied().unwrap_or_default())
     }
 
-    fn publish(&mut self, port: &Value, target: u16, protocol: &str) {
+    /// Compose does not validate the long syntax, and a default in place of an invalid address would make the port public.
+    fn port_field<T>(
+        &self,
+        port: &Value,
+        key: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, Problem> {
+        let Some(written) = text(&port[key]).filter(|text| !text.is_empty()) else { return Ok(None) };
+        parse(&written).map(Some).ok_or_else(|| {
+            let fix = "write it as in {host_ip: 127.0.0.1, published: 8080, target: 80, protocol: tcp}";
+            self.problem(&format!("ports.{key}"), format!("{written:?} is not valid"), fix)
+        })
+    }
+
+    fn publish(&mut self, port: &Value, target: u16, protocol: &str) -> Result<(), Problem> {
         let mode = self.service["network_mode"].as_str().unwrap_or_default();
         if ["host", "none"].contains(&mode) {
-            return self.note(
+            self.note(
                 "ports",
                 format!("as in Compose, port {target} is not published with `network_mode: {mode}`"),
             );
+            return Ok(());
         }
-        let published =
-            text(&port["published"]).and_then(|ports| range(&ports)).map_or(0, |(first, _)| first);
-        let address = port["host_ip"].as_str().and_then(|address| address.parse::<IpAddr>().ok());
+        let (published, last) = self.port_field(port, "published", range)?.unwrap_or_default();
+        if last != published {
+            self.note("ports", format!("of the range {published}-{last}, only the first port is used"));
+        }
+        let address = self.port_field(port, "host_ip", |text| text.parse::<IpAddr>().ok())?;
         let address = address.filter(|address| !address.is_unspecified());
         let is_proxied = protocol == "tcp"
             && published > 0
@@ -91,6 +110,7 @@ impl Builder<'_> {
             let bindings = &mut self.host_config("PortBindings")[format!("{target}/{protocol}")];
             *bindings = items(bindings).cloned().chain([binding]).collect();
         }
+        Ok(())
     }
 
     /// Parses `HOST[/PATH][:PORT]`.

@@ -1,0 +1,117 @@
+//! The mounts, ports and names whose translation cannot be compared with a container of Compose.
+
+use std::path::Path;
+
+use corediscover_catalog::schedule::attachments::AttachedFile;
+use serde_json::{Value, json};
+
+use crate::model::compose::Project;
+use crate::model::translate::{Choice, Inputs, LocalPath, LocalTree, Translation, translate};
+use crate::model::unit::Description;
+use crate::model::{MOUNTS_MAX, container};
+
+fn project(services: Value) -> Project {
+    Project::new(Path::new("/project"), json!({"name": "shop", "services": services}), Value::Null)
+}
+
+fn binding(source: &str, read_only: bool) -> Value {
+    json!({"image": "a", "volumes": [{"type": "bind", "source": source, "target": "/data", "read_only": read_only}]})
+}
+
+fn refusal(project: &Project, inputs: &Inputs) -> String {
+    translate(project, inputs).unwrap_err()[0].to_string()
+}
+
+/// The first source of a service's data, and whether the service is pinned.
+fn data(translation: &Translation, service: &str) -> (String, bool) {
+    let description = Description::parse(&translation.services[service].text);
+    (description.mounts[0].source.clone(), description.rules.pinned)
+}
+
+#[test]
+fn a_reader_above_or_below_a_data_directory_sees_the_data_on_the_machine() {
+    for (read, on_machine) in
+        [("data", "/var/lib/apps/shop/data"), ("data/db/log", "/var/lib/apps/shop/data/db/log")]
+    {
+        let path = format!("/project/{read}");
+        let project =
+            project(json!({"db": binding("/project/data/db", false), "backup": binding(&path, true)}));
+        let (mut inputs, wanted) = (Inputs::default(), (on_machine.to_owned(), true));
+        assert_eq!(data(&translate(&project, &inputs).unwrap(), "backup"), wanted);
+
+        let files = [("old".to_owned(), AttachedFile::default())].into();
+        inputs.paths.insert(path.into(), LocalPath::Directory(LocalTree { files, ..LocalTree::default() }));
+        assert!(refusal(&project, &inputs).contains("it overlaps ./data/db"));
+        inputs.choices.insert(format!("./{read}"), Choice::Data);
+        assert_eq!(data(&translate(&project, &inputs).unwrap(), "backup"), wanted);
+    }
+}
+
+#[test]
+fn data_in_the_home_directory_has_the_same_place_for_every_user_and_checkout() {
+    for (directory, source) in [("/home/ops/shop", "/home/ops/pg"), ("/builds/1/shop", "/root/pg")] {
+        let model = |source| json!({"name": "shop", "services": {"db": binding(source, false)}});
+        let project = Project::new(Path::new(directory), model(source), model("~/pg/"));
+        let translation = translate(&project, &Inputs::default()).unwrap();
+        assert_eq!(data(&translation, "db"), ("/var/lib/apps/shop/_home/pg".to_owned(), true));
+    }
+}
+
+#[test]
+fn values_that_would_lose_data_or_open_a_port_are_refused() {
+    let port = |key: &str, value: &str| {
+        let mut port = json!({"target": 80, "published": "8080"});
+        port[key] = value.into();
+        json!({"image": "a", "ports": [port]})
+    };
+    let mut replicated = binding("/srv/db", false);
+    replicated["scale"] = 2.into();
+    for (service, wanted) in [
+        (replicated, "services.a.deploy.replicas: "),
+        (port("host_ip", "localhost"), "services.a.ports.host_ip: "),
+        (port("published", "70000"), "services.a.ports.published: "),
+        (port("protocol", "http"), "services.a.ports.protocol: "),
+        (binding("/var/lib/docker/volumes/pg/_data", false), "services.a.volumes: "),
+        (binding("/run/media/disk/db", false), "services.a.volumes: "),
+    ] {
+        let message = refusal(&project(json!({"a": service})), &Inputs::default());
+        assert!(message.starts_with(wanted), "{message}");
+    }
+}
+
+#[test]
+fn too_many_mounts_are_refused() {
+    let service = json!({"image": "a", "volumes": vec![json!({"type": "tmpfs"}); MOUNTS_MAX + 1]});
+    assert!(refusal(&project(json!({"a": service})), &Inputs::default()).contains("limited to 1024 mounts"));
+}
+
+#[test]
+fn values_that_act_differently_than_in_compose_get_a_note() {
+    for (service, key) in [
+        (json!({"image": "a", "restart": "on-failure:3"}), "restart"),
+        (json!({"image": "a", "depends_on": {"db": {"restart": true}}}), "depends_on.db.restart"),
+        (json!({"image": "a", "ports": [{"target": 80, "published": "8000-8010"}]}), "ports"),
+        (json!({"image": "a", "network_mode": "host"}), "network_mode"),
+        (binding("/tmp/db", false), "volumes"),
+        (binding("/srv/media", true), "volumes"),
+    ] {
+        let project = project(json!({"a": service, "db": {"image": "db"}}));
+        let notes = translate(&project, &Inputs::default()).unwrap().notes;
+        assert!(
+            matches!(&notes[..], [note] if note.starts_with(&format!("services.a.{key}: "))),
+            "{notes:?}"
+        );
+    }
+}
+
+#[test]
+fn the_search_domains_also_apply_to_an_alias_with_dots() {
+    let project = project(json!({
+        "web": {"image": "web", "networks": {"default": null}},
+        "db": {"image": "db", "networks": {"default": {"aliases": ["db.shop.internal"]}}},
+    }));
+    let translation = translate(&project, &Inputs::default()).unwrap();
+    let file = &translation.services["web"].attachments.files[container::FILE];
+    let file: Value = serde_json::from_slice(&file.content.0).unwrap();
+    assert_eq!(file["Create"]["HostConfig"]["DnsOptions"], json!(["ndots:3"]));
+}
