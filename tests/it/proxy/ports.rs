@@ -118,7 +118,7 @@ fn a_port_is_opened_again_while_the_old_haproxy_still_holds_it() {
     };
     proxy.register("db", "db", port, tags.clone());
     eventually(TIMEOUT, "the port is open", || has_backends().then_some(()));
-    // A stopped master process does not tell its worker to close the listeners.
+    // A stopped master process does not forward the signal on which its worker closes the listeners.
     let old = proxy.children();
     let signal_old = |signal| old.iter().filter(|pid| kill(**pid, signal).is_ok()).count();
     assert!(signal_old(Signal::SIGSTOP) > 0);
