@@ -22,7 +22,8 @@ const FIRST_GOAL: f64 = 2.0;
 const UNCHANGED_GOAL_SECONDS: f64 = 2.0;
 const RECOVERY_GOAL_SECONDS: f64 = GRACE_SECONDS + 10.0;
 const COMPOSE_UP: &str = "docker-compose -p peer up --wait";
-const DEPLOY: &str = "corediscover deploy";
+/// With access to a local Docker, `deploy` would push that image instead of using the one that the machines have.
+const DEPLOY: &str = "DOCKER_HOST=unix:///nonexistent corediscover deploy";
 
 pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     if !machine::has_image() {
