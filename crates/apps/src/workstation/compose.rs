@@ -113,9 +113,15 @@ impl<'a> Compose<'a> {
 
     pub fn project(&self, output: &mut dyn Console) -> anyhow::Result<Project> {
         let config = |flags: &[&str]| self.config(self.options, flags, &self.input);
-        let (json, warnings) = config(&["--format=json"])?;
+        let (json, probed) = std::thread::scope(|scope| {
+            let probed = scope.spawn(|| self.probe_defaults());
+            (
+                config(&["--format=json"]),
+                probed.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            )
+        });
+        let ((json, warnings), probed) = (json?, probed?);
         warnings.lines().for_each(|line| output.note(&format!("note: Compose: {}", message_of(line))));
-        let probed = self.probe_defaults()?;
         let (options, directory) = self.locate(&probed);
         // Without path resolution, Compose finds an `env_file` only from the project's directory.
         let there = Compose {
