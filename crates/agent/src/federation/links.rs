@@ -166,6 +166,11 @@ impl Inner {
             ended = pings => ended,
             failed = keepalive => if data.is_closed() { Ok(()) } else { Result::<Infallible, _>::map(failed, drop) },
         };
+        // When a key is removed, the other server announces the end of each connection separately. The announcement
+        // for this one may still be on its way, followed by the response to the request that removed the key.
+        if ended.is_ok() && !data.is_closed() {
+            sleep(PING_INTERVAL).await;
+        }
         // A connection that is already closing still delivers the results of writes.
         if !data.is_closed() {
             data.close();
