@@ -42,7 +42,7 @@ EMULATOR = /usr/bin/qemu-$(ARCH)*:$(or $(shell apt-cache pkgnames qemu-user-stat
 # The packages of `make test`. Both Debian and Ubuntu must have them.
 QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:haproxy curl:curl openssl:openssl faketime:faketime \
   systemd-analyze:systemd bash:bash dash:dash busybox:busybox-static ssh-keygen:openssh-client script:bsdutils groff:groff-base \
-  git:git hostname:hostname /bin/kill:procps
+  git:git hostname:hostname /bin/kill:procps pebble:pebble age:age
 SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
   sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon prometheus:prometheus chromium:chromium /usr/sbin/collectd:collectd-core \
@@ -118,8 +118,8 @@ $(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
 	tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1
 	touch $@
 
-# Consul clients that Debian does not package, or builds without Consul support.
-CLIENTS := coredns=1.8.4 nomad=1.11.3 prometheus=2.34.0 traefik=3.7.1 vault=2.0.1
+# Consul clients that Debian does not package, or builds without Consul support, and an S3 server.
+CLIENTS := coredns=1.8.4 nomad=1.11.3 prometheus=2.34.0 seaweedfs=4.18 traefik=3.7.1 vault=2.0.1
 CLIENTS_INSTALLED := target/clients/$(subst $() ,+,$(subst =,-,$(CLIENTS)))
 test-clients: $(CLIENTS_INSTALLED)
 $(CLIENTS_INSTALLED):

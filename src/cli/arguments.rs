@@ -35,6 +35,7 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "doctor",
     "proxy",
     "network",
+    "acme",
     "reboot",
     "operator",
     "uninstall",

@@ -6,7 +6,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Everyday commands",
         &["status", "members", "doctor", "explain", "catalog", "services", "kv", "network", "maint"],
     ),
-    ("Run applications", &["deploy", "app"]),
+    ("Run applications", &["deploy", "app", "acme"]),
     ("Set up a cluster", &["up", "fleet", "migrate", "serve-provision", "address", "resolved", "uninstall"]),
     (
         "Generate user-data and units",

@@ -32,7 +32,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "snapshots use a different format from Consul's",
         "`operator export` writes KV entries and services as JSON",
     ),
-    ("snapshot agent", PAID, "run `snapshot save` from a timer"),
+    ("snapshot agent", PAID, "use `snapshot schedule`"),
     ("license", PAID, PAID_ADVICE),
     ("namespace", PAID, PAID_ADVICE),
     ("partition", PAID, PAID_ADVICE),

@@ -4,6 +4,8 @@
 //! invoked as `consul`. Consul's flags work with one dash or two (`arguments.rs`).
 
 mod acl;
+mod acme;
+mod acme_flags;
 mod address;
 mod agent;
 mod app;
@@ -168,6 +170,8 @@ enum Command {
     Scheduler(scheduler::Args),
     /// Connect containers across machines, in isolated networks.
     Network(Box<network::Args>),
+    /// Manage the proxies' certificates from Let's Encrypt or another ACME CA.
+    Acme(Box<acme::Args>),
     /// Run a local cluster on this machine, for trying things out.
     Up(up::Args),
     /// List the members of the cluster.
@@ -320,6 +324,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Resolved(args) => resolved::run(args, output),
         Command::Reboot(args) => reboot::run(args, output),
         Command::Scheduler(args) => scheduler::run(args, output),
+        Command::Acme(args) => acme::run(*args, output),
         Command::Network(args) => network::run(*args, output),
         Command::Up(args) => up::run(args, output),
         Command::Members(args) => members::run(args, output),

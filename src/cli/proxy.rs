@@ -16,6 +16,7 @@ use corediscover_provision::model::spec::Domain;
 use corediscover_proxy::{Routing, Settings};
 use tokio::sync::Notify;
 
+use super::acme_flags::ClusterAcmeFlags;
 use super::arguments::path_or_nothing;
 use super::connection::ConnectionArgs;
 use super::{EXIT_SUCCESS, block_on, logging, settings_file, signals};
@@ -50,6 +51,8 @@ pub(crate) struct Args {
     /// reload them.
     #[arg(long, value_name = "PATH")]
     certificate: Option<PathBuf>,
+    #[command(flatten)]
+    acme: ClusterAcmeFlags,
     /// Redirect HTTP to HTTPS.
     #[arg(long, requires = "certificate")]
     only_https: bool,
@@ -97,6 +100,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         resends: !args.no_resend,
         stats: args.stats,
     };
+    let acme = args.acme.into_change()?;
     logging::start("info")?;
     let (dir, is_temporary) = match args.run_dir {
         Some(dir) => (dir, false),
@@ -110,8 +114,10 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         let reread = Arc::new(Notify::new());
         let hangup = Arc::clone(&reread);
         let stop_request = signals::stop_request(move || hangup.notify_one())?;
-        tasks
-            .start("proxy", corediscover_proxy::run_with(settings, routing, client, reread, tasks.spawner()));
+        tasks.start(
+            "proxy",
+            corediscover_proxy::run_with(settings, routing, acme, client, reread, tasks.spawner()),
+        );
         tasks.run_until(stop_request).await
     });
     if is_temporary && let Err(error) = std::fs::remove_dir_all(&dir) {

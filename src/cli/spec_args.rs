@@ -25,6 +25,7 @@ use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::wan::FIREWALL_HINT;
 use corediscover_provision::model::{SpecError, spec_file};
 
+use super::acme_flags::AcmeFlags;
 use super::spec_key::KeySource;
 use super::spec_network::NetworkFlags;
 use super::wan_args::WanArgs;
@@ -114,6 +115,8 @@ pub(super) struct SpecArgs {
     wan: WanArgs,
     #[command(flatten)]
     network: NetworkFlags,
+    #[command(flatten)]
+    acme: AcmeFlags,
     /// Read these settings from a file in the format of --print-spec; flags take precedence.
     #[arg(long, value_name = "FILE")]
     spec_file: Option<PathBuf>,
@@ -271,6 +274,7 @@ impl SpecArgs {
         };
         let mut flags = FullDraft::from(base);
         flags.network = self.network.into();
+        flags.acme = self.acme.into();
         Ok((flags, file))
     }
 }

@@ -27,6 +27,8 @@ mod network;
 mod operator;
 mod over_ssh;
 mod package;
+#[path = "../it/support/pebble.rs"]
+mod pebble;
 #[allow(dead_code, reason = "only `soak` uses it here")]
 #[path = "../it/support/random.rs"]
 mod random;

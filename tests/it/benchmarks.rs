@@ -4,7 +4,7 @@ use std::fs;
 
 use corediscover_http::routes;
 
-/// These routes need root, or change the cluster's members or its mode, so a benchmark cannot repeat them.
+/// These routes need root or a CA, or change the cluster's members or its mode, so a benchmark cannot repeat them.
 const NOT_REPEATABLE: &[&str] = &[
     "GET agent/scheduler/attachments",
     "PUT acl/bootstrap",
@@ -23,6 +23,7 @@ const NOT_REPEATABLE: &[&str] = &[
     "PUT operator/servers/replace",
     "PUT operator/servers/cancel",
     "PUT operator/recover",
+    "PUT operator/acme/renew/*",
 ];
 /// Paths that stream the log, or that belong to unsupported features and return a constant response.
 const WITHOUT_DATA: &[&str] = &[

@@ -69,6 +69,7 @@ mod reload;
 mod replacement;
 mod replication;
 mod rpc_tls;
+mod scheduled_snapshots;
 mod security_mode;
 mod serve_provision;
 mod services;

@@ -116,7 +116,7 @@ fn features_are_available_once_all_servers_support_them_even_with_old_clients() 
     match (Release::Old.protocol(), Release::New.protocol()) {
         (1, 2..) => with_an_old_client(coordinates_wait_for_the_last_old_server),
         (2, 3..) => with_an_old_client(acls::acl_policy_waits_for_the_last_old_server),
-        (8, 9..=12) => secure_cluster::features_work_throughout_upgrade_and_rollback(),
+        (8, 9..=13) => secure_cluster::features_work_throughout_upgrade_and_rollback(),
         (old, new) => panic!(
             "there is no scenario for an upgrade from protocol {old} to {new}; add one here, in which a feature \
              that the old release lacks waits for the last old server"

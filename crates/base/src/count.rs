@@ -19,6 +19,16 @@ pub fn roughly(time: Duration) -> String {
     counted(seconds / length, thing)
 }
 
+/// Describes a time that is this many seconds in the future, or in the past if the number is negative.
+pub fn relative(seconds: i64) -> String {
+    let length = roughly(Duration::from_secs(seconds.unsigned_abs()));
+    match seconds {
+        ..0 => format!("{length} ago"),
+        0 => "now".to_owned(),
+        1.. => format!("in {length}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -11,6 +11,7 @@
 //! | [`acl`] | ACL rules and policies, evaluated by [`acl::Permissions::allows`] |
 //! | [`schedule`] | the scheduler's table, its changes and its messages |
 //! | [`network`] | the container network's settings, addresses, table and messages |
+//! | [`acme`], [`backups`] | the settings, tables and reports of ACME certificates and of scheduled snapshots |
 //! | [`state`] | the replicated state machine, [`state::Catalog::apply`]; a catalog is cheap to clone |
 //! | [`acl_explain`] | the rule that decides a request, and its source |
 //! | [`health`] | check definitions, thresholds and output |
@@ -46,7 +47,9 @@
 
 pub mod acl;
 pub mod acl_explain;
+pub mod acme;
 pub mod api;
+pub mod backups;
 pub mod cost;
 pub mod encoding;
 pub mod federation;

@@ -18,8 +18,9 @@ use crate::model::gossip_port::LocalMachine;
 use crate::model::network::firewall::TunnelPort;
 use crate::model::{
     Check, Report, address, certificates, clock, cluster, datacenters, docker, etcd, exposure, files,
-    identity, keys, network, open_docker, ports, resolver, scheduler, security, tokens, units,
+    identity, keys, network, open_docker, ports, resolver, scheduler, security, tokens, units, upkeep,
 };
+use crate::status::upkeep::expiry_notes;
 
 /// The name of the check that all settings could be read.
 const SETTINGS: &str = "settings";
@@ -94,6 +95,13 @@ pub(crate) fn run(settings: &Installation, facts: &Observations) -> Diagnosis {
     }
     if let Some(report) = &facts.federation {
         all.run(datacenters::NAME, |_| Some(datacenters::judge(report)));
+    }
+    if let Some(report) = &facts.acme {
+        all.run(upkeep::ACME, |_| Some(upkeep::judge_certificates(report)));
+        all.report.notes.extend(expiry_notes(report));
+    }
+    if let Some(report) = &facts.snapshots {
+        all.run(upkeep::SNAPSHOTS, |_| Some(upkeep::judge_snapshots(report)));
     }
     run_network_checks(facts, &mut all);
     run_security_checks(settings, facts, &mut all);

@@ -1,4 +1,4 @@
-//! Fetches a snapshot of the cluster from a machine, before `fleet down --purge` deletes its data.
+//! Saves and restores snapshots through a machine's agent.
 
 use anyhow::ensure;
 use corediscover_ssh::Stream;
@@ -16,6 +16,12 @@ trap 'rm -rf "$directory"' EXIT
 trap 'exit 1' HUP INT PIPE TERM
 "$@" "$directory/snapshot" >/dev/null && cat "$directory/snapshot""#;
 
+/// Like [`PRINT_SNAPSHOT`], but writes the input to the file before it runs `snapshot restore`.
+const READ_SNAPSHOT: &str = r#"directory=$(mktemp -d) || exit
+trap 'rm -rf "$directory"' EXIT
+trap 'exit 1' HUP INT PIPE TERM
+cat >"$directory/snapshot" && "$@" "$directory/snapshot""#;
+
 impl Machine {
     /// Whether the machine's disk has the Raft log of a current or former server.
     ///
@@ -24,6 +30,19 @@ impl Machine {
     pub fn has_raft_log(&self) -> anyhow::Result<bool> {
         let found = self.connection.look(&self.words_as_root(&["sh", "-c", FIND_LOGS]))?;
         Ok(!found.expect_success("searching the data directory")?.trim().is_empty())
+    }
+
+    /// Replaces the cluster's state with a snapshot.
+    pub(crate) fn restore(&self, snapshot: &[u8]) -> anyhow::Result<()> {
+        let agent = self.agent_variable();
+        let restore = ["sh", "-c", READ_SNAPSHOT, "sh", self.program(), "snapshot", "restore"];
+        let (words, token) = self.connection.with_token(&with_variable(agent.as_deref(), &restore));
+        let output = self.connection.run_within(
+            &self.words_as_root(&words),
+            &[&token[..], snapshot].concat(),
+            None,
+        )?;
+        output.expect_success("`snapshot restore`").map(drop)
     }
 
     /// Takes a snapshot through the machine's agent, and returns the content of the file.
@@ -47,7 +66,7 @@ impl Machine {
             },
         )?;
         let errors = String::from_utf8_lossy(&errors);
-        // Drop the remote hint, which refers to flags that `fleet down` does not have.
+        // Drop the remote hint, which refers to flags that `fleet` does not have.
         let error = errors.split("\nhint: ").next().unwrap_or_default().trim();
         ensure!(code == 0, "`snapshot save` exited with status {code}: {error}");
         Ok(snapshot)

@@ -1,4 +1,4 @@
-//! Whether this machine's clock is synchronised.
+//! This machine's clock, and whether it is synchronised.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,4 +29,9 @@ pub async fn is_synchronised() -> anyhow::Result<bool> {
         "no" => Ok(false),
         other => Err(anyhow::anyhow!("`{other}`")).context("unexpected output from timedatectl"),
     }
+}
+
+/// The current time in seconds since 1970.
+pub fn now() -> i64 {
+    jiff::Timestamp::now().as_second()
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`files`], [`disk`], [`versioned`] | Atomic file writes, real and simulated disks, and file format versions. |
 //! | [`net`], [`interfaces`], [`tls`] | Real and simulated sockets, network interfaces, and TLS for servers and clients. |
-//! | [`names`] | All host name resolution. |
+//! | [`names`], [`web`] | All host name resolution, and the HTTP client for services outside the cluster. |
 //! | [`handler`] | Execution of users' commands. `shell` bypasses the shell or sets its traps, `process_tree` finds all child processes, and [`guard`] stops them when `lock` dies. |
 //! | [`runtime`], [`tasks`], [`signals`] | The async runtime, groups of tasks that stop together, and Unix signals. |
 //! | [`log`], [`console`], [`hint`] | Log destinations, the output of commands, and errors with hints. |
@@ -81,6 +81,7 @@ pub mod tls;
 pub mod unit_files;
 pub mod unix_socket;
 pub mod versioned;
+pub mod web;
 
 use anyhow::Context as _;
 use rustix::process::{Signal, set_parent_process_death_signal};

@@ -93,6 +93,24 @@ pub fn spawn_blocking<T: Send + 'static>(
     async { Ok(*task.await?.downcast().expect("the box holds what `work` returned")) }
 }
 
+/// Runs long work on a new thread with the lowest CPU priority. A thread of the pool could not regain its priority.
+pub async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    const LOWEST_PRIORITY: i32 = 19;
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name("background".to_owned()).spawn(move || {
+        // On Linux, each thread has its own nice value.
+        if let Err(error) =
+            rustix::process::setpriority_process(Some(rustix::thread::gettid()), LOWEST_PRIORITY)
+        {
+            tracing::debug!(%error, "cannot lower the priority of a thread");
+        }
+        drop(sender.send(work()));
+    })?;
+    receiver.await?
+}
+
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }

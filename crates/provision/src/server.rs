@@ -81,6 +81,10 @@ pub async fn bind_with(settings: Settings, programs: Programs) -> anyhow::Result
 pub async fn bind_full(listen: SocketAddr, site: Site, programs: Programs) -> anyhow::Result<Bound> {
     // All served formats consist of units, so one check covers them.
     site.draft.network.check(Format::Units).hint("see `corediscover serve-provision --help`")?;
+    site.draft
+        .acme
+        .check(site.draft.base.proxy == Some(true))
+        .hint("see `corediscover serve-provision --help`")?;
     let pages = site.pages(&site.base(listen), &programs)?;
     if let Some(error) = pages.documents.first().and_then(|document| document.text.as_ref().err())
         && pages.documents.iter().all(|document| document.text.is_err())

@@ -5,7 +5,7 @@
 //! fails, the working process keeps running.
 //!
 //! [`model`] is pure, and maps services and tags to HAProxy's configuration and runtime commands. `follow` watches
-//! the catalog, and `supervisor` runs HAProxy.
+//! the catalog, `certificates` loads those from ACME, and `supervisor` runs HAProxy.
 //!
 //! # Flows
 //!
@@ -13,6 +13,7 @@
 //! - **Updating the proxy:** catalog → `groups` → `Site::change` → commands on HAProxy's socket. If the runtime API
 //!   cannot apply the change: `config` → `haproxy -c` → a new process that takes over the old one's sockets (`-x`).
 
+mod certificates;
 mod follow;
 pub mod model;
 mod process;
@@ -22,6 +23,7 @@ mod supervisor;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use corediscover_catalog::acme::{ProxyFlags, ProxyRegistration, SettingsChange};
 use corediscover_client::Client;
 use corediscover_host::descriptors;
 use corediscover_host::files::create_private_folder;
@@ -29,6 +31,7 @@ use corediscover_host::hint::fault;
 use corediscover_host::tasks::Spawner;
 use tokio::sync::{Notify, watch};
 
+use self::certificates::Follower;
 pub use self::follow::Routing;
 use self::program::Program;
 use self::supervisor::Supervisor;
@@ -59,16 +62,17 @@ pub async fn run(
     reread: Arc<Notify>,
     spawner: Spawner,
 ) -> anyhow::Result<()> {
-    run_with(settings, Routing::NamesAndTags, client, reread, spawner).await
+    run_with(settings, Routing::NamesAndTags, SettingsChange::default(), client, reread, spawner).await
 }
 
-/// Like [`run`], with a choice of routes.
+/// Like [`run`], with a choice of routes, and with a change to the cluster's ACME settings.
 ///
 /// # Errors
 /// As for [`run`].
 pub async fn run_with(
     settings: Settings,
     routing: Routing,
+    acme: SettingsChange,
     client: Client,
     reread: Arc<Notify>,
     spawner: Spawner,
@@ -86,18 +90,32 @@ pub async fn run_with(
     create_private_folder(&settings.folder)?;
     let certificate = settings.site.certificate.as_deref();
     let program = Program::find(settings.image.as_deref(), &settings.folder, certificate).await?;
+    let flags = ProxyFlags {
+        domains: settings.site.domains.iter().map(|domain| domain.as_str().to_owned()).collect(),
+        only_tag: settings.site.only_tag.clone(),
+        only_routes: routing == Routing::OnlyTags,
+        ..ProxyFlags::default()
+    };
+    let (follower, bundles) = Follower::new(
+        client.clone(),
+        ProxyRegistration { flags, settings: acme },
+        settings.site.certificate.clone(),
+    );
+    let reload = Arc::new(Notify::new());
+    let reloading = reload.clone();
     let (publisher, updates) = watch::channel(None);
     let (options, stop) = (settings.options.clone(), spawner.stop_token());
     let following = stop.clone();
     spawner.start("catalog", async move {
         tokio::select! {
             () = follow::follow(&client, &options, routing, &publisher) => {}
+            () = follower.run(&reread, &reloading) => {}
             () = following.cancelled() => {}
         }
         Ok(())
     });
     let mut supervisor = Supervisor::new(settings, program);
-    let kept = supervisor.keep(updates, &reread, &stop).await;
+    let kept = supervisor.keep(updates, bundles, &reload, &stop).await;
     supervisor.end().await;
     kept
 }

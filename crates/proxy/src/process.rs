@@ -164,7 +164,7 @@ impl Process {
         if alerts.is_empty() { messages.trim().replace('\n', "; ") } else { alerts.join("; ") }
     }
 
-    async fn send_command(&self, text: &str) -> anyhow::Result<String> {
+    pub(super) async fn send_command(&self, text: &str) -> anyhow::Result<String> {
         let exchange = async {
             let mut stream = UnixStream::connect(&self.files.socket).await?;
             stream.write_all(format!("{text}\n").as_bytes()).await?;

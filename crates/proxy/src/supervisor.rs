@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_catalog::acme::Bundle;
 use corediscover_host::descriptors;
 use corediscover_host::interfaces::{self, not_bound};
 use futures_util::future::join_all;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Settings;
+use super::certificates::CertificateStore;
 use super::follow::Catalog;
 use super::process::{Files, Process};
 use super::program::Program;
@@ -32,7 +34,10 @@ const CLOSE_TIME: Duration = Duration::from_mins(1);
 const RETIRED_MAX: usize = 8;
 
 pub(super) struct Supervisor {
+    /// Without `--certificate`, `site.certificate` is the directory of the ACME certificates while there are any.
     settings: Settings,
+    has_own_certificate: bool,
+    certificates: CertificateStore,
     program: Program,
     /// The process that accepts new connections.
     current: Option<Process>,
@@ -72,6 +77,8 @@ pub(super) struct Supervisor {
 impl Supervisor {
     pub(super) fn new(settings: Settings, program: Program) -> Self {
         Self {
+            has_own_certificate: settings.site.certificate.is_some(),
+            certificates: CertificateStore::new(&settings.folder),
             settings,
             program,
             current: None,
@@ -102,6 +109,7 @@ impl Supervisor {
     pub(super) async fn keep(
         &mut self,
         mut updates: watch::Receiver<Option<Catalog>>,
+        mut bundles: watch::Receiver<Option<Bundle>>,
         reread: &Notify,
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
@@ -113,6 +121,7 @@ impl Supervisor {
                     // The sender is only dropped at shutdown.
                     return Ok(());
                 },
+                Ok(()) = bundles.changed() => {}
                 () = reread.notified() => (self.is_stale, self.failures) = (true, 0),
                 () = until(wake) => {}
                 () = ended(&mut self.current) => if let Some(process) = self.current.take() {
@@ -121,7 +130,9 @@ impl Supervisor {
                 },
             }
             let catalog = updates.borrow_and_update().clone();
-            if let Some(catalog) = catalog {
+            let bundle = bundles.borrow_and_update().clone();
+            if let (Some(catalog), Some(bundle)) = (catalog, bundle) {
+                self.choose_certificates(bundle);
                 self.follow(&catalog).await?;
             }
         }
@@ -131,6 +142,34 @@ impl Supervisor {
     pub(super) async fn end(&mut self) {
         let all = self.current.iter_mut().chain(&mut self.retired);
         join_all(all.map(|process| process.end(Signal::USR1))).await;
+        if let Err(error) = self.certificates.remove() {
+            tracing::warn!("{error:#}");
+        }
+    }
+
+    /// Selects the ACME certificates to serve. If another program has the HTTPS port, the proxy continues without them,
+    /// because every reload would otherwise fail.
+    fn choose_certificates(&mut self, mut bundle: Bundle) {
+        let (port, was_open) = (self.settings.site.https_port, self.settings.site.certificate.is_some());
+        let is_ours = was_open || self.site.ports().contains(&port) || self.closing.contains_key(&port);
+        if !is_ours
+            && bundle.hosts.values().any(Option::is_some)
+            && let Some(error) = self.in_use(port)
+        {
+            if self.busy.insert(port) {
+                tracing::warn!(
+                    "HTTPS is not served on port {port}: {error}; free that port, or use another --https-port"
+                );
+            }
+            bundle.hosts.values_mut().for_each(|pem| *pem = None);
+        }
+        self.certificates.wanted = bundle;
+        if !self.has_own_certificate {
+            self.settings.site.certificate = self.certificates.rules().and_then(|rules| rules.directory);
+            if was_open && self.settings.site.certificate.is_none() {
+                self.closing.insert(port, Instant::now());
+            }
+        }
     }
 
     async fn follow(&mut self, catalog: &Catalog) -> anyhow::Result<()> {
@@ -154,6 +193,10 @@ impl Supervisor {
             is_needed |= change.is_partial || (is_tidying && change.has_leftovers);
             if let Err(error) = current.order(&change.commands).await {
                 tracing::warn!("{error:#}; reloading HAProxy with a new configuration");
+                (self.is_stale, is_needed) = (true, true);
+            }
+            let updated = self.certificates.update(current).await;
+            if !updated.inspect_err(|error| tracing::warn!("{error:#}; reloading HAProxy")).unwrap_or(false) {
                 (self.is_stale, is_needed) = (true, true);
             }
             // Schedule this even without unused backends, because the machine may gain an address that makes
@@ -235,6 +278,7 @@ impl Supervisor {
                     self.renew_at = Some(Instant::now());
                 }
                 (self.site, self.limits) = (site, limits.clone());
+                self.certificates.mark_loaded();
                 (self.has_served, self.is_stale, self.failures) = (true, false, 0);
                 self.tidy_at.get_or_insert(Instant::now() + TIDY_INTERVAL);
             }
@@ -263,10 +307,12 @@ impl Supervisor {
             files_max: descriptors::raise_limit(),
             owner: is_other.then(|| (geteuid().as_raw(), getegid().as_raw())),
         };
-        let map = proxy::map(site);
+        self.certificates.write()?;
+        let (map, acme) = (proxy::map(site), self.certificates.rules());
         loop {
             let build = self.program.build;
-            let config = proxy::config_for(site, &self.settings.site, limits, &process, build);
+            let config =
+                proxy::config_with(site, &self.settings.site, limits, &process, build, acme.as_ref());
             match files.check(&config, &map, &self.program).await {
                 Ok(()) => break,
                 Err(error) if build.has_idle_close && Build::rejects_idle_close(&error.to_string()) => {

@@ -37,4 +37,5 @@ pub use self::identity::Keys;
 pub use self::input::has_unread_input;
 pub use self::modes::restore_at_signals;
 pub use self::output::Answer;
+pub use self::passphrase::prompt as prompt_passphrase;
 pub use self::settings::Settings;

@@ -15,7 +15,7 @@ const TERMINAL: &str = "/dev/tty";
 const NO_CHARACTER: u8 = 0;
 
 /// Prompts for the passphrase of `what` without echoing the input.
-pub(super) fn prompt(what: &str) -> anyhow::Result<String> {
+pub fn prompt(what: &str) -> anyhow::Result<String> {
     let terminal = OpenOptions::new()
         .read(true)
         .write(true)

@@ -6,10 +6,11 @@ use corediscover_fleet::commands::apply::{self, Options};
 use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
 use corediscover_host::console::Usage;
 use corediscover_host::hint::fault;
-use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::full::FullDraft;
 use corediscover_provision::model::spec_file;
 
 use crate::cli::Output;
+use crate::cli::acme_flags::ClusterAcmeFlags;
 use crate::cli::spec_args::read_spec_file;
 
 /// Arguments of `apply`.
@@ -25,6 +26,8 @@ pub(super) struct Args {
     /// Set `domain`, `dns-port` or `client`, overriding the spec file; may be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     set: Vec<String>,
+    #[command(flatten)]
+    acme: ClusterAcmeFlags,
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
@@ -35,17 +38,30 @@ pub(super) struct Args {
 
 pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let wait = parse_duration("--wait", &args.wait, "invalid value of --wait")?;
-    let settings = given(&args, output)?;
-    let options = Options { hosts: args.hosts, settings, dry_run: args.dry_run, wait };
+    let FullDraft { base, acme, .. } = given(&args, output)?;
+    let acme = args.acme.over(acme)?;
+    let has_settings =
+        base.domain.is_some() || base.dns_port.is_some() || !base.client.is_empty() || base.secure.is_some();
+    if !has_settings && acme.is_empty() {
+        let advice =
+            "pass a spec file that sets `domain`, `dns_port` or `client` with -f, or use --set dns-port=53";
+        return Err(fault("there is nothing to apply", advice).context(Usage("no settings to apply")));
+    }
+    let options = Options {
+        hosts: args.hosts,
+        settings: has_settings.then_some(base),
+        acme,
+        dry_run: args.dry_run,
+        wait,
+    };
     apply::run(machines, &options, output)
 }
 
 /// Merges the settings from the spec file and `--set`.
-fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
-    const USAGE: Usage = Usage("no settings to apply");
-    let mut flags = Draft::default();
+fn given(args: &Args, output: &mut Output) -> anyhow::Result<FullDraft> {
+    let mut flags = FullDraft::default();
     for text in &args.set {
-        let one = spec_file::read_one(text)
+        let mut one = spec_file::read_one(text)
             .map_err(|reason| {
                 fault(format!("--set {text}: {reason}"), "see `corediscover fleet apply --help`")
             })
@@ -63,7 +79,8 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
             let error = fault(format!("`{name}` cannot be changed on running machines"), advice);
             return Err(error.context(Usage("invalid value of --set")));
         }
-        flags = one.base.over(flags);
+        one.acme.domains.append(&mut flags.acme.domains);
+        flags = one.over(flags);
     }
     let file = args.spec_file.as_deref().map(read_spec_file).transpose()?.unwrap_or_default();
     // `secure` is not skipped: a machine whose setting differs is rejected.
@@ -75,12 +92,5 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
             unused.join(", ")
         ));
     }
-    let given = flags.over(file.base);
-    if given.domain.is_none() && given.dns_port.is_none() && given.client.is_empty() && given.secure.is_none()
-    {
-        let advice =
-            "pass a spec file that sets `domain`, `dns_port` or `client` with -f, or use --set dns-port=53";
-        return Err(fault("there is nothing to apply", advice).context(USAGE));
-    }
-    Ok(given)
+    Ok(flags.over(file))
 }

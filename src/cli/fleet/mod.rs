@@ -1,6 +1,7 @@
 //! `corediscover fleet`: declares the subcommands, which [`corediscover_fleet::commands`] implements.
 
 mod apply;
+mod backup;
 mod doctor;
 mod down;
 mod exec;
@@ -37,11 +38,13 @@ pub(crate) struct Args {
 #[derive(Subcommand)]
 enum Command {
     /// Build a cluster from machines with sshd and systemd; rerun to add machines.
-    Up(up::Args),
+    Up(Box<up::Args>),
     /// Remove machines from their cluster and uninstall what `up` installed.
     Down(down::Args),
     /// Change settings on running machines, one at a time: `--set dns-port=53`.
     Apply(apply::Args),
+    /// Save a fresh snapshot of the cluster on this computer, for `up --restore`.
+    Backup(backup::Args),
     /// Secure a running cluster, after an audit that finds the programs that need tokens.
     Secure(secure::Args),
     /// Print a short-lived token for the web UI.
@@ -111,9 +114,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     args.machines.fleetctl.check(output)?;
     let machines = args.machines.with_fleetctl_flags()?.into_options();
     match args.command {
-        Command::Up(args) => up::run(&machines, args, output),
+        Command::Up(args) => up::run(&machines, *args, output),
         Command::Down(args) => down::run(&machines, args, output),
         Command::Apply(args) => apply::run(&machines, args, output),
+        Command::Backup(args) => backup::run(machines, &args, output),
         Command::Secure(args) => secure::run(&machines, args, output),
         Command::UiToken(args) => ui_token::run(&machines, args, output),
         Command::ListMachines(args) => commands::list::machines(&machines, args.into(), output),

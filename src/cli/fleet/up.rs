@@ -9,6 +9,7 @@ use corediscover_fleet::model::formation::RequestedSettings;
 use corediscover_provision::model::network::NetworkOptions;
 use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
 
+use crate::cli::acme_flags::ClusterAcmeFlags;
 use crate::cli::spec_network::NetworkFlags;
 use crate::cli::wan_args::WanArgs;
 use crate::cli::{Output, spec_key};
@@ -78,6 +79,18 @@ pub(super) struct Args {
     /// flag, members keep the network, and machines that are added get it.
     #[arg(long, conflicts_with = "NetworkFlags")]
     no_network: bool,
+    #[command(flatten)]
+    acme: ClusterAcmeFlags,
+    /// Rebuild a lost cluster on blank machines from this snapshot, with its KV entries, tokens, certificates and
+    /// applications.
+    #[arg(long, value_name = "FILE")]
+    restore: Option<PathBuf>,
+    /// Private SSH or age key that decrypts an uploaded snapshot; may be repeated [default: your SSH keys].
+    #[arg(long, value_name = "FILE", requires = "restore")]
+    decrypt_with: Vec<PathBuf>,
+    /// Do not save a snapshot on this computer before the members' binary is replaced.
+    #[arg(long)]
+    no_snapshot: bool,
     /// How long to wait for the cluster to form.
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     wait: String,
@@ -112,6 +125,10 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
         secure: args.secure || args.apps,
         scheduler: args.scheduler || args.apps,
         network,
+        acme: args.acme.into_change()?,
+        restore: args.restore,
+        decrypt_with: args.decrypt_with,
+        no_snapshot: args.no_snapshot,
         wait,
     };
     up::run(machines, options, output)

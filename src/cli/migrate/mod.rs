@@ -116,7 +116,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         hold::check_datacenters(&migration, output).await;
         match (args.dry_run, args.follow) {
             (true, _) => end_dry_run(&comparison, args.follow, output),
-            (false, true) => follow(&migration, state, comparison, output).await,
+            (false, true) => Box::pin(follow(&migration, state, comparison, output)).await,
             (false, false) => copy(&migration, state, comparison, output).await,
         }
     })

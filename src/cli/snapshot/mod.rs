@@ -3,7 +3,9 @@
 
 mod file_name;
 mod inspect;
+mod list;
 mod restore;
+mod schedule;
 mod units;
 
 use std::path::Path;
@@ -40,6 +42,10 @@ enum SnapshotCommand {
     Restore(restore::Args),
     /// Show a snapshot's metadata and size breakdown.
     Inspect(inspect::Args),
+    /// List the scheduled snapshots of all servers, and the uploads.
+    List(list::Args),
+    /// Turn on scheduled snapshots or change their settings, and take one now.
+    Schedule(schedule::Args),
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -49,6 +55,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         }
         SnapshotCommand::Restore(args) => restore::run(&args, output),
         SnapshotCommand::Inspect(args) => inspect::run(&args, output).map(Ok),
+        SnapshotCommand::List(args) => list::run(&args, output).map(Ok),
+        SnapshotCommand::Schedule(args) => schedule::run(&args, output).map(Ok),
     };
     match done? {
         Ok(code) => Ok(code),
@@ -92,6 +100,9 @@ fn save(
 /// Returns a hint if the file is not an intact archive. The error itself has Consul's wording, which offers no fix.
 fn advice_for(bytes: &[u8]) -> Option<&'static str> {
     match (bytes.trim_ascii_start().first(), snapshot_file::check_archive(bytes).err()?) {
+        _ if corediscover_backup::encryption::is_encrypted(bytes) => {
+            Some("this snapshot is encrypted; decrypt it with `age --decrypt --identity KEY`")
+        }
         (Some(b'{'), _) => {
             Some("this is JSON and not a snapshot; load an export with `corediscover operator import FILE`")
         }

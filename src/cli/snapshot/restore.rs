@@ -1,9 +1,11 @@
 //! `snapshot restore`: sends the file, and reports what the restore has skipped, revived or exposed.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use corediscover_backup::encryption::decrypt;
 use corediscover_catalog::acl::ANONYMOUS;
 use corediscover_catalog::schedule::Schedule;
 use corediscover_catalog::state::Catalog;
@@ -13,6 +15,7 @@ use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_scheduler::model::restore;
 use corediscover_snapshot::snapshot_file;
+use corediscover_ssh::prompt_passphrase;
 
 use super::{Outcome, advice_for, only, open, units};
 use crate::cli::connection::{ConnectionArgs, accepted};
@@ -30,6 +33,9 @@ pub(super) struct Args {
     /// Like -units, but restore nothing else.
     #[arg(long, conflicts_with_all = ["units", "datacenter"])]
     only_units: bool,
+    /// Private SSH or age key that decrypts an uploaded snapshot; may be repeated.
+    #[arg(long, value_name = "FILE")]
+    decrypt_with: Vec<PathBuf>,
     /// Snapshot file to restore, from corediscover or from Consul.
     file: Vec<String>,
 }
@@ -70,7 +76,10 @@ impl Summary {
 
 pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<Outcome> {
     match only(&args.file).and_then(open) {
-        Ok(bytes) => block_on(restore(args, bytes, output)).map(Ok),
+        Ok(bytes) => {
+            let bytes = decrypt(bytes.into(), &args.decrypt_with, prompt_passphrase)?;
+            block_on(restore(args, bytes.into(), output)).map(Ok)
+        }
         Err(text) => Ok(Err(text)),
     }
 }

@@ -3,6 +3,7 @@
 mod application;
 mod compose;
 mod databases;
+mod disaster;
 mod documented;
 mod failures;
 mod lifecycle;

@@ -2,6 +2,7 @@
 //!
 //! The tests use the first `haproxy` in `PATH`. `make test-haproxy` runs them with each version of `tests/haproxy/fetch`.
 
+mod acme;
 mod fabio;
 mod listing;
 mod peers;
@@ -52,8 +53,13 @@ impl Proxy {
     }
 
     /// Like [`Proxy::start_with`], for the agent of `machine`.
-    fn start_at(machine: Machine, mut command: Command, [http, https]: [u16; 2], flags: &[&str]) -> Self {
+    fn start_at(machine: Machine, command: Command, ports: [u16; 2], flags: &[&str]) -> Self {
         formed(&[&machine], 1);
+        Self::launch(machine, command, ports, flags)
+    }
+
+    /// Like [`Proxy::start_at`], but does not wait for a cluster.
+    fn launch(machine: Machine, mut command: Command, [http, https]: [u16; 2], flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = fs::File::create(dir.path().join("log")).unwrap();
         command.args(["proxy", "--bind", &machine.address.to_string(), "--http-port", &http.to_string()]);

@@ -11,6 +11,7 @@ pub(crate) mod etcd_proxy;
 pub(crate) mod ignition;
 pub(crate) mod machine;
 pub(crate) mod netns;
+pub(crate) mod pebble;
 pub(crate) mod random;
 pub(crate) mod replay;
 pub(crate) mod resolver;

@@ -1,6 +1,8 @@
 //! Gauges that are computed on demand: the state of Raft, the catalog, the members and this process.
 
 use corediscover_base::version::CONSUL_VERSION;
+use corediscover_catalog::acme::{Acme, State};
+use corediscover_catalog::backups::{Backups, Store};
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::{Schedule, messages};
 use corediscover_catalog::state::Catalog;
@@ -8,7 +10,7 @@ use corediscover_catalog::state::tables::config_entries::ConfigEntries;
 use corediscover_catalog::state::tables::sessions::Sessions;
 use corediscover_catalog::sync::servers::Health;
 use corediscover_gossip::{Member, MemberStatus};
-use corediscover_host::process;
+use corediscover_host::{clock, process};
 
 use crate::handle::{AgentHandle, ConsensusState, Order, OrderReply};
 use crate::metrics::counted::BLOCKING_QUERIES;
@@ -65,6 +67,8 @@ pub(super) async fn gauges(agent: &AgentHandle) -> Vec<Gauge> {
         add_catalog(&mut all, &catalog, &agent.identity.datacenter);
         add_members(&mut all, agent);
         add_scheduler(&mut all, catalog.table());
+        add_certificates(&mut all, catalog.table());
+        add_snapshots(&mut all, catalog.table(), &agent.identity.node_name);
         add_federation(&mut all, agent, leads).await;
     }
     add_states(&mut all, agent);
@@ -162,6 +166,44 @@ fn add_scheduler(all: &mut Gauges, table: &Schedule) {
             );
             all.with("node", node);
             all.with("health", label);
+        }
+    }
+}
+
+fn add_certificates(all: &mut Gauges, table: &Acme) {
+    let mut certificates = table.report(clock::now()).certificates;
+    certificates.retain(|_, view| view.state != State::Unused);
+    for (name, view) in &certificates {
+        let help = "Unix time at which the ACME certificate expires; 0 if there is none yet.";
+        all.add("acme.expiry", help, view.expires_at.unwrap_or_default().unsigned_abs());
+        all.with("name", name.as_str());
+    }
+    for (name, view) in &certificates {
+        all.add(
+            "acme.failing",
+            "1 if the last attempt to get a certificate failed.",
+            view.last_error.is_some().into(),
+        );
+        all.with("name", name.as_str());
+    }
+}
+
+fn add_snapshots(all: &mut Gauges, table: &Backups, node: &str) {
+    let time = |store: Option<&Store>| {
+        store.and_then(|store| store.newest(clock::now())).map_or(0, |one| one.time.unsigned_abs())
+    };
+    if table.settings.enabled {
+        all.add(
+            "snapshots.last_saved",
+            "Unix time of this server's newest scheduled snapshot.",
+            time(table.servers.get(node)),
+        );
+        if table.settings.upload.is_some() {
+            all.add(
+                "snapshots.last_uploaded",
+                "Unix time of the newest uploaded snapshot.",
+                time(table.bucket.as_deref()),
+            );
         }
     }
 }

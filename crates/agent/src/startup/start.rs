@@ -1,6 +1,7 @@
 //! Builds an agent: binds all sockets, creates the parts, and starts their tasks.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 use corediscover_agent_core::acl::PolicyFile;
@@ -11,12 +12,13 @@ use corediscover_agent_core::telemetry;
 use corediscover_host::descriptors;
 use corediscover_host::pid_file::PidFile;
 use corediscover_host::site::Site;
-use corediscover_host::tasks::Tasks;
+use corediscover_host::tasks::{Spawner, Tasks};
 use corediscover_http::InProcessApi;
 use corediscover_local::checks;
 use corediscover_local::local::LocalState;
 use corediscover_raft::rpc;
 use futures_util::future::BoxFuture;
+use tokio::sync::watch;
 
 use super::{acl_tasks, assembly, consul_data, reload};
 use crate::config::{Connect, Settings, Source, remember_protection};
@@ -26,7 +28,8 @@ use crate::formation::gossip_members::GossipMembers;
 use crate::keys::https::Https;
 use crate::keys::{auto_encrypt, check_certificates};
 use crate::sockets::Sockets;
-use crate::tasks::leader::{CaSettings, CaTask};
+use crate::tasks::backups::BackupTask;
+use crate::tasks::leader::{AcmeTask, CaSettings, CaTask};
 use crate::tasks::leadership::agent_leads;
 use crate::watches::{self, Watches};
 use crate::{Agent, Birth, data_dir, protection, tasks};
@@ -100,14 +103,13 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
         federation: Federation::new(Arc::new(federation.clone())),
     };
     auto_encrypt::start(&settings, &agent, requester, &encryption, &spawner)?;
-    let Connect { enabled, is_default, leaf_ttl, cluster_id, .. } = settings.connect.clone();
-    let ca = CaTask {
-        settings: CaSettings { enabled, is_default, leaf_ttl, cluster_id },
+    start_upkeep(
+        &settings,
+        &agent,
         has_formed_cluster,
-        replica: replica.clone(),
-        consensus: consensus.clone(),
-    };
-    spawner.start_cancellable("cluster CA", ca.run(agent_leads(running.state.clone(), &spawner)));
+        &agent_leads(running.state.clone(), &spawner),
+        &spawner,
+    );
     let open_files_max = descriptors::raise_limit();
     local.start(replica.clone(), consensus, agent.acl.clone(), &spawner);
     let connectors = Arc::new(ArcSwap::from_pointee(check_certificates::read(&settings)?));
@@ -150,6 +152,37 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     };
     agent.announce();
     Ok(agent)
+}
+
+/// Starts the tasks that maintain the cluster's CA, its ACME certificates and its snapshots.
+fn start_upkeep(
+    settings: &Settings,
+    agent: &AgentHandle,
+    has_formed_cluster: Arc<AtomicBool>,
+    leading: &watch::Receiver<bool>,
+    spawner: &Spawner,
+) {
+    let AgentHandle { replica, consensus, members, .. } = agent.clone();
+    let Connect { enabled, is_default, leaf_ttl, cluster_id, .. } = settings.connect.clone();
+    let ca = CaTask {
+        settings: CaSettings { enabled, is_default, leaf_ttl, cluster_id },
+        has_formed_cluster: has_formed_cluster.clone(),
+        replica: replica.clone(),
+        consensus: consensus.clone(),
+    };
+    spawner.start_cancellable("cluster CA", ca.run(leading.clone()));
+    let acme = AcmeTask { replica: replica.clone(), consensus: consensus.clone() };
+    spawner.start_cancellable("ACME", acme.run(leading.clone()));
+    let directory = settings.data_dir.as_ref().map(|path| path.join(corediscover_backup::directory::NAME));
+    let backups = BackupTask {
+        node: settings.node_name.clone(),
+        directory,
+        has_formed_cluster,
+        replica,
+        consensus,
+        members,
+    };
+    spawner.start_cancellable("scheduled snapshots", backups.run(leading.clone()));
 }
 
 /// Binds all sockets; fails if an address is in use.

@@ -4,6 +4,7 @@
 //! run on every agent and depend only on the [`AgentHandle`]; `start` lists them.
 
 pub(crate) mod autopilot;
+pub(crate) mod backups;
 pub(crate) mod cluster_report;
 mod coordinates;
 mod gossip_port;

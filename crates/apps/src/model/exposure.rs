@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use corediscover_catalog::acme::HostName;
+
 /// `target` is the container's port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exposure {
@@ -56,6 +58,12 @@ impl Exposure {
             Self::Host { port: port @ 1.., protocol, .. } => Some((*port, protocol)),
             _ => None,
         }
+    }
+
+    /// The exact host name of a route, for which a CA could issue a certificate.
+    pub fn host_name(&self) -> Option<HostName> {
+        let Self::Route { route, .. } = self else { return None };
+        route.split(['/', ':']).next()?.parse().ok()
     }
 
     pub fn is_host(&self) -> bool {

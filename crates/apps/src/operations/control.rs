@@ -144,13 +144,13 @@ impl Control<'_> {
                 && description.rules.pinned
                 && name.replica().is_some_and(|(_, number)| number == index)
         });
-        let (name, _) = found.ok_or_else(|| {
+        let (name, description) = found.ok_or_else(|| {
             let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
             fault(format!("{service} has no pinned replica with the number {index}"), advice)
         })?;
         let code = move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)?;
         update_anchors(&remote, self.application, &remote.snapshot(self.application)?)?;
-        if code != EXIT_SUCCESS {
+        if code != EXIT_SUCCESS || snapshot.overview.is_image_lost(&description.image.reference) {
             return Ok(code);
         }
         let (mut rollout, begin) = (Rollout::wait_for(&name.unit(), self.timeout), now());

@@ -176,7 +176,12 @@ fn prepare(
         return Ok((ledger, first.unchecked(snapshot)?));
     }
     check_abilities(&snapshot.overview)?;
-    let checked = first.check(&remote, &ledger, snapshot.clone(), reporter)?;
+    // Lost images are pushed again below, so only the second plan may fail for lack of them.
+    let has_lost_image =
+        images.chosen.values().any(|image| snapshot.overview.is_image_lost(&image.reference));
+    let mut assumed = snapshot.clone();
+    assumed.overview.pushed.retain(|reference, _| !snapshot.overview.is_image_lost(reference));
+    let checked = first.check(&remote, &ledger, assumed, reporter)?;
     if options.dry_run {
         let built = images.built_services().join(", ");
         translator.notes.extend(
@@ -187,7 +192,11 @@ fn prepare(
     images.resolve(compose, &remote, &snapshot, reporter)?;
     drop(remote);
     let has_pushed = images.push(session, &snapshot.overview, reporter.console)?;
-    if !has_pushed && images.chosen == translator.inputs.images && checked.plan.changes_nothing() {
+    if !has_pushed
+        && !has_lost_image
+        && images.chosen == translator.inputs.images
+        && checked.plan.changes_nothing()
+    {
         return Ok((ledger, checked));
     }
     let remote = Remote::new(session)?;

@@ -6,6 +6,7 @@ pub mod deploy;
 mod diagnosis;
 mod driver;
 pub mod enter;
+mod https;
 mod images;
 pub mod inspect;
 mod ledger;

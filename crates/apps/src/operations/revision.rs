@@ -18,7 +18,7 @@ use super::driver::Driver;
 use super::ledger::Ledger;
 use super::remote::Remote;
 use super::submission::{self, Signed};
-use super::{Reporter, UNCHANGED, cleanup, diagnosis, now, probes, refusal};
+use super::{Reporter, UNCHANGED, cleanup, diagnosis, https, now, probes, refusal};
 use crate::model::clashes;
 use crate::model::exposure::Exposure;
 use crate::model::plan::{Action, Plan, Wanted};
@@ -165,16 +165,25 @@ impl Checked {
             cleanup::sign_again(remote, self.application(), &self.snapshot, reporter.console)?;
         }
         self.warn_about_proxies(remote, reporter);
+        let secured = if error.is_none() {
+            https::secure(remote, &self.request.target, reporter)
+        } else {
+            BTreeSet::new()
+        };
+        let mut endpoints = self.endpoints(remote).concat();
+        for name in &secured {
+            endpoints = endpoints.replace(&format!("http://{name}/"), &format!("https://{name}/"));
+        }
         let (application, number) = (self.application(), self.revision.number);
         let state = if is_settled { "up to date" } else { "healthy" };
-        let text =
-            format!("{application} is {state}, at revision {number}.\n{}", self.endpoints(remote).concat());
+        let text = format!("{application} is {state}, at revision {number}.\n{endpoints}");
         let has_failed_repair = error.is_some() && self.revision.outcome == Outcome::Succeeded;
         let document = json!({
             "application": application,
             "revision": number,
             "outcome": if has_failed_repair { Outcome::Failed } else { self.revision.outcome },
             "error": error,
+            "https": secured,
             "plan": rows,
             "replicas": ReplicaRow::all(application, &self.snapshot),
         });

@@ -117,6 +117,13 @@ pub struct Alarm {
 }
 
 impl Overview {
+    /// Whether an image was pushed, but no machine has it any more, as after a restore on blank machines.
+    pub fn is_image_lost(&self, reference: &str) -> bool {
+        let reference = super::inventory::normalize_reference(reference);
+        self.pushed.contains_key(&reference)
+            && self.inventories.values().all(|inventory| !inventory.images.contains(&reference))
+    }
+
     /// The transfer that keeps a unit stopped.
     pub fn transfer_of(&self, name: &str) -> Option<&Transfer> {
         self.transfers.values().find(|transfer| transfer.units.contains_key(name))

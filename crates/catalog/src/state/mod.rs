@@ -12,6 +12,8 @@ mod kv_directories;
 mod kv_read;
 mod owners;
 mod query;
+#[cfg(test)]
+pub(crate) mod recording;
 mod registration;
 mod rows;
 mod server_query;

@@ -12,6 +12,8 @@ use super::tables::cluster_ca::{CaRoot, ClusterCa};
 use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, ResolveToken};
+use crate::acme::{self, Acme, Bundle};
+use crate::backups::{self, Backups};
 use crate::schedule::Schedule;
 use crate::schedule::overview::{ScheduleQuery, ScheduleRows};
 
@@ -21,6 +23,7 @@ const BYTES_TOGETHER_MAX: usize = 4 << 20;
 
 /// A read that only servers can serve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum ServerQuery {
     /// A KV read.
     Keys(KvQuery),
@@ -49,6 +52,12 @@ pub enum ServerQuery {
     Schedule(ScheduleQuery),
     /// The public part of the cluster CA. Requires protocol 7.
     CaRoot,
+    /// The state of the ACME certificates at this time. Requires protocol 13.
+    AcmeReport(i64),
+    /// The ACME certificates and their keys, for the proxy on this node. Requires protocol 13.
+    AcmeBundle(String),
+    /// The state of the scheduled snapshots at this time. Requires protocol 13.
+    Backups(i64),
 }
 
 /// The data that a blocking read waits for.
@@ -64,6 +73,7 @@ pub enum Awaited<'a> {
 
 /// The rows that a read found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum ServerRows {
     /// Response to [`ServerQuery::Keys`] and [`ServerQuery::Locks`].
     Keys(KvRows),
@@ -91,6 +101,12 @@ pub enum ServerRows {
     Schedule(ScheduleRows),
     /// Response to [`ServerQuery::CaRoot`].
     CaRoot(Option<Box<CaRoot>>),
+    /// Response to [`ServerQuery::AcmeReport`].
+    AcmeReport(Box<acme::Report>),
+    /// Response to [`ServerQuery::AcmeBundle`].
+    AcmeBundle(Box<Bundle>),
+    /// Response to [`ServerQuery::Backups`].
+    Backups(Box<backups::Report>),
 }
 
 /// The rows that a read found, and the index that a blocking query waits on.
@@ -124,6 +140,8 @@ impl ServerQuery {
             Self::Acl(query) => Awaited::Table(query.table()),
             Self::Schedule(_) => Awaited::Table(Schedule::NAME),
             Self::CaRoot => Awaited::Table(ClusterCa::NAME),
+            Self::AcmeReport(_) | Self::AcmeBundle(_) => Awaited::Table(Acme::NAME),
+            Self::Backups(_) => Awaited::Table(Backups::NAME),
             // These queries never block.
             Self::WhoIs(_) => Awaited::Table(AclTokens::NAME),
             Self::Locks | Self::Txn(_) | Self::Snapshot | Self::Together(_) => Awaited::KeyPrefix(""),
@@ -223,6 +241,19 @@ impl Catalog {
                 let rows =
                     ServerRows::CaRoot(self.table::<ClusterCa>().root.as_deref().cloned().map(Box::new));
                 ServerAnswer { index: self.table_index::<ClusterCa>(), rows }
+            }
+            ServerQuery::AcmeReport(now) => {
+                let rows = ServerRows::AcmeReport(Box::new(self.table::<Acme>().report(*now)));
+                ServerAnswer { index: self.table_index::<Acme>(), rows }
+            }
+            ServerQuery::AcmeBundle(node) => {
+                let table = self.table::<Acme>();
+                let rows = ServerRows::AcmeBundle(Box::new(table.bundle(node)));
+                ServerAnswer { index: table.bundle_index.max(1), rows }
+            }
+            ServerQuery::Backups(now) => {
+                let rows = ServerRows::Backups(Box::new(self.table::<Backups>().report(*now)));
+                ServerAnswer { index: self.table_index::<Backups>(), rows }
             }
             ServerQuery::Acl(query) => {
                 let (index, rows) = self.acl_query(query);

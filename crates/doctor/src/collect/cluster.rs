@@ -67,6 +67,8 @@ pub(crate) struct Agent {
     pub(crate) protection: Result<Protection, Gap>,
     pub(crate) scheduler: Option<Overview>,
     pub(crate) federation: Option<corediscover_catalog::federation::Report>,
+    pub(crate) acme: Option<corediscover_catalog::acme::Report>,
+    pub(crate) snapshots: Option<corediscover_catalog::backups::Report>,
 }
 
 impl Agent {
@@ -160,6 +162,8 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
     Ok(Agent {
         scheduler: status.scheduler,
         federation: status.federation,
+        acme: status.acme,
+        snapshots: status.snapshots,
         cluster: cluster.as_deref().and_then(|cluster| cluster.parse().ok()),
         role,
         no_replacement: status.no_replacement,

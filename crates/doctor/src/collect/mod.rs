@@ -68,6 +68,8 @@ pub(crate) struct Observations {
     pub(crate) volumes: Fact<Vec<Finding>>,
     /// `None` if the cluster is not federated, or `agent` has a gap for that.
     pub(crate) federation: Option<corediscover_catalog::federation::Report>,
+    pub(crate) acme: Option<corediscover_catalog::acme::Report>,
+    pub(crate) snapshots: Option<corediscover_catalog::backups::Report>,
     pub(crate) network: Network,
 }
 
@@ -130,6 +132,8 @@ impl Observations {
             scheduler,
             volumes: volumes.into(),
             federation: agent.as_ref().ok().and_then(|agent| agent.federation.clone()),
+            acme: agent.as_ref().ok().and_then(|agent| agent.acme.clone()),
+            snapshots: agent.as_ref().ok().and_then(|agent| agent.snapshots.clone()),
             agent: agent.into(),
             agent_error,
             certificates: certificates.into(),

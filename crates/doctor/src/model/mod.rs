@@ -35,6 +35,7 @@ pub mod token_source;
 pub mod tokens;
 pub mod units;
 mod unreadable;
+pub mod upkeep;
 
 use std::fmt;
 

@@ -5,6 +5,7 @@ pub mod instances;
 mod query;
 pub mod servers;
 pub mod units;
+pub mod upkeep;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,6 +15,7 @@ use corediscover_base::table::{self, indented};
 use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::sync::servers::{TAG_RPC_PORT, TAG_SPARE};
+use corediscover_catalog::{acme, backups};
 use corediscover_client::Member;
 use corediscover_gossip::TAG_CLUSTER;
 use serde::Serialize;
@@ -63,6 +65,12 @@ pub struct Status {
     /// The datacenters, if the cluster is federated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub federation: Option<corediscover_catalog::federation::Report>,
+    /// The ACME certificates, if ACME is on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acme: Option<acme::Report>,
+    /// The scheduled snapshots, if they are on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<backups::Report>,
     /// The security mode of the queried agent.
     security: SecurityMode,
     /// The parts of the status that could not be read.
@@ -145,6 +153,8 @@ fn assess(
         warnings: Vec::new(),
         scheduler: None,
         federation: None,
+        acme: None,
+        snapshots: None,
         security: SecurityMode::Off,
         not_checked: Vec::new(),
         gaps: Vec::new(),
@@ -272,6 +282,9 @@ impl Status {
         for line in self.servers.iter().chain(&self.advice) {
             writeln!(text, "{line}")?;
         }
+        if let Some(report) = &self.snapshots {
+            writeln!(text, "{}", upkeep::snapshot_summary(report))?;
+        }
         let acls = match self.enforced.default_policy {
             Level::Off => "ACLs are off",
             Level::Allow => "ACLs allow by default",
@@ -296,6 +309,9 @@ impl Status {
         }
         if let Some(overview) = &self.scheduler {
             text.push_str(&units::table(overview)?);
+        }
+        if let Some(report) = self.acme.as_ref().filter(|report| !report.certificates.is_empty()) {
+            write!(text, "\n{}", upkeep::certificate_table(report))?;
         }
         text.push_str(&problems(&self.not_in_dns, self.not_in_dns_more, &self.warnings, &self.not_checked)?);
         Ok(text)

@@ -15,6 +15,7 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::{STATE_DIRECTORY, STATE_PATH};
 use corediscover_catalog::sync::servers::TAG_OBSTACLE;
 use corediscover_catalog::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
+use corediscover_catalog::{acme, backups};
 use corediscover_client::{Client, ClientError, Member};
 use corediscover_gossip::OtherCluster;
 use serde::Deserialize as _;
@@ -142,6 +143,7 @@ pub(crate) async fn read_with(client: &Client, own: &Value) -> Result<Status, Cl
         Err(gap) => gaps.push(gap),
     }
     add_scheduler(client, &mut status, &mut gaps).await?;
+    add_upkeep(client, &mut status, &mut gaps).await?;
     if own["DebugConfig"][federation::IS_FEDERATED] == true {
         status.federation =
             optional(client.get_json(federation::PATH, &[]).await, "the other datacenters", &mut gaps)?;
@@ -191,6 +193,28 @@ async fn add_scheduler(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>
     }
     let alarms = status.scheduler.iter().flat_map(|overview| &overview.alarms);
     status.warnings.extend(alarms.map(|alarm| format!("{}: {}", alarm.message, expanded(&alarm.cause))));
+    Ok(())
+}
+
+/// Adds the reports about ACME certificates and scheduled snapshots, which only servers have.
+async fn add_upkeep(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -> Result<(), ClientError> {
+    if status.leader.is_empty() {
+        return Ok(());
+    }
+    let reports = tokio::try_join!(
+        client.get_json::<acme::Report>(acme::PATH, &[("stale", "")]),
+        client.get_json::<backups::Report>(backups::PATH, &[("stale", "")]),
+    );
+    // Older agents have neither feature.
+    if matches!(reports, Err(ClientError::Status { code: 404, .. })) {
+        return Ok(());
+    }
+    if let Some((acme, snapshots)) = optional(reports, "ACME certificates and scheduled snapshots", gaps)? {
+        let alarms = acme.alarms.iter().chain(&snapshots.alarms);
+        status.warnings.extend(alarms.map(|alarm| format!("{}: {}", alarm.message, alarm.cause)));
+        status.acme = acme.settings.is_on().then_some(acme);
+        status.snapshots = snapshots.settings.enabled.then_some(snapshots);
+    }
     Ok(())
 }
 

@@ -3,13 +3,15 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_catalog::acme::SettingsChange;
+use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{FILE, InForce};
 use corediscover_provision::model::units::AGENT;
 use corediscover_scheduler::operations::report::report_failure;
 
+use super::acme;
 use super::connected::Fleet;
 use super::machines::MachineOptions;
 use crate::model::formation::{Expected, outsiders};
@@ -23,8 +25,9 @@ const HTTP_PORT: u16 = 8500;
 /// Options of `fleet apply`. The command's help describes the flags with the same names.
 pub struct Options {
     pub hosts: Vec<String>,
-    /// The settings of `--spec-file` and `--set`.
-    pub settings: Draft,
+    /// The settings of `--spec-file` and `--set`; `None` if only ACME changes.
+    pub settings: Option<Draft>,
+    pub acme: SettingsChange,
     pub dry_run: bool,
     pub wait: Duration,
 }
@@ -41,16 +44,38 @@ struct Agent {
 }
 
 pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
-    let wait = options.wait;
-
     let mut fleet = Fleet::reach_these(&machines.or_hosts("apply", &options.hosts)?, machines, output)?;
+    if let Some(settings) = &options.settings {
+        apply_settings(&mut fleet, settings, options, output)?;
+    }
+    if options.acme.is_empty() {
+        return Ok(fleet.code());
+    }
+    if fleet.failed.is_empty() && fleet.machines.iter().all(|machine| machine.runs_proxy().is_none()) {
+        output.note(
+            "warning: certificates need the proxy, which these machines lack; `fleet up --proxy` installs it",
+        );
+    }
+    if options.dry_run {
+        acme::preview(&fleet, &options.acme, output)?;
+    } else {
+        acme::configure(&fleet, &options.acme, options.wait, output)?;
+    }
+    Ok(fleet.code())
+}
+
+fn apply_settings(
+    fleet: &mut Fleet,
+    settings: &Draft,
+    options: &Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let read = fleet.on(
         &all,
         |_, machine| {
             let state = machine.settings()?;
-            let new =
-                state.changed(&options.settings).map_err(|refusal| fault(refusal, "nothing was changed"))?;
+            let new = state.changed(settings).map_err(|refusal| fault(refusal, "nothing was changed"))?;
             // Each restart is followed by a check that the agent has rejoined.
             if new.is_some() {
                 machine.check_access()?;
@@ -74,15 +99,14 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
             output.data(&format!("{}: {line}\n", machine.target.name))?;
         }
     }
-    if agents.iter().all(|agent| agent.new.is_none()) {
+    if options.acme.is_empty() && agents.iter().all(|agent| agent.new.is_none()) {
         output.note("nothing to change: all machines already have these settings");
     }
     if options.dry_run {
-        return Ok(EXIT_SUCCESS);
+        return Ok(());
     }
-    take_over(&mut fleet, &agents, output);
-    roll_out(&mut fleet, &mut agents, wait, output)?;
-    Ok(fleet.code())
+    take_over(fleet, &agents, output);
+    roll_out(fleet, &mut agents, options.wait, output)
 }
 
 fn api(settings: &InForce) -> String {

@@ -91,6 +91,18 @@ impl Fleet {
         worked
     }
 
+    /// Tries the machines in turn, and returns the first result, or else the first error. `work` must be safe to repeat.
+    pub(super) fn on_any<Out>(&self, work: impl Fn(&Machine) -> anyhow::Result<Out>) -> anyhow::Result<Out> {
+        let mut first = None;
+        for machine in &self.machines {
+            match work(machine) {
+                Ok(result) => return Ok(result),
+                Err(error) => first = first.or(Some(error.context(machine.target.name.clone()))),
+            }
+        }
+        Err(first.unwrap_or_else(|| anyhow::anyhow!("no machine is reachable")))
+    }
+
     /// A client for the scheduler's API that sends its requests through these machines.
     pub(super) fn cluster(&self) -> Cluster<'_> {
         Cluster::new(SshRelay::new(&self.machines))

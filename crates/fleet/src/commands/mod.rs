@@ -3,8 +3,10 @@
 //! Each takes the shared [`machines::MachineOptions`] and its own options, reports to a console while it works, and
 //! returns the exit status. The logic for a cluster with the scheduler is in [`corediscover_scheduler::operations`].
 
+mod acme;
 pub mod apply;
 mod backend;
+pub mod backup;
 mod binaries;
 mod connected;
 pub mod doctor;

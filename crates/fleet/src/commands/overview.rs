@@ -6,7 +6,7 @@ use corediscover_base::count::counted;
 use corediscover_base::table::lay_out;
 use corediscover_catalog::acl::Level;
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_doctor::status::{problems, units};
+use corediscover_doctor::status::{problems, units, upkeep};
 use corediscover_host::console::{Console, EXIT_FAILED};
 use serde_json::{Value, json};
 
@@ -104,6 +104,12 @@ fn overview(cluster: &Value, instances: &[Instance]) -> Result<String, std::fmt:
     text.push_str(&lay_out(&rows));
     if let Some(scheduler) = &scheduler {
         text.push_str(&units::table(scheduler)?);
+    }
+    if let Ok(report) = serde_json::from_value(cluster["snapshots"].clone()) {
+        text.extend(["\n", &upkeep::snapshot_summary(&report), "\n"]);
+    }
+    if let Ok(report) = serde_json::from_value(cluster["acme"].clone()) {
+        text.extend(["\n", &upkeep::certificate_table(&report)]);
     }
     let omitted: usize = serde_json::from_value(cluster["not_in_dns_more"].clone()).unwrap_or_default();
     text.push_str(&problems(&lines("not_in_dns"), omitted, &lines("warnings"), &lines("not_checked"))?);

@@ -63,10 +63,16 @@ impl Clusters {
 
     /// Stores an entry, and returns its name. A cluster that was rebuilt on the same machines keeps its name.
     fn insert(&mut self, wanted: Option<&str>, mut entry: Entry) -> String {
-        let is_same = |old: &Entry| {
-            old.id == entry.id || old.machines.keys().any(|machine| entry.machines.contains_key(machine))
-        };
-        let known = self.clusters.iter().find(|(_, old)| is_same(old)).map(|(name, _)| name.clone());
+        // A restored cluster has the id of its original, so shared machines are the better evidence.
+        let shares_machines =
+            |old: &Entry| old.machines.keys().any(|machine| entry.machines.contains_key(machine));
+        let by_id = || self.clusters.iter().find(|(_, old)| old.id == entry.id);
+        let known = self
+            .clusters
+            .iter()
+            .find(|(_, old)| shares_machines(old))
+            .or_else(by_id)
+            .map(|(name, _)| name.clone());
         let old = known.as_ref().and_then(|name| self.clusters.remove(name));
         if let Some(mut old) = old.filter(|old| old.id == entry.id) {
             // A reinstalled machine has a new machine-id.
@@ -79,6 +85,16 @@ impl Clusters {
             .take(self.clusters.len() + 1)
             .find(|name| !self.clusters.contains_key(name));
         let name = wanted.map(str::to_owned).or(known).or(unused).unwrap_or_default();
+        self.clusters.insert(name.clone(), entry);
+        name
+    }
+
+    /// Stores a restored cluster in place of its original, or beside it if it has its own name.
+    fn insert_restored(&mut self, wanted: Option<&str>, entry: Entry) -> String {
+        // With several candidates, the original is unknown, so only shared machines select an entry.
+        let is_ambiguous = self.clusters.values().filter(|old| old.id == entry.id).count() > 1;
+        let id = if is_ambiguous { String::new() } else { entry.id.clone() };
+        let name = wanted.map_or_else(|| self.insert(None, Entry { id, ..entry.clone() }), str::to_owned);
         self.clusters.insert(name.clone(), entry);
         name
     }
@@ -130,6 +146,7 @@ pub(super) fn remember(
     fleet: &Fleet,
     options: &MachineOptions,
     name: Option<&str>,
+    is_restored: bool,
     output: &mut dyn Console,
 ) -> Option<String> {
     let absolute = |path: &PathBuf| std::path::absolute(Path::new(path)).ok();
@@ -145,7 +162,8 @@ pub(super) fn remember(
             tunnel: options.tunnel.clone(),
         };
         let mut clusters = Clusters::read()?;
-        let name = clusters.insert(name, entry);
+        let name =
+            if is_restored { clusters.insert_restored(name, entry) } else { clusters.insert(name, entry) };
         clusters.write().map(|()| name)
     };
     let warn = |error: &anyhow::Error| {

@@ -14,6 +14,7 @@ pub mod overview;
 pub mod placement;
 mod probe;
 pub mod purge;
+pub(crate) mod rebuild;
 pub mod schedule;
 pub mod securing;
 pub mod settings;

@@ -190,7 +190,7 @@ fn issued(certificate: &CertificateDer<'_>, key: &KeyPair) -> Issued {
     Issued { certificate: pem("CERTIFICATE", certificate), key: pem("PRIVATE KEY", key.serialized_der()) }
 }
 
-pub(super) fn pem(label: &str, bytes: &[u8]) -> String {
+pub fn pem(label: &str, bytes: &[u8]) -> String {
     let text: Vec<char> = STANDARD.encode(bytes).chars().collect();
     let lines: Vec<String> = text.chunks(PEM_LINE).map(|line| line.iter().collect()).collect();
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))

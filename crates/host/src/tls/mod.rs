@@ -28,7 +28,7 @@ pub use self::check_client::{CheckClient, CheckHandshake};
 pub use self::client::{Trust, client};
 pub use self::identity::{Authorities, Identity};
 pub use self::inspect::TlsFiles;
-pub use self::issue::{Authority, CertificateRequest, Issued, new_authority};
+pub use self::issue::{Authority, CertificateRequest, Issued, new_authority, pem};
 pub use self::peers::{connecting, listening, listening_with};
 pub use self::server::{Requirements, SharedServerConfig, cipher_suite, server};
 

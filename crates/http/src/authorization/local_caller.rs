@@ -1,8 +1,9 @@
-//! Restricts this machine's network peer and its units' attachments to the machine's administrator.
+//! Restricts this machine's network peer, attachments and certificates to the machine's administrator.
 
 use corediscover_agent_core::acl::Peer;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::acl::{Access, Resource};
+use corediscover_proxy::model::LIMIT_KEYS;
 
 use crate::api::Api;
 use crate::message::error::HttpError;
@@ -26,6 +27,25 @@ pub(crate) fn require(api: &Api, request: &Request) -> Result<(), HttpError> {
 pub(crate) fn require_executor(api: &Api, request: &Request) -> Result<(), HttpError> {
     let is_manager = is_authenticated(api, request) && request.caller.allows(Resource::Acl, Access::Write);
     check_executor(request.peer.as_deref().copied(), is_manager)
+}
+
+/// Requires root on this machine with a proxy's token, or a token that could read the same keys from a snapshot. Without
+/// ACLs, the agent's user is accepted too.
+pub(crate) fn require_proxy(request: &Request) -> Result<(), HttpError> {
+    let caller = &request.caller;
+    if caller.is_restricted() && caller.allows(Resource::Acl, Access::Write) {
+        return Ok(());
+    }
+    // Every proxy's token already has this permission, which matters because agents never update stored roles.
+    caller.check(Resource::Key(LIMIT_KEYS), Access::Read)?;
+    let user = request.peer.as_deref().copied().and_then(Peer::local_user);
+    if user == Some(0) || (!caller.is_restricted() && user == Some(rustix::process::geteuid().as_raw())) {
+        return Ok(());
+    }
+    Err(HttpError::Forbidden(
+        "Permission denied: ACME certificates need a management token, or a proxy that runs as root on the agent's \
+         machine (which the agent verifies with the kernel module tcp_diag)",
+    ))
 }
 
 fn is_authenticated(api: &Api, request: &Request) -> bool {

@@ -5,7 +5,9 @@
 //! `Result<ApiResponse, HttpError>`.
 
 pub(crate) mod acl;
+pub(crate) mod acme;
 pub(crate) mod agent;
+pub(crate) mod backups;
 pub(crate) mod catalog;
 pub(crate) mod config;
 pub(crate) mod connect;
@@ -21,6 +23,7 @@ pub(crate) mod proxy_routes;
 pub(crate) mod query;
 pub(crate) mod read;
 pub(crate) mod scheduler;
+mod server_read;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod status;

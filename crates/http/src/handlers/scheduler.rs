@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode, ServerRead};
+use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode};
 use corediscover_base::protocol;
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::limits::{bound_report, prepare_changes};
@@ -17,6 +17,7 @@ use corediscover_gossip::MemberStatus;
 use corediscover_host::runtime::compute;
 use hyper::StatusCode;
 
+use super::server_read::{self, supports, unexpected};
 use crate::api::Api;
 use crate::authorization::local_caller;
 use crate::message::error::HttpError;
@@ -138,10 +139,6 @@ fn decode_changes(body: &[u8]) -> Result<Vec<Change>, HttpError> {
     })
 }
 
-fn supports(api: &Api, protocol: u32) -> bool {
-    api.agent.replica.load().protocol() >= protocol
-}
-
 /// The name of a member whose protocol version is below [`LOGS_AND_TEMPLATES`].
 fn outdated_member(api: &Api) -> Option<String> {
     let members = api.agent.members.members();
@@ -149,10 +146,6 @@ fn outdated_member(api: &Api) -> Option<String> {
         member.status != MemberStatus::Left && protocol::of_tags(&member.tags) < LOGS_AND_TEMPLATES
     });
     outdated.map(|member| member.name.clone())
-}
-
-fn unexpected() -> HttpError {
-    HttpError::Internal("the server sent the response to another kind of request".to_owned())
 }
 
 async fn propose(api: &Api, command: ScheduleCommand) -> Result<ApiResponse, HttpError> {
@@ -191,27 +184,8 @@ async fn read(
     mode: ReadMode,
     blocking: Option<Blocking>,
 ) -> Result<(ScheduleRows, ReadMeta), HttpError> {
-    // Older servers cannot decode the query, and a cluster with such servers has no rows for it.
-    if !supports(api, query.protocol()) {
-        let freshness = api.agent.consensus.barrier(mode).await?;
-        if let Some(blocking) = blocking {
-            let raised = async {
-                while !supports(api, query.protocol()) {
-                    let next = api.agent.replica.load().index() + 1;
-                    api.agent.replica.wait_applied(next).await;
-                }
-            };
-            tokio::time::timeout(blocking.wait, raised).await.unwrap_or_default();
-        }
-        if !supports(api, query.protocol()) {
-            return Ok((
-                Schedule::default().query(&query),
-                ReadMeta { index: 1, freshness, consistency: None },
-            ));
-        }
+    match server_read::read(api, query.protocol(), ServerQuery::Schedule(query), mode, blocking).await? {
+        (ServerRows::Schedule(rows), meta) => Ok((rows, meta)),
+        _ => Err(unexpected()),
     }
-    let (response, freshness) =
-        api.agent.consensus.read(ServerRead { query: ServerQuery::Schedule(query), mode, blocking }).await?;
-    let ServerRows::Schedule(rows) = response.rows else { return Err(unexpected()) };
-    Ok((rows, ReadMeta { index: response.index, freshness, consistency: None }))
 }

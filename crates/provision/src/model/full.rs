@@ -1,6 +1,7 @@
 //! All settings of a cluster. [`Draft`], [`Spec`] and [`SpecError`] are released types that cannot grow, so new
 //! settings and their errors are added here.
 
+use super::acme::{AcmeOptions, AcmeOptionsError};
 use super::draft::Draft;
 use super::format::Format;
 use super::in_force;
@@ -13,6 +14,7 @@ use super::spec::{Spec, SpecError};
 pub struct FullDraft {
     pub base: Draft,
     pub network: NetworkOptions,
+    pub acme: AcmeOptions,
 }
 
 /// Validated settings, with the defaults filled in.
@@ -21,6 +23,7 @@ pub struct FullDraft {
 pub struct FullSpec {
     pub base: Spec,
     pub network: NetworkOptions,
+    pub acme: AcmeOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,13 +33,19 @@ pub enum FullSpecError {
     Base(#[from] SpecError),
     #[error(transparent)]
     Network(#[from] NetworkOptionsError),
+    #[error(transparent)]
+    Acme(#[from] AcmeOptionsError),
 }
 
 impl FullDraft {
     /// Merges two drafts; values in `self` take precedence.
     #[must_use]
     pub fn over(self, below: Self) -> Self {
-        Self { base: self.base.over(below.base), network: self.network.over(below.network) }
+        Self {
+            base: self.base.over(below.base),
+            network: self.network.over(below.network),
+            acme: self.acme.over(below.acme),
+        }
     }
 
     /// Fills in the defaults of `format`.
@@ -45,12 +54,13 @@ impl FullDraft {
     /// If the settings conflict with each other or with the format.
     pub fn into_spec(self, format: Format) -> Result<FullSpec, FullSpecError> {
         self.network.check(format)?;
-        Ok(FullSpec { base: self.base.into_spec(format)?, network: self.network })
+        self.acme.check(self.base.proxy == Some(true))?;
+        Ok(FullSpec { base: self.base.into_spec(format)?, network: self.network, acme: self.acme })
     }
 
     /// The keys that are set and that `base` cannot hold.
     pub fn extra_keys(&self) -> Vec<&'static str> {
-        self.network.keys().collect()
+        self.network.keys().chain(self.acme.pairs().map(|(name, _)| name)).collect()
     }
 
     /// The keys that are set and that only apply at provisioning time.

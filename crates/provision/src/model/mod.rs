@@ -3,6 +3,7 @@
 //! The output is deterministic and the same for every machine; each machine detects its own name and address.
 //! `cli` writes the files.
 
+pub mod acme;
 pub mod binary;
 pub mod butane;
 mod client_unit;

@@ -1,5 +1,8 @@
 //! Generates the reverse proxy's unit. It is opt-in, because it opens port 80.
 
+use serde::Serialize;
+
+use super::acme::AcmeOptions;
 use super::client_unit::ClientUnit;
 use super::directives::Directives;
 use super::render::{RenderError, render};
@@ -24,11 +27,27 @@ pub fn only_routes_drop_in() -> String {
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError> {
+    unit_file_with(spec, &AcmeOptions::default(), manager)
+}
+
+#[derive(Serialize)]
+struct Values<'a> {
+    #[serde(flatten)]
+    unit: ClientUnit<'a>,
+    flags: String,
+}
+
+pub(super) fn unit_file_with(
+    spec: &Spec,
+    acme: &AcmeOptions,
+    manager: Manager,
+) -> Result<UnitFile, RenderError> {
     let mut directives = Directives::new(spec, manager);
     // HAProxy drops from root to an unprivileged user after binding its ports.
     directives.allow_other_users();
     // HAProxy rejects a configuration with a regular expression if PCRE's JIT compiler cannot work.
     directives.allow_generated_code();
-    let values = ClientUnit::new(spec, manager, directives);
+    let flags = acme.pairs().map(|(name, value)| format!(" --{}={value}", name.replace('_', "-"))).collect();
+    let values = Values { unit: ClientUnit::new(spec, manager, directives), flags };
     Ok(UnitFile { name: PROXY, text: render("proxy", &values)? })
 }

@@ -69,7 +69,7 @@ pub fn documents(full: &FullDraft, binary: &Binary, explained: bool) -> Result<V
             text: made,
         };
         let spec = match spec {
-            Ok(base) => FullSpec { base, network: full.network },
+            Ok(base) => FullSpec { base, network: full.network, acme: full.acme.clone() },
             Err(error) => {
                 documents.push(one(path, TEXT, Err(error)));
                 continue;

@@ -19,7 +19,7 @@ use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 /// Maximum size of a spec file in bytes. Valid files are far smaller.
 pub const SPEC_FILE_BYTES_MAX: usize = 64 << 10;
 /// All keys, in the order in which [`print()`] writes them.
-const NAMES: [&str; 32] = [
+const NAMES: [&str; 35] = [
     "servers",
     "etcd",
     "etcd_ca",
@@ -40,6 +40,9 @@ const NAMES: [&str; 32] = [
     "network_max_machines",
     "network_port",
     "network_mtu",
+    "acme_domain",
+    "acme_email",
+    "acme_directory",
     "binary",
     "datacenter",
     "domain",
@@ -150,7 +153,7 @@ pub fn read_one(text: &str) -> Result<FullDraft, String> {
 
 /// Applies the setting `name` to `full`. Returns `None` if there is no such setting.
 fn set(full: &mut FullDraft, name: &str, value: &Node) -> Option<Result<(), SpecFileError>> {
-    let FullDraft { base: draft, network } = full;
+    let FullDraft { base: draft, network, acme } = full;
     Some(match name {
         "servers" => one(value, &mut draft.servers),
         "etcd" => many(value, &mut draft.etcd),
@@ -172,6 +175,9 @@ fn set(full: &mut FullDraft, name: &str, value: &Node) -> Option<Result<(), Spec
         "network_max_machines" => one(value, &mut network.shared.max_machines),
         "network_port" => one(value, &mut network.shared.port),
         "network_mtu" => one(value, &mut network.mtu),
+        "acme_domain" => many(value, &mut acme.domains),
+        "acme_email" => one(value, &mut acme.email),
+        "acme_directory" => one(value, &mut acme.directory),
         "binary" => binary(value, &mut draft.binary),
         "datacenter" => one(value, &mut draft.datacenter),
         "domain" => one(value, &mut draft.domain),
@@ -291,6 +297,8 @@ struct Values {
     wan: String,
     /// The lines with the container network's settings.
     network: String,
+    /// The lines with the ACME settings.
+    acme: String,
 }
 
 /// Formats `full` as a spec file, with a comment for each setting. `format` is the format that the spec was
@@ -339,6 +347,7 @@ pub fn print(full: &FullSpec, format: Format) -> Result<String, RenderError> {
             systemd: spec.systemd.number(),
             wan: spec.wan.text(),
             network: full.network.text(),
+            acme: full.acme.text(),
         },
     )
 }

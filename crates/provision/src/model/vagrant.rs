@@ -156,7 +156,7 @@ pub fn vagrant_with(
         }
         Binary::Download { .. } | Binary::Image(_) | Binary::PerArchitecture(_) => None,
     };
-    let units = full_unit_files(&FullSpec { base: spec.clone(), ..*full }, Manager::Systemd)?;
+    let units = full_unit_files(&FullSpec { base: spec.clone(), ..full.clone() }, Manager::Systemd)?;
     let text = render(
         "vagrant",
         &Values {

@@ -5,6 +5,7 @@
 use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
+use super::acme::AcmeRules;
 use super::build::{Build, IDLE_CLOSE};
 use super::groups::{CLOSED, Kind, UNKNOWN};
 use super::rules::HostHeader;
@@ -23,8 +24,8 @@ const OTHER_FILES: u64 = 100;
 /// image may not define it.
 const NOBODY: u32 = 65_534;
 /// The ports that a URL implies if it has none.
-const HTTP_PORT: u16 = 80;
-const HTTPS_PORT: u16 = 443;
+pub(super) const HTTP_PORT: u16 = 80;
+pub(super) const HTTPS_PORT: u16 = 443;
 
 /// Process-level settings of HAProxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,9 +60,21 @@ pub fn config_for(
     process: &Process,
     build: Build,
 ) -> String {
+    config_with(site, settings, limits, process, build, None)
+}
+
+/// Like [`config_for`], with the rules for ACME.
+pub(crate) fn config_with(
+    site: &Site,
+    settings: &Settings,
+    limits: &Limits,
+    process: &Process,
+    build: Build,
+    acme: Option<&AcmeRules>,
+) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
-    let _infallible = write(&mut text, site, settings, limits, process, build);
+    let _infallible = write(&mut text, site, settings, limits, process, build, acme);
     text
 }
 
@@ -72,9 +85,10 @@ fn write(
     limits: &Limits,
     process: &Process,
     build: Build,
+    acme: Option<&AcmeRules>,
 ) -> fmt::Result {
     global(text, limits, process, build)?;
-    http(text, settings, limits, build)?;
+    http(text, settings, limits, build, acme)?;
     site.lookups.write_port(text)?;
     forwarded(text, settings)?;
     routes(text, site, &quoted(&process.map))?;
@@ -138,7 +152,13 @@ fn global(text: &mut String, limits: &Limits, process: &Process, build: Build) -
     Ok(())
 }
 
-fn http(text: &mut String, settings: &Settings, limits: &Limits, build: Build) -> fmt::Result {
+fn http(
+    text: &mut String,
+    settings: &Settings,
+    limits: &Limits,
+    build: Build,
+    acme: Option<&AcmeRules>,
+) -> fmt::Result {
     let Limits { connect, client, server, .. } = limits;
     let resend = if settings.resends { " empty-response" } else { "" };
     let idle_close = if build.has_idle_close { format!("option {IDLE_CLOSE}\n    ") } else { String::new() };
@@ -165,11 +185,18 @@ fn http(text: &mut String, settings: &Settings, limits: &Limits, build: Build) -
     let header = if settings.accept_proxy { " accept-proxy" } else { "" };
     binds(text, settings, settings.http_port, header)?;
     if let Some(certificate) = &settings.certificate {
-        let tls = format!(" ssl crt {} alpn h2,http/1.1{header}", quoted(certificate));
-        binds(text, settings, settings.https_port, &tls)?;
-        if settings.only_https {
-            redirect(text, settings)?;
-        }
+        // The first certificate is the default for clients that name no host.
+        let issued =
+            acme.and_then(|acme| acme.directory.as_ref()).filter(|directory| *directory != certificate);
+        let paths: String =
+            [certificate].into_iter().chain(issued).map(|path| format!(" crt {}", quoted(path))).collect();
+        binds(text, settings, settings.https_port, &format!(" ssl{paths} alpn h2,http/1.1{header}"))?;
+    }
+    if let Some(acme) = acme {
+        acme.write(text, settings)?;
+    }
+    if settings.certificate.is_some() && settings.only_https {
+        redirect(text, settings)?;
     }
     if settings.resends {
         writeln!(text, "    http-request disable-l7-retry unless METH_GET")?;
@@ -276,7 +303,7 @@ fn servers(text: &mut String, backend: &Backend) -> fmt::Result {
 }
 
 /// Quotes a word so that none of its characters is special.
-fn quoted(word: &str) -> String {
+pub(super) fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 

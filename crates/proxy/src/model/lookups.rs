@@ -7,7 +7,7 @@ use std::fmt::{self, Write as _};
 use super::groups::{Groups, UNKNOWN};
 
 /// The request's host name, without a port or a trailing dot.
-const HOST: &str = "req.hdr(host),field(1,:),lower,rtrim(.)";
+pub(super) const HOST: &str = "req.hdr(host),field(1,:),lower,rtrim(.)";
 const SET: &str = "    http-request set-var";
 const FOUND: &str = "{ var(txn.backend) -m found }";
 

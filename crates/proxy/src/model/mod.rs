@@ -5,6 +5,7 @@
 //! be added and removed with [`Command`]s, and only a new group needs a new configuration.
 
 mod access;
+mod acme;
 mod build;
 mod config;
 #[cfg(any(test, feature = "testing"))]
@@ -33,7 +34,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use corediscover_provision::model::spec::Domain;
 
+pub(crate) use self::acme::{AcmeRules, PENDING, SECURED};
+pub use self::acme::{certificate_names, check_flags};
 pub use self::build::Build;
+pub(crate) use self::config::config_with;
 pub use self::config::{Process, config, config_for, map};
 pub(crate) use self::grace::Grace;
 pub use self::groups::{DesiredRouting, Group, Groups, InstanceId, Kind, Member, Services, groups};

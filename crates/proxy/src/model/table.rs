@@ -239,6 +239,11 @@ impl<'a> Table<'a> {
 }
 
 impl<'a> Target<'a> {
+    /// Whether `host` leads here only as a service's name with a port number. [`named_routes`] assigns the ranks.
+    pub(super) fn is_port_alias(&self, host: &str) -> bool {
+        self.label.0 == 1 && self.label.1 != host
+    }
+
     fn new(
         service: &Service<'a>,
         kind: Kind,

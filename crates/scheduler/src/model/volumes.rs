@@ -17,6 +17,11 @@ pub fn unprotected(name: &str, text: &str) -> Vec<String> {
     local_data(name, text)
 }
 
+/// Whether the unit has local data that nothing but its machine's name or id protects. A blank machine can have both.
+pub fn has_undecided_data(name: &str, text: &str) -> bool {
+    !is_decided(text) && !local_data(name, text).is_empty()
+}
+
 /// Whether the unit has `Pinned=true` or `Pinned=false`.
 pub(super) fn is_decided(text: &str) -> bool {
     unit_options(text).iter().any(|option| option.section == "X-Fleet" && option.key == "Pinned")

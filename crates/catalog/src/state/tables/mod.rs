@@ -5,6 +5,8 @@
 //! add its `mod` line and an entry in the `tables!` list at the end of this file.
 
 pub mod acl;
+mod acme;
+mod backups;
 pub mod cluster_ca;
 pub mod config_entries;
 pub mod coordinates;
@@ -39,6 +41,8 @@ use super::change::Changes;
 use super::command::{CatalogError, Reply};
 use super::{Catalog, Key};
 use crate::acl::Permissions;
+use crate::acme::Acme;
+use crate::backups::Backups;
 use crate::network::ContainerNetwork;
 use crate::schedule::Schedule;
 
@@ -320,4 +324,6 @@ tables! {
     datacenters: Datacenters,
     acl_replication: AclReplication,
     container_network: ContainerNetwork,
+    acme: Acme,
+    backups: Backups,
 }

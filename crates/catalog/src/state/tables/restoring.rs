@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::acl::AclMachines;
 use super::{Applied, Holder, Indexed, Table};
+use crate::backups::Backups;
 use crate::state::{Catalog, CatalogError, Changes, CheckRows, NodeRow, Reply, TableIndexes};
 
 /// The parts received so far. Parts of an abandoned restore remain until the next restore starts.
@@ -105,6 +106,11 @@ impl Catalog {
         catalog
     }
 
+    /// Identifies this state among the snapshots of all clusters.
+    pub fn snapshot_id(&self) -> String {
+        format!("{}/{}", self.cluster.as_ref().map(ToString::to_string).unwrap_or_default(), self.index)
+    }
+
     /// Replaces all rows with those of `saved`. Keeps the cluster id, the protocol version, the server table,
     /// the cluster's ACL policy, the security mode, the reboot lock, the list of datacenters and the addresses of
     /// the container network.
@@ -129,6 +135,16 @@ impl Catalog {
         let rows = live.rows.restored(&saved.tables.container_network.rows)?;
         saved.tables.container_network =
             Indexed { index: if rows == live.rows { live.index } else { self.index }, rows };
+        (saved.tables.acme, saved.tables.backups) = if self.protocol < Backups::PROTOCOL {
+            (Indexed::default(), Indexed::default())
+        } else {
+            let (live, index) = (&self.tables, self.index);
+            let backups = live.backups.rows.after_restore(saved.table(), &saved.snapshot_id(), index);
+            (
+                Indexed { rows: live.acme.rows.restored(saved.table(), index), index },
+                Indexed { rows: backups, index },
+            )
+        };
         // A snapshot without a CA must not invalidate the certificates that are in use.
         if saved.tables.cluster_ca.rows.root.is_none() {
             saved.tables.cluster_ca = self.tables.cluster_ca.clone();

@@ -40,7 +40,8 @@ pub(super) fn save(
         let path = path.display().to_string();
         output.note(&format!(
             "{name}: saved and verified a snapshot of its cluster in {path}. It contains all KV entries and ACL \
-             tokens. To load it into a new cluster, run `corediscover snapshot restore {}`",
+             tokens. The servers' scheduled snapshots are deleted with their data. To rebuild the cluster, run \
+             `corediscover fleet up --restore {}`",
             quote(&path)
         ));
     }

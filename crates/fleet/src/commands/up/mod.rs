@@ -1,10 +1,12 @@
 //! `fleet up`: builds a cluster from plain machines. The units list the servers, so neither etcd nor
 //! user-data is needed.
 
+mod completion;
 mod federation;
 mod network;
 mod protection;
 mod refusal;
+mod restore;
 mod units;
 
 use std::collections::BTreeSet;
@@ -15,27 +17,28 @@ use anyhow::ensure;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::KeyRing;
 use corediscover_base::version::VERSION;
-use corediscover_catalog::acl::SecurityMode;
+use corediscover_catalog::acme::SettingsChange;
 use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
 use corediscover_host::program::own_path;
+use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::network::NetworkOptions;
 use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::wan::Wan;
 
+use self::completion::Completion;
 use self::federation::Federation;
 use self::network::NetworkRollout;
 use self::protection::{Protection, cluster_key, with_given_key};
 use self::refusal::{copy_next_key, refused, upgrade_first};
+use self::restore::Restore;
 use self::units::{inherit, units};
+use super::backup;
 use super::binaries::{Binaries, Binary};
 use super::connected::Fleet;
-use super::exposure;
-use super::formed::{print_members, until_formed, until_units_have_tokens, until_units_run};
+use super::formed::until_formed;
 use super::machines::MachineOptions;
-use super::push::supply_new_machines;
-use super::remembered::remember;
 use super::scheduled::setup;
 use crate::Machine;
 use crate::model::formation::{
@@ -65,17 +68,24 @@ pub struct Options {
     pub scheduler: bool,
     /// `--no-network` sets `enabled` to false.
     pub network: NetworkOptions,
+    pub acme: SettingsChange,
+    pub restore: Option<PathBuf>,
+    pub decrypt_with: Vec<PathBuf>,
+    pub no_snapshot: bool,
     pub wait: Duration,
 }
 
-pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console) -> anyhow::Result<u8> {
+pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Console) -> anyhow::Result<u8> {
     let wait = options.wait;
 
     let binaries = Binaries::read(&options.binary)?;
+    let restore = Restore::prepare(machines, &mut options, output)?;
     let targets = machines.or_hosts("up", &options.hosts)?;
     let mut fleet = Fleet::reach_these(&targets, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let (facts, rings) = read_state(&mut fleet, &all, output)?;
+    restore.iter().try_for_each(|restore| restore.check(&fleet, &facts))?;
+    check_acme(&options, &facts)?;
     let has_scheduler = options.scheduler || (fleet.has_scheduler() && !machines.no_scheduler);
     let signers = has_scheduler.then(|| setup::first_signers(&fleet, machines)).transpose()?;
     let plan = match plan(&facts, &options.settings) {
@@ -113,8 +123,8 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
     }
     let supports_keys = receivers().all(|number| uploads[number].is_some_and(|binary| binary.supports_keys));
     let key = supports_keys.then(|| cluster_key(&plan, rings, options.encrypt || !options.no_encrypt));
-    let key = with_given_key(&plan, key.transpose()?.flatten(), options.key)?;
-    let federation = Federation::choose(options.wan, &plan, &facts, key.is_some())?;
+    let key = with_given_key(&plan, key.transpose()?.flatten(), options.key.take())?;
+    let federation = Federation::choose(options.wan.clone(), &plan, &facts, key.is_some())?;
     federation.check_binaries(&fleet, &keeps, &uploads, output)?;
     let command = machines.command_for(&options.hosts, &["secure"]);
     let protection = Protection::choose(&plan, &facts, options.secure, key, command)?;
@@ -126,6 +136,11 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
         units(&plan, number, facts, reads_file(number), features, output)
     };
     let units = facts.iter().enumerate().map(units_for).collect::<anyhow::Result<Vec<_>>>()?;
+    if !options.no_snapshot
+        && let Some(member) = first_upgraded(&fleet, &facts, receivers(), &binaries)?
+    {
+        backup::before_upgrade(member, output)?;
+    }
     let may_change_later =
         has_scheduler || federation.restarts_agents() || all.iter().any(|at| network.changes(*at));
     let done = fleet.on(
@@ -153,44 +168,43 @@ pub fn run(machines: &MachineOptions, options: Options, output: &mut dyn Console
         return Ok(EXIT_FAILED);
     }
     federation.roll_out(&mut fleet, &expected, wait, output)?;
-    until_units_run(&mut fleet, output);
-    if protection.mode != SecurityMode::Off {
-        until_units_have_tokens(&mut fleet, wait, output);
-    }
-    // The network comes first, because the scheduler's units may use it.
-    network.apply(&mut fleet, &facts, protection.mode == SecurityMode::On, wait, output);
-
-    if let Some(signers) = signers {
-        let added: Vec<_> = all.into_iter().filter(|at| !fleet.machines[*at].survey.has_scheduler).collect();
-        setup::start(&mut fleet, &facts, &signers, &unchanged(&done, &federation, &network), wait, output)?;
-        supply_new_machines(&mut fleet, &added, output);
-    }
-    print_members(&fleet, &machines.command_for(&options.hosts, &["status"]), output)?;
-    federation.report(&fleet, output);
-    exposure::note_proxies(&fleet, |at| wants_proxy(at) || facts[at].enabled.contains(&PROXY), output);
-    if let Some(line) = protection.summary(&facts) {
-        output.note(&line);
-    }
-    remember_machines(&fleet, machines, options.cluster.as_deref(), options.apps, output);
-    Ok(fleet.code())
+    let unchanged = unchanged(&done, &federation, &network);
+    let proxies = all.iter().map(|at| wants_proxy(*at) || facts[*at].enabled.contains(&PROXY)).collect();
+    let completion =
+        Completion { facts, protection, federation, network, signers, restore, unchanged, proxies };
+    completion.run(&mut fleet, machines, &options, output)
 }
 
-fn remember_machines(
-    fleet: &Fleet,
-    machines: &MachineOptions,
-    name: Option<&str>,
-    apps: bool,
-    output: &mut dyn Console,
-) {
-    // The addresses of Vagrant's machines are valid only in its directory.
-    if machines.vagrant || machines.no_scheduler || !fleet.has_scheduler() {
-        return;
+/// Refuses ACME settings that could have no effect.
+fn check_acme(options: &Options, facts: &[Facts]) -> anyhow::Result<()> {
+    let is_new = options.restore.is_none() && facts.iter().all(|facts| facts.unit.is_none());
+    if options.acme.is_empty() {
+        Ok(())
+    } else if !options.proxy && facts.iter().all(|facts| !facts.units.contains(&PROXY)) {
+        Err(fault("nothing was changed: only the proxy uses ACME certificates", "add --apps or --proxy"))
+    } else if is_new && options.acme.domains.is_empty() {
+        Err(fault(
+            "nothing was changed: ACME is off, so its settings would have no effect",
+            "add --acme-domain",
+        ))
+    } else {
+        Ok(())
     }
-    if let Some(name) = remember(fleet, machines, name, output).filter(|_| apps || name.is_some()) {
-        output.note(&format!(
-            "this computer remembers the cluster as `{name}`; `corediscover deploy` deploys to it"
-        ));
+}
+
+/// A running member whose binary is about to be replaced.
+fn first_upgraded<'a>(
+    fleet: &'a Fleet,
+    facts: &[Facts],
+    receivers: impl Iterator<Item = usize>,
+    binaries: &Binaries,
+) -> anyhow::Result<Option<&'a Machine>> {
+    for machine in receivers.filter(|number| facts[*number].runs).map(|number| &fleet.machines[number]) {
+        if !machine.has_file(BINARY_PATH, binaries.content_for(machine))? {
+            return Ok(Some(machine));
+        }
     }
+    Ok(None)
 }
 
 /// The machines on which the installation, the federation and the container network have changed nothing.

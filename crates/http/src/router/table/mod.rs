@@ -16,6 +16,7 @@ mod network;
 mod operator;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
 use crate::api::Api;
 use crate::message::error::HttpError;
@@ -94,7 +95,7 @@ macro_rules! areas {
     };
 }
 
-areas!(data, agent, cluster, acl, operator, network);
+areas!(data, agent, cluster, acl, operator, network, upkeep);
 
 /// Concatenates the areas, and sets each route's position in the result.
 const fn joined<const COUNT: usize>(mut areas: &[&[Route]]) -> [Route; COUNT] {

@@ -1,6 +1,7 @@
 // The routes view: where `corediscover proxy` sends requests, and the tags and instances that it cannot use.
 
 import { connection, follow } from './api.js';
+import { certificates } from './certificates.js';
 import { draw, h } from './dom.js';
 import { byState } from './health.js';
 import { list, shortened } from './list.js';
@@ -60,6 +61,7 @@ export function routes(main, _, query) {
   if (tag) flags.set('only-tag', tag);
   const above = h('div');
   const below = h('div');
+  const secured = h('div');
   const shorten = shortened(render, PROBLEMS_SHOWN);
   const filter = filters('routes', query, 'health', 'host, path or service', render);
   const table = list('Routes', COLUMNS, cells, route => `${route.Protocol} ${route.Match}`);
@@ -67,7 +69,7 @@ export function routes(main, _, query) {
     h('p', { class: 'quiet' }, 'These are the routes of ', h('code', null, 'corediscover proxy'),
       ` with ${flags.size > 0 ? 'the flags below' : 'default flags'}. `,
       'The agent does not know whether a proxy is running. A proxy’s log reports conflicts with the ports of its machine.'),
-    flagsForm(domains, tag), above, filter.bar, table.table, below);
+    flagsForm(domains, tag), above, secured, filter.bar, table.table, below);
 
   function render() {
     const having = health => all.filter(route => !health || route.state[0] === health);
@@ -90,5 +92,6 @@ export function routes(main, _, query) {
     problems = Problems;
     render();
   }, { failed: error => draw(above, refusal(error)) });
-  return () => { stop(); table.close(); };
+  const stopCertificates = certificates(secured);
+  return () => { stop(); stopCertificates(); table.close(); };
 }

@@ -229,7 +229,7 @@ pub(super) fn unit_files_after_download(full: &FullSpec) -> Result<Vec<UnitFile>
     let spec = &full.base;
     let agent = Agent { architecture_check: spec.binary.architecture_check(), ..Agent::default() };
     let installed = Spec { binary: Binary::Path(spec.binary_path().to_owned()), ..spec.clone() };
-    all_files(&FullSpec { base: installed, ..*full }, Manager::Systemd, agent)
+    all_files(&FullSpec { base: installed, ..full.clone() }, Manager::Systemd, agent)
 }
 
 /// Generates the units of the Debian package. The agent reads all settings from files, so the same units work
@@ -275,7 +275,7 @@ fn all_files(full: &FullSpec, manager: Manager, settings: Agent<'_>) -> Result<V
     }
     files.push(UnitFile { name: RESOLVED, text: resolved::unit(spec, manager)? });
     if spec.proxy {
-        files.push(proxy::unit_file(spec, manager)?);
+        files.push(proxy::unit_file_with(spec, &full.acme, manager)?);
     }
     if full.network.is_enabled() {
         files.push(network::unit_file(full, manager)?);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_base::shell::command_line;
 use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::images::named_references;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
@@ -152,7 +153,20 @@ impl Mover<'_> {
         let mut overview = with_markers(self.cluster, overview)?;
         // The same checks apply to a unit that has no pin yet.
         overview.pins.entry(name.to_owned()).or_default().node = plan.transfer.from;
-        let options = unpin::Options { to: Some(host.to_owned()), force: true, wait: Some(self.wait) };
+        let files = self.cluster.files(&[name.to_owned()])?;
+        let lacks_image = files
+            .values()
+            .flat_map(|file| named_references(name, &file.text))
+            .any(|image| overview.is_image_lost(&image));
+        if lacks_image {
+            self.output
+                .note(&format!("note: {name} starts once `deploy` or `fleet push` has sent its image again"));
+        }
+        let options = unpin::Options {
+            to: Some(host.to_owned()),
+            force: true,
+            wait: (!lacks_image).then_some(self.wait),
+        };
         unpin::change_pin(self.cluster, &overview, name, &options, self.output)
     }
 }

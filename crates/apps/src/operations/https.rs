@@ -1,0 +1,102 @@
+//! Requests certificates for an application's routes, and reports the names that have none.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use corediscover_catalog::acme::{self, HostName, LETS_ENCRYPT, ProxyFlags, Report, SettingsChange, State};
+use corediscover_host::hint::causes;
+
+use super::Reporter;
+use super::remote::Remote;
+use crate::model::exposure::Exposure;
+use crate::model::target::Target;
+use crate::relay::Request;
+
+/// The first order for a name usually ends within ten seconds.
+const WAIT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// No public CA issues certificates in these top-level domains.
+const PRIVATE_DOMAINS: [&str; 11] =
+    ["arpa", "consul", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"];
+
+/// Returns the host names that are served over HTTPS. A problem is only a warning, because the application is running,
+/// and the cluster keeps trying.
+pub(super) fn secure(
+    remote: &Remote<'_>,
+    target: &Target,
+    reporter: &mut Reporter<'_>,
+) -> BTreeSet<HostName> {
+    let running = target.services.values().filter(|service| service.state.replicas > 0);
+    let names: BTreeSet<HostName> =
+        running.flat_map(|service| &service.description.exposures).filter_map(Exposure::host_name).collect();
+    if names.is_empty() {
+        return names;
+    }
+    request(remote, names, reporter).unwrap_or_else(|error| {
+        reporter
+            .console
+            .note(&format!("WARNING: cannot request certificates for the routes: {}", causes(&error)));
+        BTreeSet::new()
+    })
+}
+
+fn request(
+    remote: &Remote<'_>,
+    mut names: BTreeSet<HostName>,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<BTreeSet<HostName>> {
+    let mut report: Report = remote.get(acme::PATH, &[])?;
+    let settings = report.settings.clone();
+    if !settings.is_on() {
+        return Ok(BTreeSet::new());
+    }
+    let proxies = ProxyFlags { own_names: report.own_names.clone(), ..ProxyFlags::default() };
+    let mut secured: BTreeSet<_> = names.extract_if(.., |name| proxies.has_own_certificate(name)).collect();
+    let is_private =
+        |name: &HostName| name.as_str().rsplit('.').next().is_some_and(|top| PRIVATE_DOMAINS.contains(&top));
+    for name in names.extract_if(.., |name| settings.directory.as_str() == LETS_ENCRYPT && is_private(name)) {
+        reporter.console.note(&format!("note: {name} is not a public name, so it gets no certificate"));
+    }
+    let change = SettingsChange {
+        names: names.iter().filter(|name| !settings.covers(name)).cloned().collect(),
+        ..SettingsChange::default()
+    };
+    if !change.is_empty() {
+        remote
+            .request(&Request::Put { path: acme::PATH.to_owned(), body: serde_json::to_string(&change)? })?;
+    }
+    anyhow::ensure!(report.has_proxy, "no proxy uses ACME; see `corediscover fleet doctor`");
+    let is_awaited = |report: &Report, name: &HostName| {
+        let view = report.certificates.get(name);
+        report.error.is_none()
+            && view.is_none_or(|view| view.state != State::Valid && view.last_error.is_none())
+    };
+    for name in names.iter().filter(|name| is_awaited(&report, name)) {
+        reporter.line(&format!("waiting for the certificate of {name}"));
+    }
+    let end = Instant::now() + WAIT;
+    while names.iter().any(|name| is_awaited(&report, name)) && Instant::now() < end {
+        std::thread::sleep(POLL_INTERVAL);
+        report = remote.get(acme::PATH, &[])?;
+    }
+    for name in names {
+        match problem(&report, &name) {
+            Some(problem) => reporter.console.note(&format!("WARNING: {problem}")),
+            None => drop(secured.insert(name)),
+        }
+    }
+    Ok(secured)
+}
+
+fn problem(report: &Report, name: &HostName) -> Option<String> {
+    let view = report.certificates.get(name).cloned().unwrap_or_default();
+    let error =
+        view.last_error.as_deref().or(report.error.as_deref()).unwrap_or("its order has not finished yet");
+    (view.state != State::Valid).then(|| match &view.unreachable {
+        Some(reason) => format!(
+            "{name} does not point at the cluster yet: {reason}. Point its DNS record at the machines, and open their ports 80 \
+             and 443; the certificate then follows by itself.\n  Last error: {error}"
+        ),
+        None => format!("{name} has no valid certificate: {error}. The cluster keeps trying; see `corediscover fleet status`"),
+    })
+}

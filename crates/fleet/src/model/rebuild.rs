@@ -1,0 +1,192 @@
+//! Prepares a snapshot for blank machines, and explains what its units then wait for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corediscover_base::shell::quote;
+use corediscover_base::unit_name::is_template;
+use corediscover_catalog::acl::{ANONYMOUS, Enforcement, SecurityMode};
+use corediscover_catalog::acme::Acme;
+use corediscover_catalog::backups::Backups;
+use corediscover_catalog::network::{self, ContainerNetwork};
+use corediscover_catalog::schedule::application::{JOB_PREFIX, RUN_PREFIX, UnitName};
+use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::images::named_references;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::{Phase, Role};
+use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
+use corediscover_catalog::state::tables::acl::{AclEnforcement, AclMachines, AclSecurity, AclTokens};
+use corediscover_catalog::state::tables::config_entries::ConfigEntries;
+use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
+use corediscover_catalog::state::{
+    Catalog, CatalogError, Command, Deregistration, NodeRow, SERF_HEALTH, Table as _, TableCommand,
+};
+use corediscover_scheduler::model::volumes::has_undecided_data;
+
+/// The settings of `fleet up` that a snapshot reveals.
+pub(crate) struct Features {
+    pub(crate) datacenter: Option<String>,
+    pub(crate) secure: bool,
+    pub(crate) scheduler: bool,
+    pub(crate) network: Option<network::Settings>,
+    pub(crate) proxy: bool,
+    /// Whether the proxy serves only the routes that tags request. In doubt it does, so that nothing becomes public.
+    pub(crate) only_routes: bool,
+}
+
+impl Features {
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        let (schedule, acme) = (catalog.table::<Schedule>(), catalog.table::<Acme>());
+        let proxy =
+            acme.settings.is_on() || schedule.units.keys().any(|name| UnitName::parse(name).is_some());
+        let serves_names = !acme.proxies.is_empty()
+            && acme
+                .proxies
+                .values()
+                .map(|proxy| &proxy.flags)
+                .all(|flags| !flags.only_routes && flags.only_tag.is_none() && flags.domains.is_empty());
+        Self {
+            datacenter: catalog
+                .nodes()
+                .filter(|row| is_agent(row))
+                .map(|row| row.node.datacenter.clone())
+                .next(),
+            // Data that any kind of ACLs protected must not end up in an open cluster.
+            secure: catalog.table::<AclSecurity>().mode != SecurityMode::Off
+                || catalog.table::<AclEnforcement>().policy != Enforcement::default()
+                || token_count(catalog) > 0,
+            scheduler: !schedule.cluster.is_empty(),
+            network: catalog.table::<ContainerNetwork>().topology().settings,
+            proxy,
+            only_routes: proxy && !serves_names,
+        }
+    }
+}
+
+fn is_agent(row: &NodeRow) -> bool {
+    row.checks.iter().any(|check| check.check_id == SERF_HEALTH)
+}
+
+/// The number of tokens that operators have created.
+pub(crate) fn token_count(catalog: &Catalog) -> usize {
+    let machines = catalog.table::<AclMachines>();
+    catalog
+        .table::<AclTokens>()
+        .all()
+        .filter(|token| token.accessor_id != ANONYMOUS && !machines.has_token(&token.accessor_id))
+        .count()
+}
+
+/// Names one kind of data that a restore would replace; `None` if the cluster is blank.
+pub(crate) fn own_data(catalog: &Catalog) -> Option<&'static str> {
+    let is_external = |row: &NodeRow| !is_agent(row) && row.node.id.is_empty();
+    let kinds = [
+        ("KV entries", catalog.kv_count() > 0),
+        // Executors accept only units that are signed for the first cluster that they see.
+        ("a scheduler", !catalog.table::<Schedule>().cluster.is_empty()),
+        ("ACL tokens", token_count(catalog) > 0),
+        ("external services", catalog.nodes().any(is_external)),
+        ("prepared queries", *catalog.table::<PreparedQueries>() != PreparedQueries::default()),
+        ("configuration entries", !catalog.table::<ConfigEntries>().is_empty()),
+    ];
+    kinds.into_iter().find_map(|(kind, exists)| exists.then_some(kind))
+}
+
+/// Removes the lost machines with their services and sessions. Otherwise DNS would return their addresses, and the
+/// scheduler would take their silence for a network outage. Units with local data are first pinned to those machines,
+/// so that they wait instead of starting empty.
+pub(crate) fn without_machines(saved: &Catalog) -> Result<Catalog, CatalogError> {
+    let table = saved.table::<Schedule>();
+    // The next deployment decides whether an unfinished job runs again.
+    let is_job = |name: &str| {
+        UnitName::parse(name).is_some_and(|name| {
+            [JOB_PREFIX, RUN_PREFIX].iter().any(|prefix| name.instance.starts_with(prefix))
+        })
+    };
+    let changes = table.units.iter().filter_map(|(name, unit)| {
+        if is_job(name) {
+            return Some(ScheduleCommand::Change(vec![Change::Destroy { name: name.clone() }]));
+        }
+        let can_be_pinned =
+            !unit.parsed.rules.global && !is_template(name) && UnitName::parse(name).is_none();
+        if !can_be_pinned || table.pin_of(name).is_some() || !has_undecided_data(name, &unit.signed.text) {
+            return None;
+        }
+        // An unloaded unit has no known machine, and a pin to any lost machine makes it wait.
+        let home = [Role::Outgoing, Role::Current]
+            .into_iter()
+            .find_map(|role| table.placements.get(name)?.node(role));
+        let node =
+            home.into_iter().chain(table.machines.keys()).find(|node| table.machines.contains_key(*node))?;
+        Some(ScheduleCommand::Change(vec![
+            Change::EnablePins,
+            Change::Unpin { name: name.clone(), to: Some(node.clone()) },
+        ]))
+    });
+    let departures = table.machines.keys().map(|node| ScheduleCommand::Leave { node: node.clone() });
+    let nodes = saved
+        .nodes()
+        .filter(|row| is_agent(row))
+        .map(|row| Deregistration { node: row.node.node.clone(), ..Deregistration::default() });
+    let commands = [Command::Protocol { number: Backups::PROTOCOL }]
+        .into_iter()
+        .chain(changes.chain(departures).map(|command| Command::Table(TableCommand::Schedule(command))))
+        .chain(nodes.map(Command::Deregister));
+    let mut catalog = saved.clone();
+    for command in commands {
+        catalog.apply(catalog.index() + 1, &command).result?;
+    }
+    Ok(catalog)
+}
+
+/// The steps that give restored units their data and images. The data comes first, because `deploy` refuses an
+/// application whose data is missing.
+pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<String> {
+    let (mut steps, mut images) = (Vec::new(), BTreeMap::<String, BTreeSet<String>>::new());
+    let mut others = Vec::new();
+    for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired != Phase::Inactive) {
+        let app = UnitName::parse(name);
+        let label =
+            app.as_ref().map_or_else(|| name.clone(), |app| format!("{}/{}", app.application, app.service));
+        if let Some(pin) = overview.pins.get(name).filter(|pin| pin.problem.is_some()) {
+            steps.push(format!(
+                    "{label} waits for its data, which was on {}. Restore the data on one machine, and then run `{}`",
+                    pin.node,
+                    move_command(name)
+                ));
+        }
+        let references =
+            saved.units.get(name).map(|unit| named_references(name, &unit.signed.text)).unwrap_or_default();
+        let lost: Vec<_> =
+            references.into_iter().filter(|reference| overview.is_image_lost(reference)).collect();
+        let has_other_cause = lost.is_empty() && !overview.pins.contains_key(name) && unit.copies.is_empty();
+        others.extend(
+            unit.exclusions().filter(|_| has_other_cause).map(|reasons| format!("{label} waits: {reasons}")),
+        );
+        for reference in lost {
+            let fix = match &app {
+                Some(app) => {
+                    format!("Run `corediscover deploy -p {}` in the application's directory", app.application)
+                }
+                None => format!("Run `corediscover fleet push {}`", quote(&reference)),
+            };
+            images.entry(fix).or_default().insert(label.clone());
+        }
+    }
+    steps.extend(images.into_iter().map(|(fix, labels)| {
+        format!("No machine has the pushed image of {}. {fix}", Vec::from_iter(labels).join(", "))
+    }));
+    steps.extend(others);
+    steps
+}
+
+fn move_command(unit: &str) -> String {
+    let Some(name) = UnitName::parse(unit) else {
+        return format!("corediscover fleet move --without-data {} HOST", quote(unit));
+    };
+    let index = name
+        .replica()
+        .filter(|(_, number)| *number > 1)
+        .map(|(_, number)| format!(" --index {number}"))
+        .unwrap_or_default();
+    format!("corediscover app -p {} move --without-data{index} {} HOST", name.application, name.service)
+}

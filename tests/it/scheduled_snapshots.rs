@@ -1,0 +1,195 @@
+//! Tests scheduled snapshots and their uploads.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use corediscover_backup::encryption::{encrypt, parse_recipients};
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
+use serde_json::{Value, json};
+
+use crate::support::machine::{Machine, TIMEOUT, formed};
+use crate::support::{Running, bare_command, eventually, loopback};
+
+const SECRET: &str = "s3/secret+4417";
+
+fn server(name: &str) -> Machine {
+    let machine = Machine::agent(name, &["-server", "-bootstrap"]).started();
+    formed(&[&machine], 1);
+    run(
+        &machine,
+        0,
+        &format!(
+            "ssh-keygen -q -t ed25519 -N '' -f key; printf '%s\\n' AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY={SECRET} >s3.env"
+        ),
+    );
+    machine
+}
+
+/// Runs a script in the machine's home directory, and returns all of its output.
+#[track_caller]
+fn run(machine: &Machine, code: i32, script: &str) -> String {
+    let (found, output, errors) = machine.types(script);
+    assert_eq!(found, code, "{script}\n{output}{errors}");
+    output + &errors
+}
+
+fn write(path: PathBuf, content: impl AsRef<[u8]>) {
+    write_atomic(&path, content.as_ref(), MODE_PRIVATE).unwrap();
+}
+
+fn report(machine: &Machine) -> Value {
+    machine.get("/v1/operator/snapshots").unwrap_or_default()
+}
+
+fn files(store: &Value) -> Vec<String> {
+    let snapshots = store["Snapshots"].as_array().into_iter().flatten();
+    snapshots
+        .map(|one| format!("{}/{}", store["Location"].as_str().unwrap(), one["Name"].as_str().unwrap()))
+        .collect()
+}
+
+#[test]
+fn new_cluster_keeps_restorable_snapshots_on_its_servers() {
+    let server = server("m1");
+    eventually(TIMEOUT, "the schedule is on", || {
+        (report(&server)["Settings"]["Enabled"] == true).then_some(())
+    });
+    let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
+    formed(&[&server, &client], 2);
+    run(&client, 0, "corediscover snapshot schedule --interval 10s --keep 1 --keep-daily 0");
+    let directory = server.data().join("snapshots");
+    write(directory.join("mine.snap"), "");
+    assert!(server.put("/v1/kv/counter", "41"));
+    let index = server.get("/v1/kv/counter").unwrap()[0]["ModifyIndex"].as_u64();
+    eventually(TIMEOUT, "the next snapshot replaces the first", || {
+        (report(&client)["Servers"]["m1"]["Snapshots"][0]["Index"].as_u64() >= index).then_some(())
+    });
+    run(&client, 0, "corediscover snapshot schedule --interval 1h");
+    let [file] = &files(&report(&client)["Servers"]["m1"])[..] else { panic!("{}", report(&client)) };
+    assert!(run(&client, 0, "corediscover snapshot list").contains(file));
+    let found: BTreeSet<_> = fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    assert_eq!(found, [file.into(), directory.join("mine.snap")].into());
+    assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(!client.data().join("snapshots").exists());
+
+    let script = format!(
+        "corediscover kv delete counter && corediscover snapshot restore {file} && corediscover kv get counter"
+    );
+    assert!(run(&server, 0, &script).contains("\n41\n"));
+    assert!(run(&client, 0, "corediscover snapshot schedule --off").contains("are off"));
+}
+
+#[test]
+fn failed_snapshots_and_uploads_are_reported_without_the_credentials() {
+    let server = server("m1");
+    write(server.data().join("snapshots"), "");
+    assert!(run(&server, 1, "corediscover snapshot schedule").contains("the snapshot on m1 has failed"));
+    assert!(run(&server, 0, "corediscover status").contains("warning: m1 cannot save scheduled snapshots"));
+    fs::remove_file(server.data().join("snapshots")).unwrap();
+
+    let schedule = "corediscover snapshot schedule --credentials-file s3.env --recipients-file";
+    assert!(
+        run(&server, 1, &format!("{schedule} key --upload http://localhost/b"))
+            .contains("this is a private key")
+    );
+    assert!(run(&server, 1, &format!("{schedule} key.pub --upload s3://b")).contains("https://HOST/BUCKET"));
+    let url = format!("http://{}:8333/backups", loopback());
+    let failure = run(&server, 1, &format!("{schedule} key.pub --upload {url}"));
+    assert!(failure.contains("the upload has failed") && failure.contains("Connection refused"), "{failure}");
+    let (_, doctor, _) = server.command(&["doctor"]);
+    assert!(doctor.contains(&format!("the upload of snapshots to {url} fails")), "{doctor}");
+    for text in [failure, doctor, report(&server).to_string(), server.log()] {
+        assert!(!text.contains(SECRET) && !text.contains("X-Amz"), "{text}");
+    }
+}
+
+#[test]
+fn encrypted_snapshots_open_with_each_kind_of_key_and_with_age() {
+    let server = server("m1");
+    run(
+        &server,
+        0,
+        "ssh-keygen -q -t rsa -b 2048 -N '' -f rsa && age-keygen -o age && age-keygen -o other && corediscover snapshot save plain",
+    );
+    let recipients = parse_recipients(&run(&server, 0, "cat key.pub rsa.pub; age-keygen -y age")).unwrap();
+    write(
+        server.home().join("sealed"),
+        encrypt(&recipients, &fs::read(server.home().join("plain")).unwrap()).unwrap(),
+    );
+    for key in ["key", "rsa", "age"] {
+        run(
+            &server,
+            0,
+            &format!(
+                "age -d -i {key} sealed | cmp - plain && corediscover snapshot restore --decrypt-with {key} sealed"
+            ),
+        );
+    }
+    assert!(
+        run(&server, 1, "corediscover snapshot restore --decrypt-with other sealed")
+            .contains("other is not a recipient")
+    );
+    let cut = "head -c -1 sealed >cut; corediscover snapshot restore --decrypt-with key cut";
+    assert!(run(&server, 1, cut).contains("truncated or damaged"));
+}
+
+/// Starts an S3 server with the bucket `backups`, which anybody can read, and returns the bucket's URL.
+fn seaweedfs(machine: &Machine) -> (Running, String) {
+    let identities = json!({"identities": [
+        {"name": "anonymous", "actions": ["Read", "List"]},
+        {"name": "cluster", "credentials": [{"accessKey": "id", "secretKey": SECRET}], "actions": ["Read", "List", "Write"]},
+    ]});
+    write(machine.home().join("s3.json"), identities.to_string());
+    let (program, address) = (concat!(env!("CARGO_MANIFEST_DIR"), "/target/clients/bin/weed"), loopback());
+    let mut command = bare_command(program);
+    command.current_dir(machine.home()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.args([
+        "server",
+        "-dir=.",
+        "-s3",
+        "-s3.config=s3.json",
+        "-master.telemetry=false",
+        "-master.volumeSizeLimitMB=16",
+        "-volume.max=32",
+    ]);
+    let server =
+        Running::start("SeaweedFS", command.args([format!("-ip={address}"), format!("-ip.bind={address}")]));
+    let url = format!("http://{address}:8333/backups");
+    let create = format!("curl -fs -X POST http://{address}:8888/buckets/backups/; curl -fs {url}");
+    eventually(TIMEOUT, "the bucket exists", || (machine.types(&create).0 == 0).then_some(()));
+    (server, url)
+}
+
+#[test]
+#[ignore = "needs SeaweedFS from conda-forge; `make test-matrix` runs it"]
+fn uploads_are_encrypted_pruned_and_restorable() {
+    let (server, copy) = (server("m1"), server("m2"));
+    let (_storage, url) = seaweedfs(&server);
+    let schedule = format!(
+        "corediscover snapshot schedule --keep 2 --keep-daily 0 --upload {url}/prod --recipients-file key.pub"
+    );
+    let wrong = run(&server, 1, &format!("AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=wrong {schedule}"));
+    assert!(wrong.contains("SignatureDoesNotMatch"), "{wrong}");
+    for counter in 1..=4 {
+        run(
+            &server,
+            0,
+            &format!("corediscover kv put counter {counter} && {schedule} --credentials-file s3.env"),
+        );
+    }
+    let objects = || run(&server, 0, &format!("curl -fsS {url}")).matches(".snap.age</Key>").count();
+    assert_eq!(objects(), 2);
+
+    let (newest, key) = (files(&report(&server)["Bucket"]).pop().unwrap(), server.home().join("key"));
+    assert!(
+        run(&copy, 1, &format!("curl -fsSo sealed {newest}; corediscover snapshot restore sealed"))
+            .contains("is encrypted")
+    );
+    run(&copy, 0, &format!("corediscover snapshot restore --decrypt-with {} sealed", key.display()));
+    assert_eq!(run(&copy, 0, "corediscover kv get counter"), "4\n");
+    run(&copy, 0, "corediscover snapshot schedule --keep 1");
+    assert_eq!(objects(), 3, "the restored cluster uploads too, and leaves the snapshots of the original");
+}
