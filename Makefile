@@ -32,7 +32,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 
 # Each pair is a command (or an absolute path, which may be a glob) and the Debian package that provides it.
 BUILD_TOOLS := cc:gcc make:make protoc:protobuf-compiler pkg-config:pkg-config /usr/include/openssl/ssl.h:libssl-dev \
-  /usr/include/zstd.h:libzstd-dev
+  /usr/include/zstd.h:libzstd-dev $(if $(COREDISCOVER_CACHE),rsync:rsync)
 # These are the libraries of Debian's port, because the cross-compiler's own glibc gets no security updates.
 CROSS_TOOLS := $(ARCH)-linux-gnu-gcc:gcc-$(subst _,-,$(ARCH))-linux-gnu $(ARCH)-linux-gnu-pkg-config:pkgconf:$(DEBIAN_ARCH) \
   /usr/lib/$(ARCH)-linux-gnu/libc.a:libc6-dev:$(DEBIAN_ARCH) /usr/lib/$(ARCH)-linux-gnu/libssl.a:libssl-dev:$(DEBIAN_ARCH) \
@@ -42,7 +42,7 @@ EMULATOR = /usr/bin/qemu-$(ARCH)*:$(or $(shell apt-cache pkgnames qemu-user-stat
 # The packages of `make test`. Both Debian and Ubuntu must have them.
 QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:haproxy curl:curl openssl:openssl faketime:faketime \
   systemd-analyze:systemd bash:bash dash:dash busybox:busybox-static ssh-keygen:openssh-client script:bsdutils groff:groff-base \
-  git:git hostname:hostname /bin/kill:procps pebble:pebble age:age
+  git:git hostname:hostname /bin/kill:procps pebble:pebble age:age rsync:rsync
 SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
   sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon prometheus:prometheus chromium:chromium /usr/sbin/collectd:collectd-core \
@@ -266,16 +266,16 @@ soak-fuzz:
 	@$(MAKE) --no-print-directory fuzz SECONDS=$$(($(MINUTES) * 12))
 
 lint: build-tools
-	cargo clippy --locked --all-targets --all-features -- --deny warnings
+	tests/cached cargo clippy --locked --all-targets --all-features -- --deny warnings
 
 # Private items are included, so that the links in their comments are checked too.
 doc: build-tools
-	RUSTDOCFLAGS='--deny warnings' cargo doc --locked --no-deps --lib --all-features --document-private-items --keep-going
+	RUSTDOCFLAGS='--deny warnings' tests/cached cargo doc --locked --no-deps --lib --all-features --document-private-items --keep-going
 
 fmt:
 	cargo fmt --check
 
-STATIC_BUILD := packaging/release/cargo $(TRIPLE) $(PROFILE) --locked --package corediscover
+STATIC_BUILD := tests/cached packaging/release/cargo $(TRIPLE) $(PROFILE) --locked --package corediscover
 BUILT := $(or $(CARGO_TARGET_DIR),target)/$(TRIPLE)/$(PROFILE)
 
 release: build-tools $(if $(CROSS),cross-tools)

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Manages the directory in which .ci/run keeps compiled dependencies, machine images and the last release's binary.
+# Manages the directory in which .ci/run keeps compiled crates, machine images and the last release's binary.
 
 # Selects the directory, and locks it until the script and all its children have exited. Afterwards COREDISCOVER_CACHE is its absolute
 # path, or is empty if this run has no cache. The cache only saves time, so a run that cannot use it continues without it.
@@ -25,7 +25,7 @@ warn_without_cache() {
   printf 'warning: %s, so this run has no cache\nhint: %s\n' "$1" "$2" >&2
 }
 
-# Removes our own crates from the cache. Cargo compares modification times, so it could mistake another checkout's crates for ours.
+# Removes our own crates from the tests' build. Cargo compares modification times, so it could mistake another checkout's crates for ours.
 remove_own_crates() {
-  cargo clean --quiet --workspace && cargo clean --quiet --workspace --profile "$PROFILE" --target "$(uname -m)-unknown-linux-gnu"
+  cargo clean --quiet --workspace
 }

@@ -40,7 +40,8 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: /var/cache/corediscover
-          key: gate-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'Makefile', 'tests/cluster/node/*') }}
+          key: gate-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'Makefile', 'tests/cluster/node/*') }}-${{ github.sha }}
+          restore-keys: gate-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'Makefile', 'tests/cluster/node/*') }}-
       - run: .ci/run
 
   # The gate runs as root on Debian. This job checks that `make test` needs neither.

@@ -1,4 +1,4 @@
-//! Tests the cache of `.ci/run` (`tests/cache.sh`) with Cargo and a small package.
+//! Tests the cache of `.ci/run` (`tests/cache.sh` and `tests/cached`) with Cargo and a small package.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -16,11 +16,11 @@ const SCRIPT: &str = r#"
     open_cache >&2
     [ -z "$COREDISCOVER_CACHE" ] || remove_own_crates
     cargo run --offline
-    cargo run --offline --release --target "$(uname -m)-unknown-linux-gnu""#;
+    "$(dirname "$0")/cached" cargo run --offline --release --target "$(uname -m)-unknown-linux-gnu""#;
 
 const MANIFEST: &str = "
     package = { name = 'example', edition = '2024' }
-    dependencies.dependency.path = '../dependency'";
+    dependencies.dependency.path = 'DEPENDENCY'";
 
 /// A directory with a checkout, its dependency, and the user's cache directory.
 struct Home(tempfile::TempDir);
@@ -30,7 +30,10 @@ impl Home {
         let home = Self(tempfile::tempdir().unwrap());
         home.write("dependency/Cargo.toml", "[package]\nname = 'dependency'\nedition = '2024'");
         home.write("dependency/src/lib.rs", "");
-        home.write("checkout/Cargo.toml", MANIFEST);
+        home.write(
+            "checkout/Cargo.toml",
+            &MANIFEST.replace("DEPENDENCY", home.path("dependency").to_str().unwrap()),
+        );
         home.set_output(output);
         home
     }
@@ -71,12 +74,18 @@ impl Home {
 }
 
 #[test]
-fn fresh_checkout_reuses_dependencies_but_not_its_own_crates() {
+fn fresh_checkout_reuses_only_crates_with_the_same_content() {
     let home = Home::with_checkout("first");
     assert!(home.run(None, "first").contains("dependency v0.0.0 ("));
     fs::remove_dir_all(home.path("checkout/target")).unwrap();
     home.set_output("second");
     assert!(!home.run(None, "second").contains("dependency v0.0.0 ("));
+    File::open(home.path("checkout/src/main.rs")).unwrap().set_modified(SystemTime::now()).unwrap();
+    assert_eq!(
+        home.run(None, "second").matches("example v0.0.0 (").count(),
+        1,
+        "only the tests' build is repeated"
+    );
 }
 
 #[test]
