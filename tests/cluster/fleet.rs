@@ -272,6 +272,14 @@ pub(crate) fn upgrades_binary_under_load(site: &Site<'_>, first: &Machine) {
         asking.assert_no_failures();
     }
     assert_eq!(stderr.matches(": restarted\n").count(), others.len(), "{stderr}");
+    let saved = stderr
+        .split_once("saved a snapshot before the upgrade in ")
+        .expect(&stderr)
+        .1
+        .split(';')
+        .next()
+        .unwrap();
+    corediscover_snapshot::snapshot_file::read(&std::fs::read(saved).unwrap()).unwrap();
     for unit in [REGISTRATOR, unit] {
         let check = format!(
             "[ /proc/$(systemctl show --property=MainPID --value {unit})/exe -ef {INSTALLED} ] && echo new"

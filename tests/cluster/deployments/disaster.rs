@@ -19,6 +19,12 @@ services:
     command: [/busybox, sh, -c, 'echo $$GREETING >/index.html; exec /busybox httpd -f -h /']
     environment: {GREETING: welcome}
     x-routes: [shop.example.test, later.localhost]
+    deploy: {replicas: 2}
+  worker:
+    image: corediscover-test-disaster:1
+    init: true
+    command: [/busybox, sleep, 1d]
+    deploy: {replicas: 2}
   db:
     image: corediscover-test-disaster:1
     init: true
@@ -77,7 +83,7 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
         lost[0].name
     ));
     let restore = format!("fleetctl up --restore {}/scheduled.snap", before.home.path().display());
-    assert_has(&before.expect(1, &restore), "nothing was changed: --restore is for blank machines");
+    assert_has(&before.expect(1, &restore), "--restore is for blank machines");
     drop(lost);
     // The certificate has to come from the snapshot.
     assert_eq!(ca.issued(), 1);
@@ -105,6 +111,13 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
         "docker import image.tar {PUSHED}; corediscover deploy -p shop; docker image rm {PUSHED}"
     ));
     assert_eq!(after.run("corediscover app exec db /busybox cat /data/counter"), "42\n");
+    for machine in &blank {
+        let containers = machine.shell("docker ps --format '{{.Names}}'");
+        assert!(
+            containers.contains(".web.") && containers.contains(".worker."),
+            "replicas are spread: {containers}"
+        );
+    }
 
     assert_has(&after.run(&format!("{restore} 2>&1")), "has already been restored");
     assert_has(

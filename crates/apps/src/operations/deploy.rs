@@ -17,7 +17,7 @@ use super::images::Images;
 use super::ledger::Ledger;
 use super::remote::{Remote, check_abilities, connect};
 use super::revision::{Checked, Request};
-use super::{Access, Reporter, UNCHANGED, refusal};
+use super::{Access, Reporter, UNCHANGED, refusal, submission};
 use crate::model::clashes;
 use crate::model::compose::Project;
 use crate::model::plan::Plan;
@@ -190,6 +190,9 @@ fn prepare(
         return Ok((ledger, checked));
     }
     images.resolve(compose, &remote, &snapshot, reporter)?;
+    if has_lost_image {
+        remove_waiting_replicas(&remote, application, &snapshot)?;
+    }
     drop(remote);
     let has_pushed = images.push(session, &snapshot.overview, reporter.console)?;
     if !has_pushed
@@ -207,6 +210,21 @@ fn prepare(
         reporter,
     )?;
     Ok((ledger, checked))
+}
+
+/// Removes the stateless replicas that wait for a lost image, because all of them would start on the first machine that
+/// receives it. The deployment creates them again.
+fn remove_waiting_replicas(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+) -> anyhow::Result<()> {
+    let overview = &snapshot.overview;
+    let stateless = snapshot.replicas(application).filter(|(_, description)| {
+        !description.rules.pinned && overview.is_image_lost(&description.image.reference)
+    });
+    let is_waiting = |name: &String| overview.units.get(name).is_some_and(|unit| unit.copies.is_empty());
+    submission::destroy(remote, overview, stateless.map(|(name, _)| name.unit()).filter(is_waiting))
 }
 
 /// Makes the cluster store inventories and pins.

@@ -65,7 +65,7 @@ fn request(
         remote
             .request(&Request::Put { path: acme::PATH.to_owned(), body: serde_json::to_string(&change)? })?;
     }
-    anyhow::ensure!(report.has_proxy, "no proxy uses ACME; see `corediscover fleet doctor`");
+    anyhow::ensure!(report.has_proxy, "no proxy uses ACME; run `corediscover doctor` on a machine");
     let is_awaited = |report: &Report, name: &HostName| {
         let view = report.certificates.get(name);
         report.error.is_none()
@@ -97,6 +97,6 @@ fn problem(report: &Report, name: &HostName) -> Option<String> {
             "{name} does not point at the cluster yet: {reason}. Point its DNS record at the machines, and open their ports 80 \
              and 443; the certificate then follows by itself.\n  Last error: {error}"
         ),
-        None => format!("{name} has no valid certificate: {error}. The cluster keeps trying; see `corediscover fleet status`"),
+        None => format!("{name} has no valid certificate: {error}. The cluster keeps trying; run `corediscover acme status` on a machine"),
     })
 }

@@ -138,6 +138,26 @@ pub(crate) fn without_machines(saved: &Catalog) -> Result<Catalog, CatalogError>
     Ok(catalog)
 }
 
+/// Unloads the units that could run on any machine, and returns their names and states. Otherwise the first executor that
+/// starts would receive all of them.
+pub(crate) fn hold_units(catalog: &mut Catalog) -> Result<Vec<(String, Phase)>, CatalogError> {
+    let table = catalog.table::<Schedule>();
+    let movable = table.units.iter().filter(|(name, unit)| {
+        unit.desired != Phase::Inactive
+            && !unit.parsed.rules.global
+            && !is_template(name)
+            && table.pin_of(name).is_none()
+    });
+    let held: Vec<_> = movable.map(|(name, unit)| (name.clone(), unit.desired)).collect();
+    if !held.is_empty() {
+        let changes =
+            held.iter().map(|(name, _)| Change::SetState { name: name.clone(), desired: Phase::Inactive });
+        let command = Command::Table(TableCommand::Schedule(ScheduleCommand::Change(changes.collect())));
+        catalog.apply(catalog.index() + 1, &command).result?;
+    }
+    Ok(held)
+}
+
 /// The steps that give restored units their data and images. The data comes first, because `deploy` refuses an
 /// application whose data is missing.
 pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<String> {
@@ -189,4 +209,45 @@ fn move_command(unit: &str) -> String {
         .map(|(_, number)| format!(" --index {number}"))
         .unwrap_or_default();
     format!("corediscover app -p {} move --without-data{index} {} HOST", name.application, name.service)
+}
+
+#[cfg(test)]
+mod tests {
+    use corediscover_catalog::schedule::change::Submission;
+    use corediscover_catalog::schedule::messages::Report;
+    use corediscover_catalog::schedule::rows::SignedUnit;
+
+    use super::*;
+
+    #[test]
+    fn units_with_data_wait_even_for_a_machine_of_the_same_name_and_unfinished_jobs_are_dropped() {
+        let put = |(name, options): (&str, &str)| {
+            let text = format!("[Service]\nExecStart=/bin/true\n{options}\n");
+            let unit = SignedUnit { name: name.to_owned(), text, version: 1, ..SignedUnit::default() };
+            Change::Put(
+                Submission { unit: unit.into(), desired: Phase::Launched, ..Submission::default() }.into(),
+            )
+        };
+        let units = [
+            ("web.service", ""),
+            ("db.service", "StateDirectory=db\n[X-Fleet]\nMachineMetadata=hostname=old"),
+            ("cache.service", "StateDirectory=cache\n[X-Fleet]\nPinned=false"),
+            ("app.shop.migrate@job-1.service", ""),
+        ];
+        let mut saved = Catalog::default();
+        saved.apply(1, &Command::Protocol { number: 12 }).result.unwrap();
+        let attend = ScheduleCommand::Attend { node: "old".to_owned(), report: Report::default().into() };
+        for (index, command) in (2..).zip([attend, ScheduleCommand::Change(units.map(put).into())]) {
+            saved.apply(index, &Command::Table(TableCommand::Schedule(command))).result.unwrap();
+        }
+        let rebuilt = without_machines(&saved).unwrap();
+        let table = rebuilt.table::<Schedule>();
+        assert!(table.machines.is_empty());
+        assert_eq!(table.units.keys().collect::<Vec<_>>(), ["cache.service", "db.service", "web.service"]);
+        assert_eq!(table.pins.keys().collect::<Vec<_>>(), ["db.service"]);
+        assert!(
+            missing_supplies(table, &table.overview())[0]
+                .contains("fleet move --without-data db.service HOST")
+        );
+    }
 }

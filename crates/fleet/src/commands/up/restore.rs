@@ -13,6 +13,7 @@ use corediscover_catalog::acme::Acme;
 use corediscover_catalog::backups::Backups;
 use corediscover_catalog::network::RequestedSettings;
 use corediscover_catalog::schedule::Schedule;
+use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_catalog::schedule::signer::Signer;
@@ -32,11 +33,17 @@ use crate::commands::connected::Fleet;
 use crate::commands::formed::retry_until;
 use crate::commands::machines::MachineOptions;
 use crate::model::formation::Facts;
-use crate::model::rebuild::{Features, missing_supplies, own_data, token_count, without_machines};
+use crate::model::rebuild::{
+    Features, hold_units, missing_supplies, own_data, token_count, without_machines,
+};
+
+const ADVICE: &str = "fix that, and repeat the command: it resumes where it stopped";
 
 pub(super) struct Restore {
     /// The snapshot's catalog without the lost machines.
     catalog: Catalog,
+    /// The units that get these states once all executors are running.
+    held: Vec<(String, Phase)>,
 }
 
 impl Restore {
@@ -55,9 +62,10 @@ impl Restore {
         let saved = read(&path, &keys)
             .with_context(|| format!("nothing was changed: cannot restore {}", path.display()))?;
         adopt(&Features::of(&saved), options, output);
-        Ok(Some(Self {
-            catalog: without_machines(&saved).context("cannot remove the lost machines from the snapshot")?,
-        }))
+        let mut catalog =
+            without_machines(&saved).context("cannot remove the lost machines from the snapshot")?;
+        let held = hold_units(&mut catalog)?;
+        Ok(Some(Self { catalog, held }))
     }
 
     /// Refuses a cluster that has data, before any machine is changed.
@@ -91,7 +99,6 @@ impl Restore {
         wait: Duration,
         output: &mut dyn Console,
     ) -> anyhow::Result<()> {
-        const ADVICE: &str = "fix that, and repeat the command: it resumes where it stopped";
         let catalog = &self.catalog;
         if !self.is_needed(&fleet.on_any(fetch).hint(ADVICE)?.1)? {
             output.note("the snapshot has already been restored, so the cluster keeps its current data");
@@ -117,9 +124,22 @@ impl Restore {
             counted(catalog.kv_count(), "key"),
             counted(token_count(catalog), "ACL token"),
             counted(certificates.count(), "certificate"),
-            counted(units.count(), "unit")
+            counted(units.count() + self.held.len(), "unit")
         ));
         Ok(())
+    }
+
+    /// Starts the held units. They are started in order, so the last one shows whether an earlier run has finished this step.
+    fn release_units(&self, fleet: &Fleet) -> anyhow::Result<()> {
+        let cluster = fleet.cluster();
+        let overview = cluster.overview()?;
+        let is_held =
+            |name: &String| overview.units.get(name).is_some_and(|unit| unit.desired == Phase::Inactive);
+        if !self.held.last().is_some_and(|(name, _)| is_held(name)) {
+            return Ok(());
+        }
+        let held = self.held.iter().filter(|(name, _)| is_held(name)).cloned();
+        cluster.change(held.map(|(name, desired)| Change::SetState { name, desired }).collect())
     }
 
     /// Waits for the units that can run, and returns the steps that are left for the operator.
@@ -131,6 +151,7 @@ impl Restore {
     ) -> anyhow::Result<String> {
         let (saved, mut steps) = (self.catalog.table::<Schedule>(), Vec::new());
         if !saved.units.is_empty() {
+            self.release_units(fleet).context("cannot start the restored units").hint(ADVICE)?;
             let refusals = saved
                 .units
                 .values()
@@ -155,8 +176,10 @@ impl Restore {
             }
         }
         if self.catalog.table::<Acme>().settings.is_on() {
-            steps
-                .push("If the machines have new addresses, update the DNS records of your routes".to_owned());
+            steps.insert(
+                0,
+                "If the machines have new addresses, update the DNS records of your routes".to_owned(),
+            );
         }
         let lines: String =
             (1..).zip(steps).map(|(number, step)| format!("\n{number}. {}", indented(&step))).collect();
