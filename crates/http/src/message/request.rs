@@ -127,7 +127,7 @@ pub(crate) struct Request {
     pub(crate) body: Bytes,
     /// The client's address; `None` through a Unix socket.
     pub(crate) client: Option<IpAddr>,
-    /// The connection of a write, or of a read that needs `agent:write`. Other reads omit it, to keep blocking queries small.
+    /// The connection, if the route needs it. Ordinary reads omit it, to keep blocking queries small.
     pub(crate) peer: Option<Box<Peer>>,
     /// The original client according to `X-Forwarded-For`. It can be forged, so it grants no permissions.
     pub(crate) forwarded_for: Option<IpAddr>,

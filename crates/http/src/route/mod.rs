@@ -4,6 +4,8 @@ mod columns;
 mod pattern;
 mod permission;
 
+use corediscover_catalog::acme;
+
 pub(crate) use self::columns::{
     Acls, Audit, BodyKind, Discovery, Forward, Headers, Log, NewMember, Owner, Recheck,
 };
@@ -45,6 +47,11 @@ impl Route {
             Forward::OnRequest | Forward::Translated | Forward::ByDnsName | Forward::ToOwner(_) => true,
             Forward::Never | Forward::ByHandler => false,
         }
+    }
+
+    /// Whether the handler may check the user of the connection. Ordinary reads save the memory for that.
+    pub(crate) fn needs_peer(&self) -> bool {
+        self.method != "GET" || self.permission == Permission::AgentWrite || self.path == acme::PROXY_PATH
     }
 
     /// Whether server errors carry the index headers.

@@ -121,6 +121,7 @@ impl TestApi {
             "/v1/agent/service/register",
             "/v1/agent/check/register",
             "/v1/config",
+            "/v1/agent/acme",
         ] {
             self.manage("PUT", path, body(path)).await;
         }
@@ -223,6 +224,7 @@ pub(super) fn body(path: &str) -> &'static str {
             r#"[{"KV":{"Verb":"delete-tree","Key":"kept/"}},{"Node":{"Verb":"delete","Node":{"Node":"kept"}}}]"#
         }
         "/v1/query" | "/v1/query/*" => r#"{"Name":"kept","Service":{"Service":"kept"}}"#,
+        "/v1/agent/acme" => r#"{"Settings":{"Domains":["kept.test"]}}"#,
         "/v1/agent/service/register" => r#"{"Name":"kept"}"#,
         "/v1/agent/check/register" => r#"{"Name":"kept","TTL":"1h"}"#,
         "/v1/agent/connect/authorize" => {

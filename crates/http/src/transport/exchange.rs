@@ -22,7 +22,7 @@ use crate::handlers::connect::mesh::{is_for_intentions, no_intentions};
 use crate::message::error::HttpError;
 use crate::message::request::{Query, Request};
 use crate::message::response::{ApiResponse, Body, deny_by_default, not_found};
-use crate::route::{Permission, Route};
+use crate::route::Route;
 use crate::router::{Target, find, timer};
 use crate::ui;
 use corediscover_agent_core::acl::{Caller, Denied, Peer};
@@ -174,8 +174,7 @@ impl Api {
             query,
             body,
             client,
-            peer: (head.method != Method::GET || route.permission == Permission::AgentWrite)
-                .then(|| Box::new(*peer)),
+            peer: route.needs_peer().then(|| Box::new(*peer)),
             forwarded_for,
             is_fleet_lock,
             cache_control,
