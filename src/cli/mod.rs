@@ -170,7 +170,7 @@ enum Command {
     Scheduler(scheduler::Args),
     /// Connect containers across machines, in isolated networks.
     Network(Box<network::Args>),
-    /// Manage the proxies' certificates from Let's Encrypt or another ACME CA.
+    /// Manage the proxies' automatic HTTPS certificates.
     Acme(Box<acme::Args>),
     /// Run a local cluster on this machine, for trying things out.
     Up(up::Args),

@@ -10,6 +10,7 @@ use corediscover_backup::encryption::{encrypt, parse_recipients};
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::{Value, json};
 
+use crate::manual::lines;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, bare_command, eventually, loopback};
 
@@ -31,7 +32,7 @@ fn server(name: &str) -> Machine {
 /// Runs a script in the machine's home directory, and returns all of its output.
 #[track_caller]
 fn run(machine: &Machine, code: i32, script: &str) -> String {
-    let (found, output, errors) = machine.types(script);
+    let (found, output, errors) = machine.types(script.trim_start_matches("sudo "));
     assert_eq!(found, code, "{script}\n{output}{errors}");
     output + &errors
 }
@@ -59,6 +60,7 @@ fn new_cluster_keeps_restorable_snapshots_on_its_servers() {
     });
     let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
     formed(&[&server, &client], 2);
+    let [list, on, tune, off] = lines("Scheduled snapshots");
     run(&client, 0, "corediscover snapshot schedule --interval 10s --keep 1 --keep-daily 0");
     let directory = server.data().join("snapshots");
     write(directory.join("mine.snap"), "");
@@ -69,7 +71,7 @@ fn new_cluster_keeps_restorable_snapshots_on_its_servers() {
     });
     run(&client, 0, "corediscover snapshot schedule --interval 1h");
     let [file] = &files(&report(&client)["Servers"]["m1"])[..] else { panic!("{}", report(&client)) };
-    assert!(run(&client, 0, "corediscover snapshot list").contains(file));
+    assert!(run(&client, 0, &list).contains(file));
     let found: BTreeSet<_> = fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     assert_eq!(found, [file.into(), directory.join("mine.snap")].into());
     assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
@@ -79,7 +81,9 @@ fn new_cluster_keeps_restorable_snapshots_on_its_servers() {
         "corediscover kv delete counter && corediscover snapshot restore {file} && corediscover kv get counter"
     );
     assert!(run(&server, 0, &script).contains("\n41\n"));
-    assert!(run(&client, 0, "corediscover snapshot schedule --off").contains("are off"));
+    run(&client, 0, &tune);
+    assert!(run(&client, 0, &off).contains("are off"));
+    assert!(run(&client, 0, &on).contains("Snapshots every 15m"));
 }
 
 #[test]
@@ -97,7 +101,12 @@ fn failed_snapshots_and_uploads_are_reported_without_the_credentials() {
     );
     assert!(run(&server, 1, &format!("{schedule} key.pub --upload s3://b")).contains("https://HOST/BUCKET"));
     let url = format!("http://{}:8333/backups", loopback());
-    let failure = run(&server, 1, &format!("{schedule} key.pub --upload {url}"));
+    let [upload] = lines("Uploading snapshots");
+    let upload = upload
+        .replace("https://s3.example.com/BUCKET/PREFIX", &url)
+        .replace("~/.ssh/authorized_keys", "key.pub");
+    assert!(upload.contains(&url));
+    let failure = run(&server, 1, &upload);
     assert!(failure.contains("the upload has failed") && failure.contains("Connection refused"), "{failure}");
     let (_, doctor, _) = server.command(&["doctor"]);
     assert!(doctor.contains(&format!("the upload of snapshots to {url} fails")), "{doctor}");
@@ -158,7 +167,7 @@ fn seaweedfs(machine: &Machine) -> (Running, String) {
     let server =
         Running::start("SeaweedFS", command.args([format!("-ip={address}"), format!("-ip.bind={address}")]));
     let url = format!("http://{address}:8333/backups");
-    let create = format!("curl -fs -X POST http://{address}:8888/buckets/backups/; curl -fs {url}");
+    let create = format!("curl -s -X POST http://{address}:8888/buckets/backups/; curl -fs {url}");
     eventually(TIMEOUT, "the bucket exists", || (machine.types(&create).0 == 0).then_some(()));
     (server, url)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corediscover_catalog::backups::{Settings, StoredSnapshot, Upload};
@@ -184,7 +184,12 @@ impl Bucket {
 
 /// Returns whether the response has an `ETag`, and its body. Errors omit the URL, whose signature permits the request.
 async fn send(request: RequestBuilder) -> anyhow::Result<(bool, String)> {
-    let response = request.send().await.map_err(reqwest::Error::without_url)?;
+    let response = request.send().await.map_err(|error| {
+        let message = web::message(&error.without_url().into());
+        let advice =
+            if message.contains("UnknownIssuer") { " (a private CA needs --upload-ca-file)" } else { "" };
+        anyhow!("{message}{advice}")
+    })?;
     let (status, has_etag) = (response.status(), response.headers().contains_key("etag"));
     let body = String::from_utf8_lossy(&web::body(response, RESPONSE_BYTES_MAX).await?).into_owned();
     let element = |tag: &str| Some(format!(": {}", body.split_once(tag)?.1.split('<').next()?));

@@ -65,6 +65,12 @@ struct SnapshotReport<'a> {
 
 pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     let read = only(&args.file).and_then(open).and_then(|bytes| {
+        if corediscover_backup::encryption::is_encrypted(&bytes) {
+            return Err(
+                "Error reading snapshot: it is encrypted; decrypt it with `age --decrypt --identity KEY`"
+                    .to_owned(),
+            );
+        }
         snapshot_file::read(&bytes).map_err(|error| format!("Error reading snapshot: {error}"))
     });
     let text = read.and_then(|file| shown(args, &file));

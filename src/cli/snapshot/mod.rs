@@ -100,9 +100,6 @@ fn save(
 /// Returns a hint if the file is not an intact archive. The error itself has Consul's wording, which offers no fix.
 fn advice_for(bytes: &[u8]) -> Option<&'static str> {
     match (bytes.trim_ascii_start().first(), snapshot_file::check_archive(bytes).err()?) {
-        _ if corediscover_backup::encryption::is_encrypted(bytes) => {
-            Some("this snapshot is encrypted; decrypt it with `age --decrypt --identity KEY`")
-        }
         (Some(b'{'), _) => {
             Some("this is JSON and not a snapshot; load an export with `corediscover operator import FILE`")
         }

@@ -146,7 +146,10 @@ const PLACES: &[(&str, &[&str])] = &[
         ],
     ),
     ("clap::", &["src/cli/"]),
-    ("hyper::", &["crates/http/src/", "crates/local/src/checks/http", "crates/provision/src/"]),
+    (
+        "hyper::",
+        &["crates/http/src/", "crates/local/src/checks/http", "crates/acme/src/", "crates/provision/src/"],
+    ),
     ("println!", &["src/cli/output.rs"]),
     ("eprintln!", &["src/cli/output.rs"]),
     ("unsafe ", &["crates/host/src/openssl.rs"]),

@@ -1,6 +1,7 @@
 //! Provisioning tests. The generated output is compared with committed files, linted, and checked with real
 //! systemd tools and shells.
 
+mod acme;
 mod architectures;
 mod commands;
 mod linting;

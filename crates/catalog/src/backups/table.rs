@@ -102,7 +102,7 @@ impl Backups {
             BackupCommand::Configure { change, now } => {
                 (self.settings, self.revision, self.since) =
                     (Arc::new(self.settings.with(change)), index, *now);
-                self.bucket.take_if(|_| change.no_upload || change.upload.is_some());
+                self.bucket.take_if(|_| change.no_upload);
             }
             BackupCommand::ReportServer { node, store, servers } => {
                 let reports = Arc::make_mut(&mut self.servers);

@@ -38,18 +38,6 @@ pub(crate) fn assert_recorded<T: Listed>(
 ) {
     let catalog = Catalog::after_commands(commands.clone());
     let reads: Vec<_> = queries.iter().map(|query| (query.clone(), catalog.server_query(query))).collect();
-    if fixture.is_empty() {
-        std::fs::write(
-            format!("/tmp/w/{:?}", T::NAME),
-            rmp_serde::to_vec_named(&(
-                &commands,
-                Bytes::from(catalog.to_bytes(Depth::Full).unwrap()),
-                &reads,
-            ))
-            .unwrap(),
-        )
-        .unwrap();
-    } // TEMP
     let recorded: Recording = rmp_serde::from_slice(fixture).unwrap();
     assert_eq!(Catalog::from_bytes(&recorded.1).unwrap().table::<T>(), catalog.table::<T>());
     assert_eq!((recorded.0, recorded.2), (commands, reads));

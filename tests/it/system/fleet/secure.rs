@@ -66,6 +66,21 @@ fn every_fleet_command_works_on_a_secured_cluster_without_a_token() {
 }
 
 #[test]
+fn backup_rebuilds_a_secured_cluster_and_is_not_replaced_by_its_successor() {
+    let site = site(2);
+    let [backup, restore] = lines("Rebuilding a lost cluster");
+    fleet(&site, "up --secure --datacenter west web-1", 0, "secure mode is on");
+    site.ssh(0, &["corediscover", "kv", "put", "counter", "41"]);
+    expect(&site, &format!("{backup} --machines web-1"), 0, "Saved and verified cluster.snap");
+    let cut = "head -c 200 cluster.snap >cut.snap; corediscover fleet up --restore cut.snap web-2";
+    expect(&site, cut, 1, "nothing was changed: cannot restore cut.snap");
+    expect(&site, &restore.replace("new-1 new-2 new-3", "web-2"), 0, "restored 1 key in the KV store");
+    assert_eq!(site.run_shell_on(1, "corediscover kv get -datacenter west counter").1, "41\n");
+    assert_eq!(site.run_shell_on(1, WRITE).1, "403");
+    expect(&site, &format!("{backup} --machines web-2"), 1, "it is the backup of another cluster");
+}
+
+#[test]
 fn cluster_that_was_secured_from_the_start_stays_open_after_undo() {
     let site = site(1);
     fleet(&site, "up --secure web-1", 0, "secure mode is on");

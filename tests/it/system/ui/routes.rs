@@ -29,6 +29,9 @@ fn lists_routes_with_their_health_and_the_tags_that_the_proxy_ignores() {
         "web.*/",
         SHOWN,
     ]);
+    let settings = json!({ "Domains": ["shop.test"], "Directory": "https://127.0.0.1:1/directory" });
+    assert!(machine.put("/v1/agent/acme", &json!({ "Settings": settings }).to_string()));
+    page.shows(&["Certificates", "pending shop.test", "Connection refused"]);
     page.assert_accessible("routes");
 
     page.value(
