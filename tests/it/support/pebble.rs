@@ -26,7 +26,7 @@ impl Pebble {
     pub(crate) fn new(address: Ipv4Addr, http_port: u16, lifetime: u32) -> Self {
         let mut this = Self { address, dir: tempfile::tempdir().unwrap(), processes: Vec::new() };
         let write = |name: &str, text: &str| {
-            write_atomic(this.file(name).as_ref(), text.as_bytes(), MODE_PRIVATE).unwrap()
+            write_atomic(this.file(name).as_ref(), text.as_bytes(), MODE_PRIVATE).unwrap();
         };
         let ca = new_authority("Pebble's server", 1, &[]).unwrap();
         write("ca.pem", &ca.certificate);

@@ -73,7 +73,7 @@ impl Authority {
                         && (self.failure(&error).is_outage
                             || self.transport.status() == Some(StatusCode::NOT_FOUND)) =>
                 {
-                    sleep(DOWNLOAD_RETRY).await
+                    sleep(DOWNLOAD_RETRY).await;
                 }
                 Err(error) if self.failure(&error).is_outage => return Err(error),
                 Err(error) if is_problem(&error, "rateLimited") || is_account_lost(&error) => {
