@@ -18,7 +18,7 @@ fn spec_file_passes_its_settings_to_the_proxy() {
         ("--proxy --acme-email ops@example.com", "add --acme-domain"),
         ("--proxy --acme-domain '*.example.com'", "omit `*.`"),
     ] {
-        let (code, _, errors) = run(&format!("corediscover units {flags}"));
+        let (code, _, errors) = run(&format!("corediscover units --out refused {flags}"));
         assert!(code == 2 && errors.contains(fix), "{flags}: {errors}");
     }
 }

@@ -78,6 +78,11 @@ fn backup_rebuilds_a_secured_cluster_and_is_not_replaced_by_its_successor() {
     assert_eq!(site.run_shell_on(1, "corediscover kv get -datacenter west counter").1, "41\n");
     assert_eq!(site.run_shell_on(1, WRITE).1, "403");
     expect(&site, &format!("{backup} --machines web-2"), 1, "it is the backup of another cluster");
+
+    let upgrade =
+        "cp \"$(command -v corediscover)\" next; echo >>next; corediscover fleet up --binary next web-1";
+    expect(&site, upgrade, 0, "saved a snapshot before the upgrade");
+    expect(&site, "corediscover snapshot inspect ~/.local/state/corediscover/snapshots/*/*.snap", 0, "KV");
 }
 
 #[test]
