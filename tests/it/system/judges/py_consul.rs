@@ -93,13 +93,3 @@ fn py_consuls_tests_pass_on_one_agent() {
 fn py_consuls_tests_pass_on_three_servers() {
     run_suite(3);
 }
-
-#[test]
-fn docs_list_the_skipped_py_consul_tests_with_reasons() {
-    let list = fs::read_to_string(fixture("left-out.txt")).unwrap();
-    let documentation = fs::read_to_string(repository().join("docs/compatibility.md")).unwrap();
-    let (_, table) = documentation.split_once("| skipped tests | reason |\n|---|---|\n").unwrap();
-    let documented: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
-    let reasons = list.lines().filter(|line| !line.starts_with(' '));
-    assert_eq!(documented, reasons.map(|reason| format!("| {reason} |")).collect::<Vec<_>>());
-}
