@@ -1,7 +1,7 @@
 //! The top-level `--help`, which groups the commands by task. clap itself can only print one flat list.
 
 /// The headings and their commands, with the everyday commands first.
-const GROUPS: &[(&str, &[&str])] = &[
+pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
         "Everyday commands",
         &["status", "members", "doctor", "explain", "catalog", "services", "kv", "network", "maint"],

@@ -57,6 +57,8 @@ mod output;
 mod pass_tokens;
 mod proxy;
 mod reboot;
+#[cfg(test)]
+mod reference;
 mod registrator;
 mod reload;
 mod resolved;
@@ -175,6 +177,8 @@ enum Command {
     /// Run a local cluster on this machine, for trying things out.
     Up(up::Args),
     /// List the members of the cluster.
+    ///
+    /// Exits with status 2 if no member matches the filters.
     Members(members::Args),
     /// Make the agent join a cluster.
     Join(join::Args),
@@ -199,14 +203,20 @@ enum Command {
     /// Send a user event to all agents.
     Event(event::Args),
     /// Run a command on all machines that allow it.
+    ///
+    /// Exits with status 2 if the command fails on any machine.
     Exec(exec::Args),
     /// Run a command while holding a cluster-wide lock.
+    ///
+    /// Exits with status 1 if it does not get the lock.
     Lock(lock::Args),
     /// Exchange a JWT for an ACL token.
     Login(login::Args),
     /// Delete a token that `login` created.
     Logout(login::LogoutArgs),
     /// Run a command whenever a key, service or node changes.
+    ///
+    /// Exits with status 1 if the command fails.
     Watch(watch::Args),
     /// List datacenters, nodes and services.
     Catalog(catalog::Args),
@@ -228,6 +238,8 @@ enum Command {
     /// Copy a running Consul cluster into this one.
     ///
     /// Example: `corediscover migrate --from http://10.0.0.1:8500 --dry-run`.
+    ///
+    /// Exits with status 1 if items differ and are not copied.
     Migrate(migrate::Args),
     /// Manage servers, Raft and autopilot, and recover a cluster.
     Operator(operator::Args),
@@ -236,8 +248,12 @@ enum Command {
     /// Exits with status 1 if it finds an error.
     Doctor(Box<doctor::Args>),
     /// Show the state of the cluster.
+    ///
+    /// Exits with status 1 if there is no leader.
     Status(status::Args),
     /// Explain why a DNS name does or does not resolve.
+    ///
+    /// Exits with status 1 if something is missing from DNS.
     Explain(explain::Args),
     /// Leave the cluster and remove corediscover from this machine.
     Uninstall(uninstall::Args),

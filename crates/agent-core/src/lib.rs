@@ -35,7 +35,7 @@
 //! # Adding a metric
 //!
 //! Add a line to `metrics/counted.rs`, and record each event in exactly one place. For a gauge, add a line to
-//! `telemetry/gauges.rs`.
+//! `metrics/computed.rs`, and compute its value in `telemetry/gauges.rs`. `make regenerate` updates the manual.
 
 pub mod acl;
 mod cluster;

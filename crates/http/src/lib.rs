@@ -42,8 +42,8 @@
 //!
 //! # Adding a feature
 //!
-//! - **A route:** add an entry to `router/table`, a handler, a row in `docs/compatibility.md`, and an operation in
-//!   `benches/cluster/growth/tables`. `tests/permissions.rs` fails if the route reveals anything without a token.
+//! - **A route:** add an entry to `router/table`, a handler, and an operation in `benches/cluster/growth/tables`.
+//!   Then run `make regenerate`. `tests/permissions.rs` fails if the route reveals anything without a token.
 //!   A write that checks permissions in its handler needs a line in `tests/races/requests.txt`. A `GET` must have
 //!   no side effects, because `authorization/browser.rs` rejects only other methods from cross-origin pages.
 //! - **A view in the web interface:** add a module to `ui/page`, and list it in `ui/mod.rs`, `main.js` and the

@@ -32,6 +32,8 @@ enum OperatorCommand {
     /// Show or set the cluster's security mode.
     Security(security::Args),
     /// Show the other datacenters, or open or close the port for them.
+    ///
+    /// Exits with status 1 if a problem makes requests fail.
     Federation(federation::Args),
     /// Form a new cluster from one server after permanently losing quorum.
     Recover(recover::Args),

@@ -78,15 +78,6 @@ fn missing_or_old_compose_is_reported_with_the_package_to_install() {
 }
 
 #[test]
-fn the_page_of_compose_keys_matches_the_table() {
-    let (path, page) = (repository().join("docs/compose-keys.md"), keys::reference());
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        fs::write(&path, &page).unwrap();
-    }
-    assert_eq!(fs::read_to_string(path).unwrap(), page, "run `make regenerate`");
-}
-
-#[test]
 fn the_comparison_with_compose_covers_every_used_key() {
     // Compose 2.26 lacks the first two, and the others depend on the processor, the kernel or the file system.
     let untestable = ["gpus", "label_file", "platform", "cpu_rt_period", "cpu_rt_runtime", "storage_opt"];

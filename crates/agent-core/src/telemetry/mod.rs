@@ -7,6 +7,8 @@ mod gauges;
 mod json;
 mod prometheus;
 mod push;
+#[cfg(test)]
+mod reference;
 mod report;
 mod settings;
 

@@ -43,7 +43,7 @@ fn escaped(value: &str) -> String {
 }
 
 /// Replaces the characters that Prometheus does not allow in a name.
-fn allowed(name: &str) -> String {
+pub(super) fn allowed(name: &str) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() || letter == ':' { letter } else { '_' };
     name.chars().map(letter).collect()
 }

@@ -233,11 +233,11 @@ pub fn reference() -> String {
             };
             format!("| {} | {status} | {text} |\n", keys.join(", "))
         };
-        format!("| key | status | details |\n|---|---|---|\n{}", rows.iter().map(row).collect::<String>())
+        format!("| Key | Status | Details |\n|---|---|---|\n{}", rows.iter().map(row).collect::<String>())
     };
     format!(
-        "# Compose keys\n\n`make regenerate` writes this page from the table that [`corediscover deploy`](applications.md) \
-         uses.\nA key without effect gets a note. A key that is not listed is refused, unless it begins with `x-`.\n\n\
+        "# Compose keys\n\nThis page shows how [`corediscover deploy`](applications.md) treats each key of a Compose \
+         file.\nA key without effect gets a note. A key that is not listed is refused, unless it begins with `x-`.\n\n\
          ## Keys of a service\n\n{}\n## Other keys\n\n{}",
         table(SERVICE_KEYS),
         table(OTHER_KEYS)

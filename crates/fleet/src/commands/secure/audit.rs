@@ -92,7 +92,7 @@ impl Run<'_> {
             "default deny would refuse or filter the requests above, so the cluster stays in audit mode and is not secured yet",
             format!(
                 "give each program a token with the permission in the column Needs (`sudo corediscover acl policy create` \
-                 and `acl token create` on a member; docs/fleet.md has an example), then run `{} --clear`. To refuse these \
+                 and `acl token create` on a member; docs/tokens.md has an example), then run `{} --clear`. To refuse these \
                  requests instead, add --force. To end the audit, add --undo",
                 self.command
             ),

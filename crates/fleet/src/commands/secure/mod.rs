@@ -100,7 +100,7 @@ impl Run<'_> {
         if steps.contains(&Step::SetMode(SecurityMode::On)) {
             self.output.note(
                 "note: afterwards, rotate the cluster key, and give new machines user-data with `secure: true` and \
-                 that key (docs/fleet.md)",
+                 that key (docs/security.md)",
             );
         }
     }
@@ -136,7 +136,7 @@ impl Run<'_> {
                         "warning: until ACLs denied by default, every user of these machines could read the cluster \
                          key{etcd}. That key grants full access. To rotate it, run this in a root shell (`sudo -i`) on one member:\n  {ROTATE}\n\
                          next: `fleet up` secures the machines that it adds. User-data for new machines needs \
-                         `secure: true` and the current key (docs/fleet.md). `{command} --undo` turns secure mode off"
+                         `secure: true` and the current key (docs/security.md). `{command} --undo` turns secure mode off"
                     ));
                 }
             }

@@ -85,7 +85,7 @@ routes! {
         permission: PerItem, acls: Optional, recheck: Read, audit: Discovery(Members),
         new_member: Serves, forward: Never, body: General, headers: Complete, log: Path;
 
-    /// Lists the changes that this agent has recorded.
+    /// Lists the last 512 changes to nodes, services, checks and servers that this agent has seen.
     GET "/v1/agent/history" => agent::history.await,
         permission: AgentRead, acls: Optional, recheck: Read, audit: Discovery(Catalog),
         new_member: FailsIfStale, forward: OnRequest, body: General, headers: Plain, log: Path;

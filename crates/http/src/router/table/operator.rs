@@ -155,12 +155,12 @@ routes! {
         permission: OperatorRead, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: General, headers: Indexed, log: Path;
 
-    /// Returns the signed files of units.
+    /// Returns the signed files of the units in `?name=`.
     GET "/v1/scheduler/units" => scheduler::units.await,
         permission: OperatorWrite, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: General, headers: Indexed, log: Path;
 
-    /// Returns the previous versions of units.
+    /// Returns the previous versions of the units in `?name=`.
     GET "/v1/scheduler/previous" => scheduler::previous.await,
         permission: OperatorWrite, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: General, headers: Indexed, log: Path;
@@ -170,7 +170,7 @@ routes! {
         permission: OperatorWrite, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: General, headers: Indexed, log: Path;
 
-    /// Applies changes to the scheduler's units.
+    /// Applies a list of changes atomically, such as `[{"Restart": {"Name": "db.service"}}]`.
     PUT "/v1/scheduler/changes" => scheduler::change.await,
         permission: OperatorWrite, acls: Optional, recheck: InLog, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: Units, headers: Plain, log: Path;
