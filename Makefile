@@ -68,7 +68,7 @@ SYSTEM_TESTS := system::
 
 .PHONY: up build test test-system test-unit test-simulations test-it test-it-quick test-it-system test-cluster test-upgrade \
   test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program dependencies \
-  compile-tests compile-unit compile-it node-image system-images simulate simulate-mutants lint doc fmt \
+  compile-tests compile-unit compile-it node-image system-images simulate simulate-mutants lint doc docs fmt \
   release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
   build-tools quick-tools test-tools test-clients cross-tools bench-tools bench-network-tools fuzz-tools \
   soak soak-simulations soak-storage soak-processes soak-fuzz
@@ -143,11 +143,11 @@ test-it-quick: quick-tools
 	RUST_TEST_THREADS=8 $(TEST) --test it -- --skip $(SYSTEM_TESTS) $(ARGS)
 
 # Runs all of tests/it as root against the release binary, or the tests that ARGS selects.
-test-it: test-tools image $(PY_CONSUL)
+test-it: test-tools image docs $(PY_CONSUL)
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(ARGS)
 
 # Runs the tests that test-it-quick leaves out.
-test-it-system: test-tools image $(PY_CONSUL)
+test-it-system: test-tools image docs $(PY_CONSUL)
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(SYSTEM_TESTS))
 
 # Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
@@ -245,7 +245,7 @@ simulate-mutants: build-tools
 	CDSIM_PERCENT=0 $(TEST) --release --lib -- $(SIMULATIONS) --nocapture $(ARGS)
 
 # Searches for rare bugs with random seeds, which it prints. It also checks wall-clock limits, so it needs an idle machine.
-# MINUTES is the length of each random search. Every part runs, even after a failure. docs/guarantees.md has the last results.
+# MINUTES is the length of each random search. Every part runs, even after a failure. tests/README.md describes the parts.
 soak: test-tools fuzz-tools
 	@$(MAKE) --no-print-directory --keep-going soak-simulations simulate-mutants soak-storage soak-processes soak-fuzz
 
@@ -259,7 +259,7 @@ soak-storage: test-tools
 	$(SOAK) COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) \
 	  $(TEST) --release --lib -- --skip $(SIMULATIONS) $(ARGS)
 
-soak-processes: test-tools image deb node-image $(PY_CONSUL)
+soak-processes: test-tools image docs deb node-image $(PY_CONSUL)
 	$(SOAK) $(PROGRAM_TEST) --test it --test cluster -- --nocapture --test-threads=1 $(ARGS)
 
 soak-fuzz:
@@ -323,11 +323,22 @@ dist-files: deb image
 	$(call need,mksquashfs:squashfs-tools)
 	SUDO=$(SUDO) packaging/release/dist $(ARCH) $(RELEASE) $(DEB_DIR)/*.deb $(IMAGE) $(DIST).new
 
-# Rewrites units/, packaging/debian/systemd/, cloud-config/, vagrant/, docs/compose-keys.md and the transcripts in tests/scenarios.
+# Rewrites units/, packaging/debian/systemd/, cloud-config/, vagrant/, the reference pages in docs/ and the transcripts in tests/scenarios.
 # Review the diff before you commit it.
 regenerate: quick-tools
-	UPDATE_EXPECT=1 cargo test --locked --lib
-	UPDATE_EXPECT=1 cargo test --locked --test it -- --skip $(SYSTEM_TESTS) apps:: provision registrator::scenarios
+	UPDATE_EXPECT=1 cargo test --locked --lib -- --skip $(SIMULATIONS)
+	UPDATE_EXPECT=1 cargo test --locked --test it -- --skip $(SYSTEM_TESTS) apps:: provision reference:: registrator::scenarios
+
+MDBOOK_VERSION := 0.5.2
+MDBOOK_INSTALLED := target/mdbook/mdbook-$(MDBOOK_VERSION)
+$(MDBOOK_INSTALLED):
+	$(call conda,mdbook=$(MDBOOK_VERSION))
+
+# Builds the manual as a site in target/manual. With MDBOOK=mdbook, it uses your own mdBook and needs no micromamba.
+docs: $(if $(MDBOOK),,$(MDBOOK_INSTALLED))
+	$(or $(MDBOOK),target/mdbook/bin/mdbook) build docs
+	@rm -f target/manual/book.toml target/manual/screenshot
+	@echo 'open file://$(CURDIR)/target/manual/index.html'
 
 # Rewrites docs/web-ui.png, the picture in the README.
 screenshot: build

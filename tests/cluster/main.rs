@@ -22,6 +22,8 @@ mod host;
 #[path = "../it/support/ignition.rs"]
 mod ignition;
 mod machines;
+#[path = "../it/manual.rs"]
+mod manual;
 mod matrix;
 mod network;
 mod operator;

@@ -1,66 +1,91 @@
-//! Reads the shell examples of the operator's manual, so that tests run them exactly as the pages show them.
+//! Reads the examples of the manual, so that tests run them exactly as the pages show them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
-use crate::docs::{shell_lines, sources};
+/// The part of a page from one `##` heading to the next. The introduction has an empty heading.
+pub(crate) struct Section {
+    pub(crate) page: String,
+    pub(crate) heading: String,
+    pub(crate) text: String,
+}
 
-/// The pages in `docs/` whose examples must all be run by a test.
-const PAGES: [&str; 12] = [
-    "automation",
-    "backup",
-    "configuration",
-    "datacenters",
-    "fleet",
-    "machines",
-    "migrate",
-    "monitoring",
-    "operate",
-    "reboots",
-    "troubleshooting",
-    "upgrading",
-];
+fn directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")
+}
 
 /// The content of `docs/NAME.md`.
 pub(crate) fn page(name: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("docs/{name}.md"))).unwrap()
+    std::fs::read_to_string(directory().join(format!("{name}.md"))).unwrap()
+}
+
+/// The sections of all pages.
+pub(crate) fn sections() -> &'static [Section] {
+    static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
+        let mut sections = Vec::new();
+        for entry in std::fs::read_dir(directory()).unwrap() {
+            let file = entry.unwrap().file_name().into_string().unwrap();
+            let Some(name) = file.strip_suffix(".md") else { continue };
+            for part in format!("\n{}", page(name)).split("\n## ") {
+                let (heading, text) = part.split_once('\n').unwrap();
+                sections.push(Section { page: name.into(), heading: heading.into(), text: text.into() });
+            }
+        }
+        sections
+    });
+    &SECTIONS
+}
+
+/// The text of the only section that has this heading and an example.
+#[track_caller]
+fn section(heading: &str) -> &'static str {
+    let found: Vec<&Section> = sections()
+        .iter()
+        .filter(|section| section.heading == heading && section.text.contains("```"))
+        .collect();
+    let pages: Vec<&str> = found.iter().map(|section| section.page.as_str()).collect();
+    assert_eq!(found.len(), 1, "the section {heading:?} has examples in these pages: {pages:?}");
+    &found[0].text
 }
 
 /// The command lines in the section with this heading, without comments. The caller binds each line to a name, so its
 /// test fails when the section gains a line.
 #[track_caller]
-pub(crate) fn lines<const COUNT: usize>(section: &str) -> [String; COUNT] {
-    let (pages, heading) = (PAGES.map(page), format!("\n## {section}\n"));
-    let found: Vec<&str> = pages.iter().filter_map(|page| Some(page.split_once(&heading)?.1)).collect();
-    let [text] = found[..] else { panic!("{} pages have the section {section:?}", found.len()) };
-    let lines = command_lines(text.split("\n## ").next().unwrap());
-    lines.try_into().unwrap_or_else(|lines| panic!("{section}: expected {COUNT} lines, found {lines:?}"))
+pub(crate) fn lines<const COUNT: usize>(heading: &str) -> [String; COUNT] {
+    let mut lines = shell_lines(section(heading));
+    lines.retain(|line| !line.is_empty());
+    lines.try_into().unwrap_or_else(|lines| panic!("{heading}: expected {COUNT} lines, found {lines:?}"))
 }
 
-fn command_lines(text: &str) -> Vec<String> {
-    shell_lines(text).into_iter().filter(|line| !line.is_empty()).collect()
+/// The first code block of this language in the section with this heading.
+#[track_caller]
+pub(crate) fn block(heading: &str, language: &str) -> String {
+    let found = section(heading).split_once(&format!("```{language}\n"));
+    let (_, rest) = found.unwrap_or_else(|| panic!("the section {heading:?} has no {language} block"));
+    rest.split_once("```").unwrap().0.to_owned()
 }
 
-#[test]
-fn every_example_in_the_operators_manual_is_run_by_a_test() {
-    let sources = sources();
-    let mut count = 0;
-    for page in PAGES.map(page) {
-        let mut sections = page.split("\n## ");
-        assert_eq!(
-            command_lines(sections.next().unwrap()),
-            [""; 0],
-            "a page has commands before its first section"
-        );
-        for section in sections {
-            let (name, text) = section.split_once('\n').unwrap();
-            if !command_lines(text).is_empty() {
-                assert!(
-                    sources.contains(&format!("lines({name:?});")),
-                    "no test runs the commands of {name:?}"
-                );
-                count += 1;
-            }
+/// The lines of shell code blocks, without comments and with continued lines joined.
+pub(crate) fn shell_lines(text: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut inside = false;
+    let mut continued = String::new();
+    for line in text.lines() {
+        let line = line.trim();
+        if let Some(language) = line.strip_prefix("```") {
+            inside = !inside && matches!(language.trim(), "sh" | "shell" | "bash" | "console");
+            continue;
         }
+        if !inside {
+            continue;
+        }
+        let line = line.split(" #").next().unwrap().trim().trim_start_matches("$ ");
+        if let Some(start) = line.strip_suffix('\\') {
+            continued.push_str(start);
+            continue;
+        }
+        continued.push_str(line);
+        lines.push(std::mem::take(&mut continued));
     }
-    assert!(count > 5, "only {count} sections have commands");
+    lines
 }

@@ -11,6 +11,7 @@ mod datacenters;
 mod foreign_pages;
 mod routes;
 mod scripts;
+mod site;
 mod units;
 
 use std::time::{Duration, Instant};
