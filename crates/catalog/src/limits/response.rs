@@ -2,7 +2,8 @@
 //!
 //! Consul's response format repeats data that the catalog stores only once: every check repeats the tags of
 //! its service, and every instance repeats its node and the node's checks. The repeated bytes are summed
-//! before anything is encoded or filtered.
+//! before anything is encoded or filtered. For example, a service with 20,000 tags and 1,000 checks takes
+//! about 100 KB to register, but would put 20 million tags into one response.
 //!
 //! Data that appears only once is not counted, so a large catalog can always be listed.
 

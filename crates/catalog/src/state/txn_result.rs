@@ -3,6 +3,7 @@
 use super::txn::{TxnAnswer, TxnError, TxnRow};
 
 /// Maximum size of a result in bytes, chosen so that the result fits into one message between agents.
+/// A `get-tree` counts every KV entry under its prefix, including entries that the token may not read.
 pub const TXN_RESULT_BYTES_MAX: usize = 48 << 20;
 /// The fixed overhead in bytes that is counted for each row.
 const ROW_BYTES: usize = 128;

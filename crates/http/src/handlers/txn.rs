@@ -64,7 +64,8 @@ pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         let (result, _) = read(api, transaction.ops, ReadMode::Default).await?;
         return Ok(written(&result, None).await);
     }
-    // A dry run rejects an oversized result before anything is written.
+    // A dry run rejects an oversized result before anything is written. If the result outgrows the limit
+    // after the dry run, the writes take effect and the response is a 500 that says so.
     if may_return_much(&transaction.ops, api.settings.limits.value_bytes) {
         read(api, transaction.ops.clone(), ReadMode::Default).await?;
     }
