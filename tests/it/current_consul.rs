@@ -118,10 +118,15 @@ fn flags_work_or_are_refused_by_name_and_are_documented() {
         (update, "-append-node-identity", "n1:dc1", "n1"),
         (update, "-append-role-name", "ops", "ops"),
         (update, "-append-policy-name", "global-management", "global-management"),
+        ("acl templated-policy list", "-format", "json", r#""TemplateName": "builtin/dns""#),
+    ] {
+        check(&server, &format!("{command} {flag} {rest}"), 0, part);
+    }
+    // The remaining flags differ from Consul's, so the page must mention them.
+    for (command, flag, rest, part) in [
         ("acl auth-method update -name ci", "-token-name-format", "x", "has no effect"),
         ("acl token create -service-identity db", "-name", "ci", "-name has no effect"),
         (update, "-name", "ci", "-name has no effect"),
-        ("acl templated-policy list", "-format", "json", r#""TemplateName": "builtin/dns""#),
         ("acl templated-policy preview -name builtin/dns", "-http-addr", "unix:///unused", "node_prefix"),
         ("snapshot save", "-append-filename", "status,node,dc a.snap; ls", "a-dc1-s1-leader.snap"),
     ] {
