@@ -1,6 +1,9 @@
 //! Measures `deploy` on three secured machines, beside `docker compose up --wait` on one of them.
 //!
 //! The first machine is also the operator's workstation.
+//!
+//! The services are idle, and every machine already has their image. After the deployments, one machine is
+//! killed, and `app ps` is polled until its replicas are healthy elsewhere.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,5 +1,8 @@
 //! Cluster bootstrap: starts seven machines at once and measures the time from the last claim in etcd until
 //! all of them report a leader.
+//!
+//! The peer is the time until three etcd members with a static member list have a leader. That is less work,
+//! and it varies by seconds.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,7 @@
 //! Measures the cost of many health checks for the agent that runs them.
+//!
+//! Half of the checks use HTTP, and half use TCP. They come from a configuration file, and all connect to one
+//! server.
 
 use std::time::{Duration, Instant};
 

@@ -2,6 +2,8 @@
 //!
 //! Uses the local Docker engine, which may run unrelated containers. Everything created here has a unique
 //! name, and nothing else is removed.
+//!
+//! The time begins with Docker's start event. This part is skipped unless you have run `make image`.
 
 use std::net::Ipv4Addr;
 use std::process::Command;

@@ -1,4 +1,7 @@
 //! DNS queries for a service with three instances, measured with dnsperf, compared with Knot and Unbound.
+//!
+//! dnsperf uses 16 sockets, with 200 queries in flight. The peers have the same records, and one worker for
+//! each core.
 
 use std::net::Ipv4Addr;
 use std::process::Stdio;

@@ -1,4 +1,7 @@
 //! Durable writes to the leader, compared with etcd: one and three servers, one and 64 connections.
+//!
+//! Each write changes its value, and is synced to disk before the response. etcd runs with its defaults, and
+//! its clients connect to its leader over gRPC.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Time from a registration until DNS returns it, on the same machine and on another one.
+//!
+//! Each sample registers a different service. The peer is the time from an etcd put until a watch on another
+//! member reports it, which is less work, because there is no DNS query.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

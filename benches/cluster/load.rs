@@ -1,4 +1,7 @@
 //! A closed-loop load generator: sends requests over many connections and measures the servers' CPU time.
+//!
+//! CPU time is the user and system time of all given processes, from `/proc/PID/stat`. Unlike rates and 99th
+//! percentiles, it hardly depends on the generator, which shares the servers' cores.
 
 use std::time::{Duration, Instant};
 

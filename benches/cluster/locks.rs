@@ -1,4 +1,8 @@
 //! Session locks at the leader of three servers, compared with etcd's lease-based locks.
+//!
+//! A client creates a session, acquires and releases a lock, and destroys the session. With etcd, it grants a
+//! lease, locks, unlocks, and revokes the lease. The two alternate, and the round with the median ratio is
+//! reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Measures how long the scheduler takes to place the units of one dead machine, in this process.
+//!
+//! The time covers the planner's decision, and applying that decision to the catalog.
 
 use std::sync::Arc;
 use std::time::Instant;

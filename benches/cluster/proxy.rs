@@ -1,4 +1,8 @@
 //! Compares `corediscover proxy` with a statically configured HAProxy in front of the same backends.
+//!
+//! CPU time includes HAProxy and corediscover. The static configuration routes by host name and forwards the
+//! client's address, but does not add `X-Forwarded-Proto` or `X-Forwarded-Port`. A second one also retries
+//! requests. The proxies alternate, and the round with the median ratio is reported.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;

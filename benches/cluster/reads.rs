@@ -1,4 +1,8 @@
 //! HTTP reads at a server and at a client agent, compared with the plain HTTP library and with etcd.
+//!
+//! The requests use keep-alive HTTP/1.1 connections. Bare hyper returns the same body, but does no routing
+//! and sends none of Consul's headers. It alternates with the agent, and the round with the median ratio is
+//! reported. etcd serves range requests with `linearizable=false`.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

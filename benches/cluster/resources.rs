@@ -1,4 +1,7 @@
 //! Resource use of agents: CPU and memory when idle, memory with 10,000 services, and reads with that many services.
+//!
+//! Idle CPU is read from `/proc/PID/task/*/schedstat`. Memory is `VmRSS`, which in an idle agent consists
+//! mostly of the binary's pages. etcd is measured at the same time, and stores the services' JSON.
 
 use std::fmt::Write as _;
 use std::time::Duration;

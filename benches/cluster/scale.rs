@@ -1,4 +1,8 @@
 //! Large clusters: startup time, idle CPU, and how fast a registration reaches every agent.
+//!
+//! A registration is timed until a blocking query has returned on every agent. The servers get no more CPU
+//! time than the clients, so on a slow machine they can lose their leader during startup. An agent that is
+//! short of CPU time also delays fetching the member list.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

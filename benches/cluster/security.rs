@@ -1,4 +1,7 @@
 //! Measures the overhead of the cluster key, TLS certificates and ACLs against the same cluster without them.
+//!
+//! The two clusters alternate, and the median round is reported. Idle CPU is measured on both at the same
+//! time. With ACLs, writes go through a client agent, with a token that the servers check.
 
 use std::path::PathBuf;
 use std::process::Command;

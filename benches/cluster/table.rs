@@ -1,4 +1,7 @@
 //! Formats the results as a table. Only this module prints.
+//!
+//! A goal is a design target, and missing it never fails a run. The absolute goals assume two cores on which
+//! bare hyper takes 5.7 µs for a request, and a disk that syncs in 0.2 ms. The manual omits the goals.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};

@@ -1,4 +1,7 @@
 //! `corediscover template`: how soon a change reaches the rendered file, and the cost of 1,000 templates.
+//!
+//! The latency runs from a registration at the leader until a client agent's template is written. The CPU
+//! measurement lasts long enough for every blocking query to be renewed once.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,6 @@
 //! Measures the cost of many open blocking queries for a client agent while an unrelated service changes.
+//!
+//! Each query watches a different service. The baseline is the same agent without the queries.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

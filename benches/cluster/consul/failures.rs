@@ -1,4 +1,8 @@
 //! The time that each product needs to recover after a client agent or the leader is killed.
+//!
+//! A client's death is timed until DNS at the other client returns only the surviving instance. The leader's
+//! death is timed until another server acknowledges a write. The kernel closes a killed process's
+//! connections, so both may be detected sooner than a power loss.
 
 use std::time::{Duration, Instant};
 

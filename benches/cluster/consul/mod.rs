@@ -1,5 +1,7 @@
 //! Compares corediscover with Consul. Both run as the same cluster, and the same code measures and verifies them.
 //! In every pair of values, corediscover comes first.
+//!
+//! Memory is `VmRSS` in new clusters. It includes mapped files, such as Consul's Raft database.
 
 mod failures;
 mod migration;

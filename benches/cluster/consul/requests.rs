@@ -1,4 +1,11 @@
 //! DNS queries, health reads, KV writes and registrations in a healthy cluster of each product.
+//!
+//! The loads are those of the parts `dns`, `reads` and `kv`. The products alternate, and the round with the
+//! median ratio is reported. The status of every response is checked, and the content of one after each
+//! round.
+//!
+//! The rows with Consul's cache use a client agent with `dns_config.use_cache`, and add `?cached` to the
+//! health reads of both products.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

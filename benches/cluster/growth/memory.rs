@@ -1,5 +1,8 @@
 //! The memory for tokens in use, and the peak memory of a restore. Every figure comes from a new agent, because an older
 //! one would reuse memory that it has freed.
+//!
+//! The memory for a token is the increase of `VmRSS` while tokens with different permissions each read once.
+//! The peak of a restore is the server's `VmHWM`, minus its earlier `VmRSS`.
 
 use std::time::Duration;
 

@@ -1,5 +1,15 @@
 //! Measures how the cost of each operation grows with the data. Two clusters hold the same kind of data, one of them ten
 //! times as much, and the operations in [`tables`] run on both in turn.
+//!
+//! The cost is the agents' CPU time for one request, until all their threads sleep again. Work that a timer
+//! starts later is not counted. In a row "after a change", an uncounted write precedes every read, so that no
+//! cached response applies.
+//!
+//! Requests use a management token by default. A restricted token may read everything except an unused
+//! prefix, and a narrow token may read only a few items.
+//!
+//! The cost may grow 12 times if the result grows with the data, and otherwise 2 times. The larger data set
+//! fits less well into the CPU's caches, so even a single pass over the data can miss that goal.
 
 pub(crate) mod churn;
 mod client;

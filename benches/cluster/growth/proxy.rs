@@ -1,4 +1,6 @@
 //! The CPU time that `corediscover proxy` and HAProxy need to start, and to follow changes of one large service.
+//!
+//! A step ends when the proxy's statistics list exactly the healthy instances.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

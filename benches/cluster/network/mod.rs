@@ -2,6 +2,13 @@
 //! tunnel that is set up by hand.
 //!
 //! The tunnels, routes and firewall rules exist only inside the machines, so they are removed with them.
+//!
+//! The second tunnel (`by-hand.sh`) uses the MTU and the WireGuard implementation that `network status`
+//! reports. Neither side translates addresses. After a warm-up, the sides alternate and take turns to go
+//! first. The rate is that of one iperf3 connection, at the receiver.
+//!
+//! Both machines share the same cores, so only the ratio is meaningful. Both tunnels exist throughout the
+//! run, so the peer also pays for our idle daemons, and for the firewall rules that every packet passes.
 
 use std::path::PathBuf;
 use std::process::Command;
