@@ -1,8 +1,6 @@
 //! Tests of the proxy that need root or Docker.
 
-use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
@@ -10,7 +8,7 @@ use serde_json::json;
 
 use super::peers::{instance, serve};
 use super::{Proxy, refused};
-use crate::docs::shell_lines;
+use crate::manual::lines;
 use crate::support::docker::{docker, unique_name};
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::netns::Network;
@@ -58,10 +56,7 @@ fn haproxy_runs_from_a_docker_image() {
 
 #[test]
 fn quick_start_in_the_manual_reaches_a_service() {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/proxy.md")).unwrap();
-    let (first, _) = page.split_once("\n## ").unwrap();
-    let lines: Vec<String> = shell_lines(first).into_iter().filter(|line| !line.is_empty()).collect();
-    let [run, register, ask] = &lines[..] else { panic!("expected three lines: {lines:?}") };
+    let [run, register, ask] = lines("Trying the proxy");
     // Use a separate network namespace, in which all ports are free.
     let network = Network::new(1, 1);
     let _inside = network.enter_machine(0);

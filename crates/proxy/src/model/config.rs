@@ -1,6 +1,9 @@
 //! Generates the configuration for HAProxy 2.4 or later.
 //!
 //! Backend names and URL prefixes contain only safe characters ([`super::tags`]). Other strings are quoted.
+//!
+//! When started as root, HAProxy binds its ports and then runs as user 65534. It uses no chroot, because the
+//! unit or the container restricts its access to files.
 
 use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

@@ -1,4 +1,7 @@
 //! Commands for HAProxy's runtime API, which keep a running process in sync with the catalog.
+//!
+//! HAProxy 2.6 searches the whole backend for each changed instance, which is slow above 3,000 instances.
+//! Routes with `host=dst` need a reload for each change of instances.
 
 use std::net::SocketAddr;
 

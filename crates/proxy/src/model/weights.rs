@@ -1,4 +1,7 @@
 //! Converts Fabio's `weight=`, which is a share of a route's requests, into HAProxy's relative weights.
+//!
+//! Shares are scaled to a sum of 1 if their sum is larger, or if every instance has one. They are rounded to
+//! 1/256 of the largest share, and a positive share is never rounded to zero.
 
 /// The share that stands for all requests.
 const WHOLE: u32 = 1_000_000;
