@@ -13,7 +13,7 @@ const EXTERNAL: &str =
 
 #[test]
 fn cluster_restored_from_a_snapshot_serves_reads_and_writes() {
-    let [save, restore, export, import, tree] = lines("Backup");
+    let [save, restore, export, import, tree] = lines("Saving and restoring by hand");
     let server = Machine::agent("m1", &["-server", "-bootstrap"]).started();
     let join = server.address.to_string();
     let client = Machine::agent("m2", &["-retry-join", &join]).started();

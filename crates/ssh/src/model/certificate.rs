@@ -4,6 +4,9 @@
 //! `ssh_key::Certificate` is not used, because it rejects certificates that OpenSSH accepts:
 //! those with a key id that is not UTF-8, or with extensions that are unsorted or repeated. We need neither field, so we skip
 //! both.
+//!
+//! The authority's key may be Ed25519, ECDSA (P-256, P-384 or P-521), or RSA with SHA-2 and 2048 to 8192
+//! bits. Unlike OpenSSH, we ignore the case of a host's principals.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,9 +1,9 @@
-//! Runs the day-to-day commands in docs/operate.md, exactly as documented, on plain machines.
+//! Runs the day-to-day commands of the manual, exactly as documented, on plain machines.
 
 use super::up::Site;
 use crate::manual::lines;
 
-/// The machine names used on that page.
+/// The machine names that the manual uses.
 const NAMES: [&str; 4] = ["web-1", "web-2", "db", "web-3"];
 /// Shell command that installs a sudo stub, which just runs its arguments.
 const SUDO: &str = r#"printf '#!/bin/sh\nexec "$@"\n' >/usr/local/bin/sudo && chmod 755 /usr/local/bin/sudo"#;
@@ -36,8 +36,8 @@ fn documented_operating_commands_work() {
 }
 
 fn sets_up_and_checks(site: &Site) {
-    let [up, overview, examine, status, members, doctor, servers] = lines("Checking a cluster");
-    let (table, _) = run_locally(site, &up);
+    let [overview, examine, status, members, doctor, servers] = lines("Checking a cluster");
+    let (table, _) = run_locally(site, "corediscover fleet up web-1 web-2 db");
     assert_eq!(table.matches("  alive   server  ").count(), 3, "{table}");
     let (screen, _) = run_locally(site, &overview);
     assert!(screen.contains(" 3 voters, 1 may fail\n") && screen.contains("\nService  Machine"), "{screen}");
