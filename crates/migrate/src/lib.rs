@@ -9,6 +9,10 @@
 //!   filter them silently.
 //! - Only an operator can distinguish a move from a failure, so holding a machine's services ([`hold`]) is an
 //!   explicit step.
+//! - If an item that was copied is later left out, its copy is deleted. Copies of policies, roles and the
+//!   anonymous token stay instead, and the run exits with status 1.
+//! - A token whose secret already exists in the new cluster, such as `initial_management`, keeps the accessor
+//!   id that it has there.
 
 mod cluster;
 mod copy;

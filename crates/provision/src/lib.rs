@@ -16,6 +16,8 @@
 //! - A machine's settings file takes precedence over the flags in its units (`model/in_force.rs`), and a drop-in
 //!   points the units to it. The units themselves cannot be edited, because CoreOS rewrites them from user-data at
 //!   each boot.
+//! - Ignition cannot select a file by architecture. With one download, Ignition fetches the binary, and the
+//!   agent's unit checks the architecture. With two, the install unit fetches it after the machine has booted.
 
 pub mod model;
 mod program;
