@@ -96,7 +96,9 @@ fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     machine.until_running();
     names_linked_libraries(&machine);
 
-    let stdout = machine.run(&["dpkg", "-i", "/root/corediscover.deb"]);
+    let [install, enable] = crate::manual::lines("Debian package");
+    let install = install.replace("corediscover_*.deb", "/root/corediscover.deb");
+    let stdout = machine.run(&["sh", "-ec", &install]);
     assert!(
         stdout.contains("/etc/corediscover/agent.hcl"),
         "the installation must print the next step: {stdout}"
@@ -106,7 +108,7 @@ fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
 
     let settings = "printf 'server = true\\nbootstrap_expect = 1\\n' >>/etc/corediscover/agent.hcl";
     machine.run(&["sh", "-ec", settings]);
-    machine.run(&["systemctl", "enable", "--now", AGENT, "corediscover-resolved.service"]);
+    machine.run(&["sh", "-ec", &enable]);
     eventually(TIMEOUT, "a KV write succeeds", || {
         machine.try_output(&["corediscover", "kv", "put", "kept", "yes"])
     });

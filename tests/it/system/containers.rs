@@ -249,11 +249,14 @@ impl DockerMachine {
     /// `$(docker run --rm corediscover cmd:run … ADDRESS[:JOIN] -d -v DIRECTORY:/data)`.
     fn start(number: usize, address: &str, bridge: &str, join: &str) -> Self {
         let (name, data) = (unique_name("consul"), tempfile::tempdir().unwrap());
-        let line = format!(
-            "$(docker run --rm {} cmd:run --name {name} --bridge-ip {bridge} {address}{join} -d -v {}:/data)",
-            image(),
-            data.path().display()
-        );
+        let [first, other] = crate::manual::lines("Agents in containers");
+        let (line, example) =
+            if join.is_empty() { (first, "10.0.0.1") } else { (other, "10.0.0.2:10.0.0.1") };
+        assert!(line.contains(&format!("corediscover cmd:run {example} ")), "{line}");
+        let line = line
+            .replace(example, &format!("--name {name} --bridge-ip {bridge} {address}{join}"))
+            .replace("corediscover cmd:run", &format!("{} cmd:run", image()))
+            .replace("corediscover:/data", &format!("{}:/data", data.path().display()));
         // Create the guard first, because the container may exist even if the command fails.
         let mut container = Container { name, id: String::new() };
         let output =

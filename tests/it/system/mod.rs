@@ -11,7 +11,7 @@ mod doctor_security;
 mod faults;
 mod fleet;
 mod host_names;
-mod image;
+pub(crate) mod image;
 mod image_compose;
 pub(crate) mod judges;
 mod linearizability;
