@@ -8,7 +8,7 @@
 //! # Adding a configuration key
 //!
 //! List it in `keys.rs`. To implement it, change `file.rs` and `fragment.rs` (or its group's file), `settings/mod.rs`
-//! and `settings/reloadable.rs`. Add a row to `docs/compatibility.md`.
+//! and `settings/reloadable.rs`. Describe it in `keys.yaml`, and run `make regenerate` to update the manual.
 
 mod acl;
 mod addresses;
