@@ -1,4 +1,13 @@
 //! Tells requests in progress about changes to their token, and keeps the cache of tokens up to date.
+//!
+//! An acknowledged change to a token, policy or role reaches each kind of request in a different way:
+//!
+//! - Servers check the token again for writes, and for reads of KV entries, ACL objects and snapshots.
+//! - For requests that the agent handles itself, it requests recent changes from the leader, and uses the
+//!   cached token after `CATCH_UP_TIMEOUT`.
+//! - A blocking query returns when its token gains or loses permissions, and fails with 403 when the token is
+//!   deleted or expires. A `monitor` stream ends when its token expires or loses `agent` read.
+//! - The machine's own root token is accepted without a server, until the agent notices its deletion.
 
 use std::convert::Infallible;
 use std::future::pending;

@@ -3,6 +3,17 @@
 //!
 //! The first byte shows whether the client uses TLS. Release 0.1, and agents that have neither a key nor a certificate,
 //! do not understand TLS: the client then connects again without it.
+//!
+//! TLS is always version 1.3, without session resumption or early data. A server without a certificate from a
+//! CA presents a self-signed one, which authenticates nothing. The cluster key authenticates both sides:
+//!
+//! 1. The client sends its name and cluster id, with one HMAC for each key that it has. The HMAC covers the
+//!    sender's role, keying material exported from the TLS session, and the message. The message therefore
+//!    cannot be replayed on another connection or in the other direction, or relayed by a man in the middle.
+//! 2. The server responds in the same way, with a key that both sides have. No request is sent or read
+//!    before that.
+//!
+//! A connection is closed when its key is removed, and a plaintext connection when a key becomes required.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,5 +1,10 @@
 //! Security mode `audit`. A request's [`Caller`] carries an [`Auditor`] with the permissions that it would have in
 //! mode `on`, and each check that only those permissions fail is recorded.
+//!
+//! - A listing of which nothing would be readable is recorded even while it has no rows.
+//! - Blocking queries return early when the audit begins, so that their next request is recorded.
+//! - If the cluster had no ACLs before, a token that does not exist keeps working until the mode is `on`.
+//! - A request whose token cannot be resolved, because no server is reachable, is not recorded.
 
 mod log;
 
