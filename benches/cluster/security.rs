@@ -33,7 +33,7 @@ pub(crate) const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
 /// The secret of the token with [`RULES`].
 const TOKEN: &str = "22222222-2222-4222-8222-222222222222";
-/// The rules of the example in docs/security.md.
+/// The rules of the example in docs/tokens.md.
 const RULES: &str = r#"
     service "web" { policy = "write" }
     service_prefix "" { policy = "read" }

@@ -3,10 +3,9 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, TcpListener, TcpStream, UdpSocket};
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use crate::docs::shell_lines;
+use crate::manual::lines;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{eventually, loopback};
 
@@ -138,16 +137,6 @@ fn agent_without_the_right_key_is_rejected_and_forms_no_separate_cluster() {
     }
     let members = server.get("/v1/agent/members").unwrap();
     assert_eq!(members.as_array().map(Vec::len), Some(1), "{members}");
-}
-
-/// Returns the command lines in a section of docs/security.md. The caller binds each line to a name, so its
-/// test fails when the section gains a line.
-#[track_caller]
-fn lines<const COUNT: usize>(section: &str) -> [String; COUNT] {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security.md");
-    let page = std::fs::read_to_string(path).unwrap();
-    let (_, text) = page.split_once(&format!("\n## {section}\n")).unwrap();
-    shell_lines(text.split("\n## ").next().unwrap()).try_into().unwrap()
 }
 
 /// Runs a shell command line, asserts that it succeeds, and returns its stdout.

@@ -21,7 +21,7 @@ pub(crate) fn sudo(machine: &Machine, line: &str) -> String {
 }
 
 /// A secured server with the KV entry `app/a`.
-fn secured() -> Machine {
+pub(crate) fn secured() -> Machine {
     let server = Machine::agent("s1", &["-server", "-bootstrap", "-secure", "-encrypt", KEY]).started();
     sudo(&server, "corediscover kv put app/a one; test -e data/tokens/template");
     server

@@ -5,7 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::json;
 
-use super::{Key, MANAGEMENT, Machine, accepted, claims, config, count, login, server, set_up};
+use super::{Key, MANAGEMENT, Machine, Site, accepted, claims, config, count, login, merged, server, set_up};
+use crate::manual::{block, lines};
 
 #[track_caller]
 fn run(machine: &Machine, line: &str) -> String {
@@ -80,4 +81,29 @@ fn snapshots_and_exports_move_auth_methods_to_another_cluster() {
     run(&new, &format!("snapshot restore {dir}/saved"));
     accepted(login(&new, &jwt));
     assert_eq!(count(&new, "tokens?authmethod=ci"), 2);
+}
+
+#[test]
+fn documented_method_admits_only_the_selected_group() {
+    let [method, rule, log_in, list, log_out] = lines("Trusting an issuer");
+    let (server, key) = (server(), Key::rsa(2048));
+    let site = Site::start(server.home());
+    site.publish("/keys", &key.jwks());
+    let config = block("Trusting an issuer", "json").replace("https://ci.example.com", &site.url);
+    let config = merged(serde_json::from_str(&config).unwrap(), &json!({"JWKSCACert": site.certificate}));
+    fs::write(server.home().join("ci.json"), config.to_string()).unwrap();
+    for line in [method, rule] {
+        run(&server, line.strip_prefix("corediscover ").unwrap());
+    }
+    for (group, expected) in [("guests", 1), ("deploy", 0)] {
+        let job = json!({"iss": site.url, "aud": "corediscover", "project": "web", "groups": [group]});
+        fs::write(server.home().join("job.jwt"), key.sign("RS256", &merged(claims(), &job))).unwrap();
+        let (code, _, stderr) = server.types(&log_in);
+        assert_eq!(code, expected, "{group}: {stderr}");
+    }
+    for line in ["corediscover services register -token-file job.token -name web", &list, &log_out] {
+        let (code, _, stderr) = server.types(line);
+        assert_eq!(code, 0, "{line}: {stderr}");
+    }
+    assert_eq!(count(&server, "tokens?authmethod=ci"), 0);
 }

@@ -40,7 +40,7 @@ fn every_fleet_command_works_on_a_secured_cluster_without_a_token() {
     fleet(&site, "up --no-encrypt web-1 web-2", 1, "omit --no-encrypt");
     fleet(&site, "up web-1 web-2", 0, "secure mode is on");
     assert_eq!(site.run_shell_on(1, WRITE).1, "403");
-    let [up, token] = lines("Secured clusters");
+    let [up, token] = lines("Securing a new cluster");
     expect(&site, &up, 0, "web-2: nothing to change");
     let token = expect(&site, &token, 0, "for 1h");
     let header = format!("-H 'X-Consul-Token: {}'", token.lines().next().unwrap());

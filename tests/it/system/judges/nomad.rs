@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::conda_program;
 use super::isolated::{Cluster, Daemon, MANAGEMENT, command, fixture, fixture_path};
+use crate::manual::lines;
 use crate::support::machine::{TIMEOUT, request};
 use crate::support::{decode_output, eventually};
 
@@ -38,6 +39,12 @@ fn nomad(token: &str, arguments: &[&str]) {
     let (code, stdout, stderr) =
         decode_output(&command(&conda_program("nomad"), token).args(arguments).output().unwrap());
     assert_eq!(code, 0, "nomad {arguments:?}: {stdout}{stderr}");
+}
+
+#[track_caller]
+fn create_auth_method() {
+    let [setup] = lines("Nomad workloads");
+    nomad(MANAGEMENT, &setup.split_whitespace().skip(1).collect::<Vec<_>>());
 }
 
 #[track_caller]
@@ -82,10 +89,7 @@ fn nomad_runs_a_job_with_a_service_and_a_template_under_workload_identity() {
 
     // The second run must find the objects that the first one has created.
     for _ in 0..2 {
-        nomad(
-            MANAGEMENT,
-            &["setup", "consul", "-y", "-jwks-url=http://127.0.0.1:4646/.well-known/jwks.json"],
-        );
+        create_auth_method();
         assert_eq!(cluster.manage("GET", "/v1/acl/binding-rules", "").as_array().unwrap().len(), 2);
     }
 
@@ -125,7 +129,7 @@ fn nomad_registers_a_native_service_whose_task_obtains_its_certificate() {
     let cluster = Cluster::start();
     let _agent = start(&cluster.token("nomad-agents", &fixture("nomad/policy.hcl")));
     cluster.resolves("nomad-client.service.consul", &[Ipv4Addr::LOCALHOST]);
-    nomad(MANAGEMENT, &["setup", "consul", "-y", "-jwks-url=http://127.0.0.1:4646/.well-known/jwks.json"]);
+    create_auth_method();
     run_job("nomad/native.hcl");
     cluster.resolves("native.connect.consul", &[Ipv4Addr::LOCALHOST]);
     job_serves("/ns/default/dc/dc1/svc/native\n");
