@@ -1,4 +1,7 @@
 //! Starts the command in such a way that it cannot outlive this process.
+//!
+//! The command's processes are identified by `COREDISCOVER_COMMAND_ID` in their environment. If `lock` is
+//! killed, a guard process, which `ps` shows as `command-guard`, stops them.
 
 use std::io::IsTerminal as _;
 use std::os::unix::process::CommandExt as _;

@@ -1,5 +1,8 @@
 //! Maps services to entries in a key/value store, with the same paths and values as gliderlabs/registrator.
 //! The exception is a `SkyDNS` name with upper-case letters or dots, which does not resolve at that path.
+//!
+//! The ID is stored unchanged, and is part of the target of an SRV record. A separate query for that target
+//! therefore succeeds only if the ID has no upper-case letters and no dots.
 
 use std::time::Duration;
 

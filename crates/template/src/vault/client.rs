@@ -1,4 +1,12 @@
 //! Requests to Vault's HTTP API. Errors never contain a token, a parameter's value or a secret.
+//!
+//! In a KV store of version 2, `secret` inserts `data/` after the mount point unless `data/`, `metadata/`
+//! or `subkeys/` follows, and `secrets` inserts `metadata/`. Only a read takes a query string and percent
+//! escapes.
+//!
+//! Unlike in consul-template, `#` is literal in a read, a missing secret is an error even if Vault adds a
+//! warning, and `server_name` also sets the `Host` header but does not apply after a redirect to another
+//! server.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! Finds the certificate of `pkiCert` in the files that were rendered last, so that a restart issues no new one.
+//!
+//! The destinations together must contain exactly one certificate and its key, apart from CA certificates.
+//! Files from `writeToFile` are not read. Unlike in consul-template, the issuer is verified. If Vault is
+//! unavailable and all destinations exist, a certificate that is not self-signed is kept and checked again
+//! every minute, provided that the files also contain the CA certificates that the templates may render.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
