@@ -47,7 +47,7 @@ fn documented_exec_examples_run() {
     assert!(machine.put("/v1/agent/service/register", r#"{"Name": "web"}"#));
     let [kernels, disks, script] = lines("Remote commands");
     let run = |line: &str, input: &str| {
-        let line = line.replace("exec ", &format!("exec {WAIT} "));
+        let line = line.replace("sudo ", "").replace("exec ", &format!("exec {WAIT} "));
         let mut shell = machine.shell(&line);
         shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut typed = shell.spawn().unwrap();

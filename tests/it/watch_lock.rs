@@ -295,7 +295,7 @@ fn documented_lock_commands_run_under_their_locks() {
     write_script(&machine, "convert.sh", "#!/bin/sh\necho convert >> runs\n");
     let [backup, patient, convert] = manual::lines("Locks");
     for line in [backup, patient, convert] {
-        let (code, _, errors) = machine.types(&line);
+        let (code, _, errors) = machine.types(&line.replace("sudo ", ""));
         assert_eq!(code, 0, "{line}: {errors}");
     }
     assert_eq!(lines(&machine.home().join("runs")), ["backup", "backup", "convert"]);
@@ -326,7 +326,9 @@ fn documented_watches_send_changes_to_a_command_and_a_url() {
 
     assert!(machine.put("/v1/kv/app/mode", "one"));
     let server = TcpListener::bind((loopback(), 0)).unwrap();
-    let hook = hook.replace("https://hooks.example.com", &format!("http://{}", server.local_addr().unwrap()));
+    let hook = hook
+        .replace("sudo ", "")
+        .replace("https://hooks.example.com", &format!("http://{}", server.local_addr().unwrap()));
     let mut watch = Running::start("watch", &mut machine.shell(&format!("exec {hook}")));
     let (mut stream, _) = server.accept().unwrap();
     let mut request = String::new();

@@ -7,6 +7,7 @@ use super::{
     start_optional_units,
 };
 use crate::machines::{DEBIAN_13, Machine, Network, TIMEOUT};
+use crate::manual;
 use crate::story::{create_http_image, until_agreed};
 use crate::wait::{eventually, print_panics_at_once};
 
@@ -67,6 +68,7 @@ fn secured_cluster_grows_heals_and_serves_without_a_copied_token() {
     assert!(report.contains("the proxy is public") && report.contains("no-proxy"), "{report}");
     start_optional_units(four);
     assert_template_follows(four, "first");
+    assert_documented_template_service_renders(two, four);
     all.into_iter().for_each(assert_closed);
 
     three.power_off();
@@ -91,6 +93,21 @@ fn secured_cluster_grows_heals_and_serves_without_a_copied_token() {
     until_agreed(&rest, &rest);
     assert_template_follows(four, "third");
     assert_closed(four);
+}
+
+/// Follows docs/templates.md on `machine`, while `host` runs the service `web`.
+fn assert_documented_template_service_renders(machine: &Machine, host: &Machine) {
+    for (file, content) in [
+        ("/root/web.ctmpl", manual::block("Rendering a file", "text")),
+        ("/root/web-template.hcl", manual::block("Running templates as a service", "hcl")),
+    ] {
+        machine.run(&["sh", "-ec", r#"printf %s "$2" >"$1""#, "sh", file, &content]);
+    }
+    let [put, _, _] = manual::lines("Rendering a file");
+    let install: [String; 6] = manual::lines("Running templates as a service");
+    let script = format!("cd /root; {put}; {}", install.join("; ")).replace("sudo ", "");
+    let output = machine.run(&["sh", "-ec", &script]);
+    assert!(output.contains(&format!("maxconn 200\nserver {} {}:", host.name, host.address)), "{output}");
 }
 
 /// Asserts that an unprivileged user, and root in a container on the host's network, can only discover services.

@@ -1,35 +1,29 @@
-//! Checks docs/templates.md by running its quick start commands and parsing its example configuration.
+//! Checks docs/templates.md by running the first example and parsing the example configuration.
 
-use std::fs;
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
 use super::Fixture;
-use crate::docs::shell_lines;
-
-const PAGE: &str = include_str!("../../../docs/templates.md");
-
-fn section(name: &str) -> &'static str {
-    let (_, text) = PAGE.split_once(&format!("\n## {name}\n")).expect("docs/templates.md has the section");
-    text.split("\n## ").next().unwrap()
-}
+use crate::manual;
+use crate::services_manual::{await_output, run, secured_agent};
 
 #[test]
-fn documented_quick_start_works_in_three_commands() {
-    let fixture = Fixture::new();
-    let lines = shell_lines(section("Quick start"));
-    let lines: Vec<&String> = lines.iter().filter(|line| !line.is_empty()).collect();
-    assert_eq!(lines.len(), 3, "{lines:?}");
-    for line in lines {
-        let (code, _, errors) = fixture.machine.types(line);
-        assert_eq!(code, 0, "{line}: {errors}");
-    }
-    assert_eq!(fs::read_to_string(fixture.machine.home().join("web.conf")).unwrap(), "maxconn 200\n");
+fn documented_template_renders_a_service_and_a_kv_entry_on_a_secured_agent() {
+    let machine = secured_agent();
+    run(&machine, "sudo corediscover services register -name web -port 8080");
+    await_output(&machine, "corediscover catalog services", "web");
+    let template = format!("{}\n", manual::block("Rendering a file", "text").trim_end());
+    write_atomic(&machine.home().join("web.ctmpl"), template.as_bytes(), MODE_PUBLIC).unwrap();
+    let [put, render, show] = manual::lines("Rendering a file");
+    run(&machine, &put);
+    run(&machine, &render);
+    assert_eq!(run(&machine, &show), format!("maxconn 200\nserver m1 {}:8080\n", machine.address));
 }
 
 #[test]
 fn documented_example_configuration_is_valid() {
     let fixture = Fixture::new();
-    let (_, example) = section("Configuration").split_once("```hcl\n").unwrap();
-    fixture.write("haproxy.hcl", example.split("```").next().unwrap());
+    let example = manual::block("Reloading a program after a change", "hcl");
+    fixture.write("haproxy.hcl", &example.replace("/etc/corediscover/", ""));
     fixture.write("haproxy.ctmpl", "maxconn {{ key \"limits/web\" }}\n");
     assert_eq!(fixture.run(&["-parse-only", "-config", "haproxy.hcl"]), (0, String::new(), String::new()));
 }

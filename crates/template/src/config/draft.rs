@@ -474,7 +474,7 @@ mod tests {
 
     #[test]
     fn every_supported_key_is_accepted_and_documented() {
-        let templates = include_str!("../../../../docs/templates.md");
+        let templates = include_str!("../../../../docs/template-reference.md");
         let vault = include_str!("../../../../docs/vault.md");
         for (keys, begin, end) in [(KEYS, "", ""), (TEMPLATE_KEYS, "template {\n", "}\n")] {
             for (key, _) in keys.iter().filter(|(_, support)| *support == Support::Works) {

@@ -1,4 +1,5 @@
-//! All configuration keys, and whether each is supported. `docs/templates.md` lists the supported ones.
+//! All configuration keys, and whether each is supported.
+//! `docs/template-reference.md` and `docs/vault.md` list the supported ones.
 
 use corediscover_base::configuration::table::Keys;
 use corediscover_base::configuration::table::Support::{NoEffect, Works};

@@ -83,6 +83,19 @@ fn link_mode_forwards_only_the_consul_domain_to_the_agent() {
 }
 
 #[test]
+fn documented_commands_configure_and_restore_the_resolver() {
+    let (machine, _elsewhere) = Machine::boot();
+    let _agent = machine.start_agent();
+    let run = |line: &str| machine.run(&["sh", "-ec", &line.replace("sudo ", "")]);
+    let [apply, check, remove] = crate::manual::lines("The system resolver");
+    run(&apply);
+    assert_resolves(&machine, "web.service.consul", "10.1.2.3");
+    run(&check);
+    run(&remove);
+    assert_eq!(status(&machine)["Mode"], Value::Null);
+}
+
+#[test]
 fn drop_in_mode_resolves_names_and_is_removed_completely() {
     let (machine, elsewhere) = Machine::boot();
     let _agent = machine.start_agent();
