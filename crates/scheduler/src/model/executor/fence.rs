@@ -2,6 +2,10 @@
 //!
 //! systemd's timeouts are not enough. A service can extend them with `EXTEND_TIMEOUT_USEC=`, and a drop-in can
 //! change them, or let processes outlive their unit.
+//!
+//! The leader waits 45 s before a move. That covers the lease of 10 s, the watchdog that kills a hanging
+//! executor, and 10 s each for `ExecStop=` and SIGTERM. While the lease holds, as in a drain, the move waits
+//! for the unit to stop instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Derives the reported state of each unit from systemd and from the checks of its services.
+//!
+//! A unit that systemd keeps restarting counts as failed until it has been active for three seconds, or for
+//! 30 s after a relapse. A service that exits successfully after those three seconds also counts as failed
+//! unless it has `Type=oneshot`, because it looks like a stopped daemon.
 
 use std::collections::BTreeMap;
 
