@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::{Workstation, assert_has, boot, holder, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
+use crate::manual;
 use crate::story::RequestLoop;
 use crate::wait::eventually;
 
@@ -107,18 +108,13 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
     });
     home.power_on();
     client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "6");
-    operator.run(&format!("corediscover app move db {}", client.name));
+    let [move_db, remove, remove_volumes] = manual::lines("Data");
+    operator.run(&move_db.replace("host-3", &client.name));
     client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "6");
     requests.assert_no_failures();
 
-    assert_has(
-        &operator.run("corediscover app rm"),
-        &format!("keeping docker volume guestbook_data on {}", client.name),
-    );
-    assert_has(
-        &operator.run("corediscover app rm --volumes 2>&1"),
-        &format!("still exists on {}", home.name),
-    );
+    assert_has(&operator.run(&remove), &format!("keeping docker volume guestbook_data on {}", client.name));
+    assert_has(&operator.run(&format!("{remove_volumes} 2>&1")), &format!("still exists on {}", home.name));
     assert!(!client.run(&["docker", "volume", "ls"]).contains("guestbook_data"));
 }
 
@@ -176,7 +172,7 @@ fn second_application_is_isolated(operator: &Operator, client: &Machine) {
         format!("{{image: '{IMAGE}', init: true, command: [sleep, 1d], network_mode: 'service:db'}}");
     let file = format!("name: other\nservices: {{db: {service}, web: {service}, sidecar: {sidecar}}}");
     operator.0.write("guestbook/other.yaml", &file);
-    operator.run("corediscover deploy -f other.yaml");
+    second_application_is_deployed_from_ci(operator);
     // The first application's database would ask for a password.
     assert_eq!(operator.run("corediscover app -p other run web redis-cli -h db ping"), "PONG\n");
     let address = client.shell("getent ahostsv4 guestbook-db.service.consul | head -n 1 | cut -d ' ' -f 1");
@@ -185,17 +181,36 @@ fn second_application_is_isolated(operator: &Operator, client: &Machine) {
     operator.expect(1, &format!("corediscover app -p other exec web {connect}"));
 }
 
+fn second_application_is_deployed_from_ci(operator: &Operator) {
+    let [add_signer, deploy] = manual::lines("Deploying from CI");
+    operator.run(
+        "ssh-keygen -qt ed25519 -N '' -f deploy_key; cp ~/.ssh/known_hosts .
+        for host in host-{1..4}; do
+          fleetctl --machines $host ssh --stdin $host '(echo; cat) >>.ssh/authorized_keys' <deploy_key.pub
+        done",
+    );
+    operator.run(&add_signer.replace("host-3", "host-3,host-4"));
+    operator.run(&deploy.replace("-p shop", "-p other -f other.yaml"));
+    let result: Value = serde_json::from_str(&operator.run("cat result.json")).unwrap();
+    assert_eq!(result["outcome"], "succeeded", "{result}");
+}
+
 fn second_application_is_operated(operator: &Operator, machines: &[Machine]) {
     let machine = holder(machines, "app.other.db@1.service");
     machine.shell("docker kill app.other.db.1");
     // The sidecar has to join the network namespace of the new container.
     machine.shell_until("docker exec app.other.sidecar.1 redis-cli ping", &|text| text == "PONG");
 
-    operator.run("corediscover app -p other scale web=2");
+    let [list, logs, exec, scale, history, rollback] = manual::lines("Operating an application");
+    let on_other = |line: &str| operator.run(&line.replace(" app ", " app -p other "));
+    assert_has(&on_other(&logs), "Ready to accept connections");
+    assert_has(&on_other(&exec), "UTC");
+    on_other(&scale);
+    assert_has(&on_other(&history), "succeeded");
     assert_eq!(operator.replicas("web -p other").len(), 2);
-    operator.run("corediscover app -p other rollback");
+    on_other(&rollback);
     assert_eq!(operator.replicas("web -p other").len(), 1);
-    assert_has(&operator.run("corediscover app list"), "db,sidecar,web");
+    assert_has(&operator.run(&list), "db,sidecar,web");
     operator.run("corediscover app rm other");
 }
 

@@ -2,10 +2,13 @@
 
 use std::os::unix::fs::symlink;
 
+use super::documented::SERVER;
 use super::{Workstation, assert_has, boot};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
+use crate::manual;
 use crate::pebble::Pebble;
+use crate::story::import_busybox;
 use crate::wait::eventually;
 
 const SHOP: &str = "shop.example.test";
@@ -37,7 +40,6 @@ volumes: {data: {}}
 fn prepare(machines: &[Machine]) -> Workstation {
     let workstation = Workstation::new(machines);
     symlink(crate::compose::program(), workstation.home.path().join("docker-compose")).unwrap();
-    workstation.write("compose.yaml", COMPOSE);
     workstation.run("tar -chf image.tar -C /bin busybox");
     for machine in machines {
         machine.image("web:1", &std::fs::read(workstation.home.path().join("image.tar")).unwrap(), &[]);
@@ -58,6 +60,32 @@ fn assert_serves_https(workstation: &Workstation, machines: &[Machine], ca: &Peb
     }
 }
 
+/// Creates the cluster and the first version of the shop with the manual's commands.
+fn deploy_as_documented(workstation: &Workstation, machines: &[Machine], ca: &Pebble) {
+    let [up, deploy, list, request] = manual::lines("The first deployment");
+    let [apply] = manual::lines("Turning on HTTPS");
+    let adapt = |text: &str| text.replace("example.com", "example.test").replace(" host-2", "");
+    for machine in machines {
+        import_busybox(machine, "nginx:1.27", &["ENV VERSION=1.27", SERVER]);
+    }
+    for line in [up, apply] {
+        workstation.run(&format!("{} {}", adapt(&line), ca.flags().join(" ")));
+    }
+    machines[0].shell_until("corediscover acme status --json", &|report| report.contains("ops@example.test"));
+    workstation.write("compose.yaml", &adapt(&manual::block("The first deployment", "yaml")));
+    assert_has(&workstation.run(&deploy), &format!("web: https://{SHOP}/"));
+    assert_eq!(workstation.run(&list).matches(" healthy").count(), 2);
+    let request = format!(
+        "{} --cacert {} --connect-to ::{}: || true",
+        adapt(&request),
+        ca.file("root.pem"),
+        machines[0].address
+    );
+    eventually(TIMEOUT, "the first version is served over HTTPS", || {
+        (workstation.run(&request) == "1.27\n").then_some(())
+    });
+}
+
 #[test]
 fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
     let network = Network::new(62);
@@ -67,7 +95,8 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
     ca.point(SHOP, &lost[1].address);
     let before = prepare(&lost);
     lost[0].shell(&format!("echo {} later.localhost >>/etc/hosts", network.host()));
-    before.run(&format!("fleetctl up --apps --acme-domain example.test {}", ca.flags().join(" ")));
+    deploy_as_documented(&before, &lost, &ca);
+    before.write("compose.yaml", COMPOSE);
     let output = before.run(&format!(
         "docker import image.tar {PUSHED}; corediscover deploy 2>&1; docker image rm {PUSHED}"
     ));
@@ -92,6 +121,7 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
     // One machine has the name and address of a lost one.
     let blank = boot(&network, [3, 2]);
     let after = prepare(&blank);
+    after.write("compose.yaml", COMPOSE);
     let output = after.run(&format!("{restore} 2>&1"));
     assert_serves_https(&after, &blank, &ca);
     assert_eq!(blank[1].shell(&format!("CONSUL_HTTP_TOKEN={token} corediscover kv get counter")), "41");

@@ -1,12 +1,14 @@
-//! Runs the example at the beginning of docs/fleet.md, while requests go through a proxy.
+//! Runs the example at the beginning of docs/fleet.md, while requests go through a proxy, and then the
+//! example in docs/secrets.md.
 
 use super::{Workstation, assert_has, boot, holder, main_pid, others, signatures};
-use crate::machines::Network;
+use crate::machines::{Machine, Network};
+use crate::manual;
 use crate::story::{RequestLoop, import_busybox};
 
 const GET: [&str; 5] = ["curl", "-fsS", "-H", "Host: web", "http://127.0.0.1/"];
 /// Serves `$VERSION`, and exits on SIGTERM as nginx does.
-const SERVER: &str =
+pub(super) const SERVER: &str =
     r#"CMD ["/bin/sh","-c","echo $VERSION >/index.html; trap exit TERM; /bin/httpd -f & wait"]"#;
 
 /// The lines of each code block in a section.
@@ -55,6 +57,7 @@ fn documented_web_service_survives_updates_a_drain_and_a_dead_machine() {
     assert_has(&operator.run(&drain.replace("host-1", &last.name)), "it is drained");
     assert_eq!(last.run(&["docker", "ps", "-q"]), "");
     requests.assert_no_failures();
+    database_receives_and_rotates_its_password(&operator, &machines);
 
     let victim = holder(&machines, "web@1");
     victim.power_off();
@@ -67,4 +70,20 @@ fn documented_web_service_survives_updates_a_drain_and_a_dead_machine() {
     assert_eq!(main_pid(victim, "web@1"), None);
 
     signatures::assert_forgeries_are_refused(&operator, victim);
+}
+
+fn database_receives_and_rotates_its_password(operator: &Workstation, machines: &[Machine]) {
+    let [write_password, start] = manual::lines("Giving a database its password");
+    let [rotate] = manual::lines("Rotating a secret");
+    for machine in machines {
+        import_busybox(machine, "redis:7", &[&SERVER.replace("CMD", "ENTRYPOINT")]);
+    }
+    operator.write("db.service", &manual::block("Giving a database its password", "ini"));
+    for command in [start, rotate] {
+        let expected = operator.run(&format!("{write_password}; cat redis.conf"));
+        assert_has(&operator.run(&format!("{command} 2>&1")), "db.service attaches redis.conf");
+        let read = ["docker", "exec", "db", "/bin/busybox", "cat", "/etc/redis.conf"];
+        holder(machines, "db").until(&read, |content| content == expected.trim_end());
+    }
+    operator.run("fleetctl destroy db");
 }

@@ -4,6 +4,7 @@ mod access;
 mod container;
 mod discovery;
 mod doctor;
+mod documented;
 mod engines;
 mod outages;
 mod removal;
@@ -40,13 +41,14 @@ fn containers_communicate_encrypted_and_isolated_through_outages() {
     let operator = Operator::new();
     operator.run_ok(&[one, two], &["up", "--secure", "--proxy"]);
     status::assert_removed(one);
-    operator.run_ok(&[one, two], &["up", "--network"]);
+    documented::turn_on(&operator, &[one, two]);
     operator.run_ok(&all, &["up"]);
     until_connected(&hosts);
 
     let workload = Workload::start(hosts);
     workload.check();
     workload.check_nat_and_published_port();
+    documented::container_is_reached_in_both_networks(&workload);
     discovery::uses_container_addresses(&workload);
     access::callers_without_a_token_are_refused(one);
 

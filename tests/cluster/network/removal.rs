@@ -5,7 +5,7 @@ use serde_json::json;
 use super::container::Container;
 use super::status::{assert_removed, topology, until_connected};
 use super::workload::Workload;
-use super::{DEFAULT, SHOP, refusal};
+use super::{DEFAULT, SHOP, documented, refusal};
 use crate::host::Host;
 use crate::machines::Machine;
 use crate::operator::Operator;
@@ -54,7 +54,7 @@ pub(super) fn fleet_turns_the_network_off(operator: &Operator, machines: &[&Mach
     for machine in machines {
         machine.shell("docker ps -aq | xargs -r docker rm -f");
     }
-    operator.run_ok(machines, &["up", "--no-network"]);
+    documented::turn_off(operator, machines);
     // A later run must not turn the network on again.
     operator.run_ok(machines, &["up"]);
     for machine in machines {

@@ -4,6 +4,7 @@ use super::container::{Container, WHO, import_image};
 use super::{DEFAULT, SHOP, in_parallel};
 use crate::host::Host;
 use crate::machines::TIMEOUT;
+use crate::manual;
 use crate::wait::until_ok;
 
 /// The size of the large transfer, which takes about 12,000 full-sized packets.
@@ -33,8 +34,9 @@ impl<'a> Workload<'a> {
     pub(crate) fn start(hosts: [&'a dyn Host; 3]) -> Self {
         let [one, two, three] = hosts;
         hosts.into_iter().for_each(import_image);
+        let [create, _] = manual::lines("Separate networks");
         // The command returns only when the local Docker has the network.
-        one.shell(&format!("corediscover network create {SHOP}"));
+        one.shell(create.trim_start_matches("sudo "));
         let cart = Container::run(one, "cart", SHOP, "");
         let client = Container::run(one, "client", DEFAULT, "");
         let plain = Container::run(one, "plain", "bridge", "-p 8081:80");

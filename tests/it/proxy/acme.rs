@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::peers::instance;
 use super::{HTTP, HTTPS, Proxy, curl};
+use crate::manual;
 use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::pebble::Pebble;
 use crate::support::{corediscover, eventually, loopback};
@@ -200,14 +201,23 @@ fn certificate_stays_in_use_while_the_ca_is_down() {
     ca.start(0);
     let serial = proxy.until_trusted(SHOP, &root);
 
+    let [status, renew] = manual::lines("Checking the certificates");
+    let [remove] = manual::lines("Changing the ACME settings");
+    let assert_example = |line: &str, code, part: &str| {
+        let line =
+            line.strip_prefix("sudo corediscover ").unwrap().replace("example.com", "example.localhost");
+        proxy.assert_prints(&line.split(' ').collect::<Vec<_>>(), code, part);
+    };
+    assert_example(&status, 0, SHOP);
+
     ca.stop();
-    proxy.assert_prints(&["acme", "renew", SHOP], 1, "Connection refused");
+    assert_example(&renew, 1, "Connection refused");
     assert_eq!(proxy.serial(SHOP, Some(&root)), Some(serial.clone()));
     // The restarted CA has also forgotten the account.
     ca.start(0);
     assert_ne!(proxy.until_trusted(SHOP, &root), serial);
 
-    proxy.assert_prints(&["acme", "remove", "example.localhost"], 0, "ACME is off");
+    assert_example(&remove, 0, "ACME is off");
     proxy.answers(SHOP, "/", "web");
     assert!(!proxy.machine.data().join("proxy-certificates.json").exists());
 }

@@ -13,6 +13,7 @@ use super::documented::code_lines;
 use super::{Workstation, assert_has, boot, holder, main_pid, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
+use crate::manual;
 use crate::wait::eventually;
 
 const FILES: &str = "/run/corediscover-files";
@@ -41,10 +42,13 @@ fn redis_keeps_its_password_secret_and_its_writes_through_moves_and_a_dead_machi
     operator.run("fleetctl up");
     added.run(&["docker", "image", "inspect", IMAGE]);
     // This machine still has the outdated copy from the beginning.
-    operator.run("fleetctl move db host-1");
+    let [move_db] = manual::lines("Moving a database");
+    operator.run(&move_db.replace("host-2", "host-1"));
     counter.until_written_on(one);
     assert_has(&operator.expect(1, "fleetctl drain host-1"), "fleet move");
-    operator.run("fleetctl drain host-1 host-2 host-3 --move-data; fleetctl undrain host-3");
+    let [drain] = manual::lines("Moving all data off a machine");
+    operator.run(&drain.replace("host-1", "host-1 host-2 host-3"));
+    operator.run("fleetctl undrain host-3");
     counter.until_written_on(added);
     added.until(&web::GET, |page| page == "first");
 
@@ -85,7 +89,9 @@ fn start_database(operator: &Workstation, home: &Machine) {
     let pid = main_pid(home, "db");
     assert!(pid.is_some());
     assert_has(&operator.expect(1, "fleetctl move db host-2"), "fleet push");
-    operator.run(&format!("fleetctl push {IMAGE}; docker rmi {IMAGE}; fleetctl start --replace db"));
+    let [push] = manual::lines("Pushing an image");
+    operator.run(&push.replace("shop:42", IMAGE));
+    operator.run(&format!("docker rmi {IMAGE}; fleetctl start --replace db"));
     assert_eq!(main_pid(home, "db"), pid);
 }
 
