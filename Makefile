@@ -249,7 +249,8 @@ simulate-mutants: build-tools
 soak: test-tools fuzz-tools
 	@$(MAKE) --no-print-directory --keep-going soak-simulations simulate-mutants soak-storage soak-processes soak-fuzz
 
-SOAK = COREDISCOVER_SOAK_MINUTES=$(MINUTES) PROPTEST_RNG_SEED=$(shell od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+SOAK = COREDISCOVER_SOAK_MINUTES=$(MINUTES) \
+  PROPTEST_RNG_SEED=$(or $(PROPTEST_RNG_SEED),$(shell od -An -N4 -tu4 /dev/urandom | tr -d ' '))
 
 soak-simulations: build-tools
 	CDSIM_MINUTES=$(MINUTES) $(TEST) --release --lib -- $(SIMULATIONS) --test-threads=8

@@ -93,7 +93,7 @@ pub(super) struct SpecArgs {
     domain: Option<Domain>,
     /// The address that a machine advertises: `private` or `public` from /etc/environment or the cloud's metadata,
     /// `auto` (private, else the address on the default route's interface), `interface:NAME`, or a template such as
-    /// `{{ GetInterfaceIP "eth1" }}` [default: private for cloud-config, units and vagrant, else auto].
+    /// `{{ GetInterfaceIP "eth1" }}` [default: private for cloud-config and vagrant, else auto].
     #[arg(long, value_name = "SOURCE")]
     advertise: Option<AddressSource>,
     /// Source of the node names: `hostname`, or `machine-id` if several machines have the same host name [default:

@@ -1,4 +1,4 @@
-//! Checks that the files, commands and flags that the documentation mentions exist, and that tests run its examples.
+//! Checks that the files, commands and flags that the documentation mentions exist.
 
 mod links;
 
@@ -175,7 +175,7 @@ pub(crate) fn flags_of_help(command: &[String]) -> BTreeSet<String> {
 }
 
 /// Returns the paths of all files below these directories of the repository.
-fn files(dirs: &[&str]) -> Vec<PathBuf> {
+pub(crate) fn files(dirs: &[&str]) -> Vec<PathBuf> {
     let root = glob::Pattern::escape(root().to_str().unwrap());
     let paths = dirs.iter().flat_map(|dir| glob::glob(&format!("{root}/{dir}/**/*")).unwrap());
     paths.map(Result::unwrap).filter(|path| path.is_file()).collect()

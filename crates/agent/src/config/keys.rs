@@ -1,6 +1,6 @@
 //! The table of all configuration keys and their level of support.
 //!
-//! The parser, its messages and the test of `docs/compatibility.md` all use this table. A group that has no
+//! The parser, its messages and `docs/configuration-keys.md` all use this table. A group that has no
 //! row itself, such as `ports`, has a row for each of its keys.
 
 use Support::{NoEffect, NotSupported, Works};

@@ -2,7 +2,7 @@
 //! dead.
 //!
 //! By default each test is short, and checks only the outcome in its name. `make soak` runs longer versions, one
-//! at a time, that also enforce the time limits. Their results are in docs/guarantees.md.
+//! at a time, that also enforce the time limits. tests/README.md lists those limits.
 
 mod crowd;
 mod deaths;

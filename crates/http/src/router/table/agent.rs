@@ -105,7 +105,7 @@ routes! {
         permission: AgentRead, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Serves, forward: Never, body: General, headers: Plain, log: Path;
 
-    /// Explains why a DNS name does or does not resolve.
+    /// Explains why a DNS name does or does not resolve. Without a name, lists all that is missing from DNS.
     GET "/v1/agent/explain/*" => explain::explain.await,
         permission: PerItem, acls: Optional, recheck: Read, audit: Discovery(Explanation),
         new_member: FailsIfStale, forward: ByDnsName, body: General, headers: Plain, log: Path;

@@ -85,12 +85,12 @@ routes! {
         permission: KeyringWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
         new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
 
-    /// Returns the cluster's security mode.
+    /// Returns the cluster's security `Mode`, `DefaultPolicy` and `TokensReady`, even without a leader.
     GET "/v1/operator/security" => security::show,
         permission: Anyone, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Serves, forward: OnRequest, body: General, headers: Plain, log: Path;
 
-    /// Sets the cluster's security mode.
+    /// Sets the cluster's security mode, with a body such as `{"Mode": "audit"}`.
     PUT "/v1/operator/security" => security::set.await,
         permission: AclWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
         new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
