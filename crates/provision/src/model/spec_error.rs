@@ -45,7 +45,7 @@ pub enum SpecError {
     #[error("`{0}` cannot be joined: use an address or a host name, without a port")]
     Peer(String),
     /// Too many machines to join.
-    #[error("cannot join {0} machines: list 1 to {PEERS_MAX}; one reachable machine is enough")]
+    #[error("cannot join {0} machines: list 1 to {PEERS_MAX}; only the servers are needed")]
     PeerCount(usize),
     /// The machines find each other either in etcd or by gossip.
     #[error("the machines find each other either with --etcd or with --join: use only one of them")]
