@@ -56,7 +56,7 @@ fn calls(text: &str) -> Vec<Vec<String>> {
             let is_image = (before.contains("docker run") || before.contains("docker image"))
                 && !before.ends_with("--network");
             let name = word.trim_start_matches(['(', '$']);
-            if (position == 0 || is_image || word.starts_with("$("))
+            if (position == 0 || before == "sudo" || is_image || word.starts_with("$("))
                 && matches!(name, "corediscover" | "corediscover:latest")
             {
                 let rest = words[position + 1..].iter();
@@ -77,7 +77,10 @@ fn every_documented_command_and_flag_exists() {
     let known: BTreeSet<Vec<String>> = commands().into_iter().collect();
     let mut seen = 0;
     for (path, text) in documents() {
-        for call in calls(&text) {
+        for mut call in calls(&text) {
+            if call.first().is_some_and(|word| word == "help") {
+                call.remove(0);
+            }
             let Some(first) = call.first().filter(|word| !is_placeholder(word)) else { continue };
             if first.starts_with('-') {
                 continue;
