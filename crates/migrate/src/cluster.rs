@@ -62,11 +62,13 @@ impl Cluster {
             Side::Consul => [
                 "--from",
                 "--from-token-file",
-                "--from-ca-file, --from-client-cert, and that the port serves HTTPS",
+                "--from-ca-file, --from-tls-server-name, --from-client-cert, and that the port serves HTTPS",
             ],
-            Side::New => {
-                ["-http-addr", "-token-file, or use sudo on a secured machine", "-ca-file and -client-cert"]
-            }
+            Side::New => [
+                "-http-addr",
+                "-token-file, or use sudo on a secured machine",
+                "-ca-file, -tls-server-name and -client-cert",
+            ],
         };
         reply.and_then(Reply::accepted).map_err(|mut error| {
             if let ClientError::Status { body, .. } = &mut error {
