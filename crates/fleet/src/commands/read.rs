@@ -38,6 +38,7 @@ pub fn status(
     options: StatusOptions,
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
+    let machines = &super::remembered::or_remembered(machines, &options.units);
     if options.units.is_empty() {
         return overview::status(&mut Fleet::reach(machines, output)?, options.json, output);
     }

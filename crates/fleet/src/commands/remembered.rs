@@ -141,6 +141,16 @@ pub fn recall(
     Ok((options, Some(entry.id)))
 }
 
+/// Selects the remembered cluster for a read-only command that was given no machines. If that is not possible, the
+/// options stay as they are, and the command asks for `--machines`.
+pub(super) fn or_remembered(options: &MachineOptions, hosts: &[String]) -> MachineOptions {
+    if !hosts.is_empty() || options.has_list() || options.uses_agent() {
+        return options.clone();
+    }
+    let name = std::env::var(CLUSTER_VARIABLE).ok().filter(|name| !name.is_empty());
+    recall(options.clone(), name.as_deref()).map_or_else(|_| options.clone(), |(recalled, _)| recalled)
+}
+
 /// Remembers the machines after `fleet up`. A failure is only a warning, because the cluster works anyway.
 pub(super) fn remember(
     fleet: &Fleet,
