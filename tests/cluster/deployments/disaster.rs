@@ -74,7 +74,10 @@ fn deploy_as_documented(workstation: &Workstation, machines: &[Machine], ca: &Pe
     machines[0].shell_until("corediscover acme status --json", &|report| report.contains("ops@example.test"));
     workstation.write("compose.yaml", &adapt(&manual::block("The first deployment", "yaml")));
     assert_has(&workstation.run(&deploy), &format!("web: https://{SHOP}/"));
-    assert_eq!(workstation.run(&list).matches(" healthy").count(), 2);
+    let replicas = workstation.run(&list);
+    assert_eq!(replicas.matches(" healthy").count(), 2, "{replicas}");
+    assert_has(&replicas, &format!("https://{SHOP}/"));
+    assert_has(&workstation.run("unset COREDISCOVER_MACHINES; corediscover fleet status"), "shop-web");
     let request = format!(
         "{} --cacert {} --connect-to ::{}: || true",
         adapt(&request),

@@ -40,6 +40,21 @@ pub(super) fn secure(
     })
 }
 
+/// Changes the scheme of each URL whose host name has a certificate.
+pub(super) fn correct_schemes<'a>(remote: &Remote<'_>, endpoints: impl Iterator<Item = &'a mut String>) {
+    // An agent of an earlier release lacks this route, and has no ACME certificates either.
+    let Ok(report): anyhow::Result<Report> = remote.get(acme::PATH, &[]) else { return };
+    let proxies = ProxyFlags { own_names: report.own_names, ..ProxyFlags::default() };
+    for endpoint in endpoints {
+        let host = endpoint.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+        let Some(name) = host.and_then(|host| host.parse::<HostName>().ok()) else { continue };
+        let is_valid = report.certificates.get(&name).is_some_and(|view| view.state == State::Valid);
+        if is_valid || proxies.has_own_certificate(&name) {
+            *endpoint = endpoint.replacen("http", "https", 1);
+        }
+    }
+}
+
 fn request(
     remote: &Remote<'_>,
     mut names: BTreeSet<HostName>,

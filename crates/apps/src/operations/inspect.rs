@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::ledger::{self, Ledger};
 use super::remote::{Remote, connect};
-use super::{Access, Reporter, unknown_application};
+use super::{Access, Reporter, https, unknown_application};
 use crate::model::summary::{HistoryRow, ReplicaRow, table};
 use crate::model::unit::application_of;
 
@@ -48,8 +48,10 @@ pub fn ps(
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<u8> {
     let session = connect(access, reporter.console)?;
-    let mut rows = ReplicaRow::all(application, &Remote::new(&session)?.existing(application, services)?);
+    let remote = Remote::new(&session)?;
+    let mut rows = ReplicaRow::all(application, &remote.existing(application, services)?);
     rows.retain(|row| services.is_empty() || services.contains(&row.service));
+    https::correct_schemes(&remote, rows.iter_mut().flat_map(|row| &mut row.endpoints));
     reporter.result(&rows, &ReplicaRow::table(&rows)).map(|()| EXIT_SUCCESS)
 }
 
