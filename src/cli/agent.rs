@@ -21,8 +21,8 @@ use super::wan_flags::WanFlags;
 use super::{EXIT_SUCCESS, Output, Usage, block_on, settings_file, signals};
 
 /// Fallback hint for configuration errors that have no hint of their own.
-const CONFIGURATION_ADVICE: &str =
-    "`corediscover agent --help` lists the flags; configuration files are JSON objects with Consul's keys";
+const CONFIGURATION_ADVICE: &str = "`corediscover agent --help` lists the flags; configuration files are HCL or JSON \
+    (docs/configuration-keys.md), and the agent's user must be able to read them";
 
 /// Flags of `agent`, accepted with one dash or two.
 #[derive(clap::Args, Debug, Clone, Default)]

@@ -18,8 +18,8 @@ fn root_writes_reads_and_deletes_an_entry() {
 #[test]
 fn a_programs_token_writes_only_under_its_prefix() {
     let machine = secured_agent();
-    let [umask, policy, token, put, get] = manual::lines("Giving a program access to KV entries");
-    run(&machine, &format!("{umask}; {policy}; {token}; {put}"));
+    let [policy, token, put, get] = manual::lines("Giving a program access to KV entries");
+    run(&machine, &format!("{policy}; {token}; {put}"));
     assert_eq!(run(&machine, &get), "test");
     let (code, _, errors) = machine.types(&put.replace("app/mode", "other/mode"));
     assert!(code == 1 && errors.contains("403"), "{errors}");

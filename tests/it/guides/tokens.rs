@@ -33,16 +33,16 @@ fn root_finds_the_management_token_and_creates_a_read_only_token() {
 fn token_has_the_permissions_of_its_policy_until_it_is_revoked() {
     let server = secured();
     let [create_policy, update_policy] = lines("Writing a policy");
-    let [umask, create_token] = lines("Creating a token");
+    let [create_token] = lines("Creating a token");
     let [export, put, get] = lines("Giving a token to a program");
     let [explain] = lines("Finding out why a request was denied");
     let [list, delete] = lines("Revoking a token");
     let with_token = |line: &str, code| run(&server, &format!("{export}; {line}"), code);
 
-    let (file, rules) = (server.home().join("web.hcl"), block("Writing a policy", "hcl"));
+    let (file, rules) = (server.home().join("web-policy.hcl"), block("Writing a policy", "hcl"));
     fs::write(&file, &rules).unwrap();
     run(&server, &create_policy, 0);
-    run(&server, &format!("{umask}; {create_token}"), 0);
+    run(&server, &create_token, 0);
     assert_eq!(fs::metadata(server.home().join("web.token")).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(run(&server, &put, 1).contains("anonymous token"));
     with_token(&put, 0);

@@ -259,8 +259,8 @@ fn secure_mode_needs_a_token_for_the_api_but_not_in_files() {
     let _server = prepare_first_service(&machine);
     let (code, _, errors) = machine.types(&adapt(&machine, &example(Source::Api, "HTTP", "web")));
     assert!(code != 0 && errors.contains("403"), "{errors}");
-    let [umask, token, register, request] = manual::lines("Registering with a token");
-    run(&machine, &format!("{umask}; {token}; {register}"));
+    let [token, register, request] = manual::lines("Registering with a token");
+    run(&machine, &format!("{token}; {register}"));
     save(&machine, "shop", &example(Source::File, "Alias", "shop"));
     sudo(&machine, "corediscover reload");
     // The alias passes only if the token has registered `web`.
