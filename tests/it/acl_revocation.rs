@@ -91,6 +91,15 @@ fn await_blocking_query(machine: &Machine) {
     });
 }
 
+/// Saves a snapshot with GET, or restores one with PUT.
+fn snapshot(machine: &Machine, method: &str, body: &[u8]) -> Vec<u8> {
+    let header = format!("X-Consul-Token: {MANAGEMENT}\r\n");
+    let (status, _, body) =
+        exchange(machine.socket(8500), method, "/v1/snapshot", &header, body, TIMEOUT).unwrap();
+    assert_eq!(status, 200);
+    body
+}
+
 /// Uses a new token on every machine and deletes it. Returns each machine's next status for that token and for a valid one.
 fn statuses_after_deletion(machines: &[Machine], method: &str, path: &str) -> Vec<[u16; 2]> {
     let (secret, token) = new_token(&machines[0]);
@@ -171,19 +180,30 @@ fn dns_and_blocking_queries_follow_the_anonymous_token() {
 fn token_that_a_restore_removes_stays_refused_without_servers() {
     let mut machines = cluster(1);
     let [server, client] = &mut machines[..] else { unreachable!() };
-    let snapshot = |method, body: &[u8]| {
-        let header = format!("X-Consul-Token: {MANAGEMENT}\r\n");
-        let (status, _, body) =
-            exchange(client.socket(8500), method, "/v1/snapshot", &header, body, TIMEOUT).unwrap();
-        assert_eq!(status, 200);
-        body
-    };
-    let saved = snapshot("GET", b"");
+    let saved = snapshot(client, "GET", b"");
     let (secret, _) = new_token(server);
     assert_eq!(instances(client, &secret, "web"), Some(0));
-    snapshot("PUT", &saved);
+    snapshot(client, "PUT", &saved);
     manage(client, "GET", "/v1/catalog/nodes", &Value::Null);
     server.kill();
     assert_eq!(instances(client, MANAGEMENT, "web"), Some(0));
     assert_eq!(status(client, &secret, "GET", "/v1/catalog/nodes?stale"), 403);
+}
+
+#[test]
+fn blocking_query_with_a_token_returns_the_restored_value() {
+    let machines = cluster(1);
+    let server = &machines[0];
+    manage(server, "PUT", "/v1/kv/a", &json!("saved"));
+    let saved = snapshot(server, "GET", b"");
+    for machine in &machines {
+        manage(server, "PUT", "/v1/kv/a", &json!("discarded"));
+        let entries: Value = serde_json::from_str(&manage(machine, "GET", "/v1/kv/a", &Value::Null)).unwrap();
+        let path = format!("/v1/kv/a?raw&wait=10m&index={}", entries[0]["ModifyIndex"]);
+        let query = open(machine, MANAGEMENT, &path);
+        await_blocking_query(server);
+        snapshot(server, "PUT", &saved);
+        let text = response(query);
+        assert!(text.ends_with(r#""saved""#), "{}: {text}", machine.name);
+    }
 }

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use corediscover_agent_core::acl::{Acl, Caller, Denied};
 use corediscover_agent_core::handle::{
-    AgentHandle, Blocking, Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
+    AgentHandle, Consensus, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
     ProposeError, ReadError, ReadMode, ServerRead,
 };
 use corediscover_base::names::ClusterId;
 use corediscover_catalog::state::tables::acl::{Authorization, TokenChanged};
 use corediscover_catalog::state::{CatalogError, Command, Reply, ServerAnswer, ServerQuery, ServerRows};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 /// How often a request is repeated because its token has changed.
 const RETRIES_MAX: usize = 8;
@@ -121,14 +120,13 @@ impl Consensus for CheckedConsensus {
     async fn read(&self, mut read: ServerRead) -> Result<(ServerAnswer, Freshness), ReadError> {
         with_run(|run| run.has_contacted_leader |= read.mode != ReadMode::Stale);
         while let Some(token) = self.authorization() {
-            let begin = Instant::now();
             let query = ServerQuery::Authorized(vec![token], Box::new(read.query.clone()));
             let (response, freshness) = self.inner.read(ServerRead { query, ..read }).await?;
             let ServerRows::TokenChanged(refusal) = response.rows else { return Ok((response, freshness)) };
             self.renew(refusal).await.map_err(|error| ReadError::Failed(error.to_string()))?;
-            if let Some(Blocking { wait, .. }) = &mut read.blocking {
-                *wait = wait.saturating_sub(begin.elapsed());
-            }
+            // Servers refuse every cached token after a restore, which can also lower the awaited index. A second
+            // wait would then hide the restored rows until it timed out.
+            read.blocking = None;
         }
         self.inner.read(read).await
     }
