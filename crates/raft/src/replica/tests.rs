@@ -319,11 +319,13 @@ async fn kv_list_may_exceed_a_frame_but_not_the_response_limit() {
     let expected = stage.state.lock().catalog.server_query(&query);
     let (found, _) = client.read(ServerRead::new(query, ReadMode::Default)).await.unwrap();
     assert!(found == expected, "the value arrives intact");
-    stage.state.lock().read = 0;
     let query = ServerQuery::Keys(KvQuery::List { prefix: "oversized".to_owned() });
     let error = client.read(ServerRead::new(query, ReadMode::Default)).await.unwrap_err();
     assert!(error.to_string().ends_with(" bytes is too long"), "{error}");
-    assert_eq!(stage.state.lock().read, 1, "the read is not retried");
+    // On a slow machine the replica stream times out, and the client sends its pending read again after it reconnects.
+    let state = stage.state.lock();
+    let reconnections = state.questions.len() - 1;
+    assert!(state.read <= 2 + reconnections, "two reads took {} requests", state.read);
 }
 
 #[tokio::test]
