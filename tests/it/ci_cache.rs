@@ -89,6 +89,18 @@ fn fresh_checkout_reuses_only_crates_with_the_same_content() {
 }
 
 #[test]
+fn copy_of_the_source_leaves_out_the_files_that_fuzzers_write() {
+    let home = Home::with_checkout("built");
+    let files = ["fuzz/seeds/input", "fuzz/corpus/input", "fuzz/artifacts/input"];
+    for file in files {
+        home.write(&format!("checkout/{file}"), "");
+    }
+    home.run(None, "built");
+    let copy = home.path("cache/corediscover-ci/source");
+    assert_eq!(files.map(|file| copy.join(file).exists()), [true, false, false]);
+}
+
+#[test]
 fn run_continues_without_a_cache_that_is_turned_off_unusable_or_locked() {
     let home = Home::with_checkout("built");
     home.run(Some(""), "built");
