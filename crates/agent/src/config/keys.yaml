@@ -75,13 +75,15 @@ groups:
       - names: [server]
         type: boolean
         default: false
-        meaning: Runs the agent as a server. If the cluster already has enough servers, the agent runs as a client.
+        meaning: >-
+          Starts a new agent as a server, unless the cluster already has enough servers. The leader can promote any
+          eligible client, but prefers one with this key. The role saved in the data directory takes precedence.
       - names: [bootstrap]
         type: boolean
         default: false
         meaning: >-
-          Forms a cluster with this server alone. If an agent at a join address responds, this agent joins that cluster
-          instead.
+          Forms a cluster with this server alone. If a join address leads to an existing cluster, the agent joins that
+          cluster instead. It requires `server`.
         context: {server: true}
       - names: [bootstrap_expect]
         type: integer
@@ -107,8 +109,9 @@ groups:
 
   - title: Replacing servers
     introduction: >-
-      The `autopilot` keys apply only if the cluster has no autopilot settings yet. After that, use `corediscover
-      operator autopilot set-config`. See [how dead servers are replaced](machines.md).
+      The leader's values of these keys apply, so also set them on clients, which may be promoted. The `autopilot` keys
+      apply only if the cluster has no autopilot settings yet. After that, use `corediscover operator autopilot
+      set-config`. See [how dead servers are replaced](machines.md).
     keys:
       - names: [replace]
         type: string
@@ -196,7 +199,7 @@ groups:
       - names: [ports.http]
         type: integer
         default: 8500
-        meaning: The port of the HTTP API. `-1` disables it.
+        meaning: The port of the HTTP API. `-1` closes the port, but not a Unix socket.
       - names: [ports.https]
         type: integer
         default: -1
@@ -252,8 +255,9 @@ groups:
         type: duration
         default: "5m"
         meaning: >-
-          How long a change of only a check's output may wait before it reaches the catalog. After a check is registered
-          or changes its status, the next three outputs with which it fails do not wait.
+          The average delay before a change of only a check's output reaches the catalog. Each delay is between 0.5 and
+          1.5 times this value. After a check is registered or changes its status, the next three outputs with which it
+          fails do not wait.
       - names: [check_output_max_size]
         type: integer
         default: 4096
@@ -306,11 +310,13 @@ groups:
       - names: [dns_config.udp_answer_limit]
         type: integer
         default: 3
-        meaning: The maximum number of answers in a UDP response without EDNS.
+        meaning: The maximum number of answers in a UDP response without EDNS. A value above 8 is treated as 8.
       - names: [dns_config.a_record_limit]
         type: integer
         default: 0
-        meaning: The maximum number of address records in any response. `0` means no limit.
+        meaning: >-
+          The maximum number of A, AAAA and CNAME records in the answer section. It does not limit SRV answers. `0`
+          means no limit.
       - names: [dns_config.enable_truncate]
         type: boolean
         default: false
@@ -367,7 +373,7 @@ groups:
       - names: [max_query_time]
         type: duration
         default: "10m"
-        meaning: The longest time that a blocking query may wait.
+        meaning: The longest time that a blocking query may wait. The agent adds up to 1/16 of the wait time as jitter.
       - names: [ui_config.enabled, ui]
         type: boolean
         unset: This machine only
@@ -384,7 +390,8 @@ groups:
       - names: [limits.http_max_conns_per_client]
         type: integer
         default: 200
-        meaning: The maximum number of HTTP connections from one address. `0` means no limit.
+        meaning: >-
+          The maximum number of HTTP connections from one address. Loopback addresses are exempt. `0` means no limit.
       - names: [limits.rpc_max_conns_per_client]
         type: integer
         unset: "100"
@@ -420,30 +427,39 @@ groups:
       - names: [acl.enabled]
         type: boolean
         unset: Not set
-        meaning: Enables or disables ACLs. Only a server that sets this explicitly can change the cluster's policy.
+        meaning: >-
+          Enables ACLs on this agent. The cluster's policy changes once all servers set the same value explicitly. An
+          agent enforces the cluster's policy even if it sets `false`.
       - names: [acl_datacenter]
         type: string
         meaning: Enables ACLs and names the primary datacenter. `acl.enabled` and `primary_datacenter` take precedence.
       - names: [acl.default_policy, acl_default_policy]
         type: string
         default: "allow"
-        meaning: Whether to `allow` or `deny` a request that no rule matches. Secure mode always denies it.
+        meaning: >-
+          Whether to `allow` or `deny` a request that no rule matches. The key applies only with `acl.enabled`. The
+          request is always denied in secure mode, or if the cluster's policy is `deny`.
         example: "deny"
       - names: [acl.down_policy, acl_down_policy]
         type: string
         default: "extend-cache"
         meaning: >-
           Applies while no server is reachable. `extend-cache` and `async-cache` keep cached tokens valid, `deny`
-          rejects all tokens, and `allow` lets uncached tokens do everything.
+          rejects them after `acl.token_ttl`, and `allow` keeps them valid and lets uncached tokens do everything. The
+          security modes `audit` and `on` treat `allow` as `extend-cache`.
         example: "deny"
       - names: [acl.token_ttl, acl_ttl]
         type: duration
         default: "30s"
-        meaning: How long the agent caches a token.
+        meaning: >-
+          How long the agent caches an unchanged token. [Changes take effect
+          sooner](acls.md#when-a-change-takes-effect).
       - names: [acl.enable_key_list_policy, acl_enable_key_list_policy]
         type: boolean
         default: false
-        meaning: Requires the `list` permission for listing KV entries.
+        meaning: >-
+          Requires the `list` permission for listing KV entries. The setting applies only with `acl.enabled`, and
+          `false` does not override the cluster's policy.
       - names: [acl.enable_token_persistence]
         type: boolean
         default: false
@@ -455,22 +471,34 @@ groups:
         extension: true
       - names: [acl.tokens.initial_management, acl.tokens.master, acl_master_token]
         type: string
-        meaning: The secret of a management token, which the leader creates whenever it is missing.
+        meaning: >-
+          The secret of a management token, which the leader creates whenever it is missing. The leader's configuration
+          must also set `acl.enabled` or `secure`.
       - names: [acl.tokens.default, acl_token]
         type: string
         meaning: The token for requests that have no token.
       - names: [acl.tokens.agent, acl_agent_token]
         type: string
-        meaning: The token for the agent's own reads and writes, such as registering its node.
+        unset: "`acl.tokens.default`"
+        meaning: >-
+          The token with which the agent requests its `auto_encrypt` certificate. Outside secure mode, it also
+          authorizes the results of `exec`, and local requests for the reboot lock that have no token. The agent needs
+          no token to register its node.
       - names: [acl.tokens.agent_recovery, acl.tokens.agent_master, acl_agent_master_token]
         type: string
         meaning: A secret that grants access to this agent even while no server is reachable.
       - names: [acl.tokens.dns]
         type: string
-        meaning: The token for DNS queries.
+        unset: "`acl.tokens.default`"
+        meaning: >-
+          The token for DNS queries. In secure mode, DNS also serves all nodes and services that the token does not
+          explicitly deny.
       - names: [acl.tokens.config_file_service_registration]
         type: string
-        meaning: The token that registers the services and checks in configuration files, unless they have their own.
+        unset: "`acl.tokens.default`"
+        meaning: >-
+          The token that registers the services and checks in configuration files, unless they have their own. In the
+          security modes `audit` and `on`, they are registered without a token.
       - names: [acl.tokens.replication, acl_replication_token]
         type: string
         meaning: >-
@@ -484,7 +512,9 @@ groups:
     keys:
       - names: [encrypt]
         type: string
-        meaning: The cluster key, as printed by `corediscover keygen`.
+        meaning: >-
+          The cluster key, as printed by `corediscover keygen`. The keyring in the data directory takes precedence,
+          unless you change this value to a new key.
         example: "AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA="
       - names: [encrypt_file]
         type: path
@@ -497,7 +527,10 @@ groups:
       - names: [encrypt_verify_outgoing]
         type: boolean
         unset: Follows the cluster
-        meaning: If `true`, the agent never sends unencrypted traffic, even during the transition.
+        meaning: >-
+          If `true`, the agent encrypts the gossip and RPC requests that it sends, even during the transition. Its
+          identity queries and its responses to unencrypted requests can be unencrypted until it rejects agents without
+          the key.
       - names: [disable_keyring_file]
         type: boolean
         default: false
@@ -505,9 +538,9 @@ groups:
 
   - title: TLS
     introduction: >-
-      `tls.defaults` applies to the HTTPS API and to connections between agents. `tls.https` overrides it for the API,
-      and `tls.internal_rpc` overrides it between agents. A reload also reads the files again. See [the TLS
-      guide](encryption.md).
+      `tls.defaults` applies to the HTTPS API and to RPC connections between agents, but not to gossip. `tls.https`
+      overrides it for the API, and `tls.internal_rpc` overrides it between agents. A reload also reads the files again.
+      See [the TLS guide](encryption.md).
     context: {ports.https: 8501, tls.defaults.ca_file: ca, tls.defaults.cert_file: cert, tls.defaults.key_file: key}
     keys:
       - names: [tls.defaults.ca_file, ca_file]
@@ -667,8 +700,9 @@ groups:
         type: string
         unset: The default ACL policy
         meaning: >-
-          Whether this agent admits the clients of [Connect-native services](encryption.md#connect-native-services):
-          `allow` or `deny`.
+          Whether `/v1/agent/connect/authorize` admits the clients of [Connect-native
+          services](encryption.md#connect-native-services): `allow` or `deny`. A stored intention that restricts any
+          client of a service denies all of its clients.
         example: "deny"
 
   - title: Other datacenters
@@ -854,7 +888,7 @@ groups:
         meaning: Keeps tags that were changed through the catalog API, instead of restoring `tags`.
       - names: [token]
         type: string
-        meaning: The ACL token that registers the service.
+        meaning: The ACL token that registers the service. The security modes `audit` and `on` do not require one.
       - names: [connect.native]
         type: boolean
         default: false
@@ -880,7 +914,8 @@ groups:
     introduction: >-
       These are the fields of a `check` block or an element of `checks`, at the top level or in a service. A check needs
       one of `http`, `tcp`, `udp`, `grpc`, `h2ping`, `args`, `script`, `os_service`, `ttl` or an alias. Checks that run
-      commands also need `enable_local_script_checks`.
+      commands also need `enable_local_script_checks` or `enable_script_checks`. The thresholds for consecutive results
+      do not apply to a check's first result, or to TTL and alias checks.
     context: {check.name: web, check.http: "http://localhost/", check.interval: 10s}
     keys:
       - names: [name]
@@ -891,7 +926,8 @@ groups:
         type: string
         unset: "`name`; `service:<id>` in a service"
         meaning: >-
-          The ID, which must be unique on the node. Several checks of one service get the suffixes `:1`, `:2` and so on.
+          The ID, which must be unique on the node. If a service has several checks, their default IDs get the suffixes
+          `:1`, `:2` and so on.
       - names: [service_id]
         type: string
         meaning: The instance that a top-level check belongs to. Without it, the check applies to the whole node.
@@ -908,13 +944,15 @@ groups:
         example: "passing"
       - names: [token]
         type: string
-        meaning: The ACL token that registers the check.
+        meaning: >-
+          The ACL token that registers the check, and with which an alias check reads its target. A check of a service
+          uses the service's token by default.
       - names: [interval]
         type: duration
         meaning: The time between runs, at least one second. It is required except for TTL and alias checks.
       - names: [timeout]
         type: duration
-        unset: "10 seconds; 30 for commands"
+        unset: "10 seconds; 30 for commands and `os_service`"
         meaning: The timeout of one run.
       - names: [http]
         type: string
@@ -1006,7 +1044,7 @@ groups:
       - names: [success_before_passing]
         type: integer
         default: 0
-        meaning: The number of consecutive successes before the check passes.
+        meaning: The number of consecutive successes before the check passes. A warning counts as a success.
       - names: [failures_before_critical]
         type: integer
         default: 0
@@ -1030,9 +1068,10 @@ groups:
   - title: Watch fields
     block: watches
     introduction: >-
-      Each element of `watches` needs a `type` and one handler: `args`, `handler` or `http_handler_config`. A handler
-      runs as the agent's user, but without the capability to bind privileged ports. [The KV guide](kv.md) has examples.
-      Watches of Consul's types `agent_service` and `connect_proxy_config` are ignored with a warning.
+      Each element of `watches` needs a `type` and one handler: `args`, `handler`, or `http_handler_config` with
+      `handler_type = "http"`. A handler runs as the agent's user, but without the capability to bind privileged ports.
+      [The KV guide](kv.md) has examples. Watches of Consul's types `agent_service` and `connect_proxy_config` are
+      ignored with a warning.
     context: {watches.type: service, watches.service: web, watches.args: [cat]}
     keys:
       - names: [type]
@@ -1079,7 +1118,9 @@ groups:
         meaning: The datacenter to query.
       - names: [token]
         type: string
-        meaning: The ACL token for the queries.
+        meaning: >-
+          The ACL token for the queries. Without one, the watch uses `acl.tokens.default`. In secure mode, such a watch
+          can read everything in its datacenter, unless ACLs are enabled explicitly and a default token is set.
       - names: [stale]
         type: boolean
         default: false
@@ -1131,7 +1172,7 @@ groups:
         meaning: Creates the CA when this server leads a cluster that has none.
       - names: [ca_config.leaf_cert_ttl]
         type: duration
-        unset: "72 hours"
+        unset: "Unchanged; 72 hours for a new CA"
         meaning: The lifetime of issued certificates, from `10s` to `8760h`.
       - names: [ca_config.cluster_id]
         type: string
