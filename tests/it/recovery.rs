@@ -162,9 +162,8 @@ fn cluster_of(machine: &Machine, of: &Machine) -> Option<String> {
 #[test]
 fn client_with_acls_recovers_the_cluster_with_the_steps_in_the_hint() {
     let mut lost = server("lost", &[]);
-    let acl = r#"acl { enabled = true, default_policy = "deny" }"#;
-    let mut client =
-        Machine::agent("client", &["-retry-join", &lost.address.to_string(), "-hcl", acl]).started();
+    // The client has no `acl` block, so the hint must name every setting that it needs.
+    let mut client = Machine::agent("client", &["-retry-join", &lost.address.to_string()]).started();
     eventually(TIMEOUT, "the client is in the catalog", || read(&client, "catalog/nodes")?.get(1).cloned());
     let own = read(&lost, "agent/self").unwrap();
     let recover =
@@ -172,11 +171,14 @@ fn client_with_acls_recovers_the_cluster_with_the_steps_in_the_hint() {
     run(&client, "corediscover kv put a kept && corediscover snapshot save backup.snap", 0);
     lost.kill();
     let refusal = run(&client, &format!("{recover} -token not-cached"), 1);
-    assert!(refusal.contains("acl.down_policy"), "{refusal}");
+    for key in ["acl.enabled", "acl.default_policy", "acl.down_policy", "acl.tokens.initial_management"] {
+        assert!(refusal.contains(key), "{refusal}");
+    }
 
     client.stop();
-    let settings =
-        format!(r#"acl {{ down_policy = "allow", tokens {{ initial_management = "{MANAGEMENT}" }} }}"#);
+    let settings = format!(
+        r#"acl {{ enabled = true, default_policy = "deny", down_policy = "allow", tokens {{ initial_management = "{MANAGEMENT}" }} }}"#
+    );
     client.append_flags(&["-hcl", &settings]);
     client.start();
     for line in [recover.as_str(), "corediscover snapshot restore backup.snap"] {

@@ -10,9 +10,10 @@ use crate::cli::{EXIT_SUCCESS, Output, Usage, block_on};
 
 /// Tokens are stored only on servers, so a client needs another way to authorize the recovery.
 const WITHOUT_SERVERS: &str = "if a server is left, run this there. In a secured cluster, run it with sudo and without a \
-    token. Otherwise restart this agent with `acl.down_policy = \"allow\"` and a secret in \
-    `acl.tokens.initial_management`, and repeat the command. That policy allows every request until the cluster is \
-    recovered, so first close the HTTP port to other machines, and remove the policy afterwards (docs/backup.md)";
+    token. Otherwise restart this agent with `acl.enabled = true`, your cluster's `acl.default_policy`, \
+    `acl.down_policy = \"allow\"` and a secret in `acl.tokens.initial_management`, and repeat the command. That down \
+    policy allows every request until the cluster is recovered, so first close the HTTP port to other machines, and \
+    remove the down policy afterwards (docs/backup.md)";
 
 /// Arguments of `operator recover`.
 #[derive(clap::Args)]
