@@ -51,7 +51,8 @@ pub struct Encrypt {
     pub key: Option<ClusterKey>,
     /// Whether agents without the key are rejected; `None` follows the cluster's setting.
     pub demanded: Option<bool>,
-    /// Never send unencrypted traffic, even while the cluster is migrating to encryption.
+    /// Encrypt gossip and RPC requests even while the cluster is migrating to encryption. Identity queries and
+    /// responses to unencrypted requests can be unencrypted until agents without the key are rejected.
     pub never_plain: bool,
     /// Whether the keyring is kept only in memory.
     pub in_memory: bool,
