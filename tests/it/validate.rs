@@ -1,4 +1,4 @@
-//! Tests that `validate` finds the settings with which an agent would not start.
+//! Tests that `validate` finds the settings with which an agent would not start, and those that have no effect.
 
 use crate::support::{decode_output, shell};
 
@@ -51,6 +51,44 @@ fn reports_what_would_stop_the_agent_and_writes_nothing() {
     ));
     assert!(code == 0 && errors.contains("the certificates were not checked"), "{errors}");
     assert_eq!(run("ls -A data").1, "");
+}
+
+#[test]
+fn warns_about_a_setting_until_it_takes_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let warnings = |settings: &str| {
+        let content = format!("data_dir = \".\"\nbind_addr = \"127.0.0.1\"\n{settings}");
+        let line = format!("echo '{content}' >agent.hcl; corediscover validate agent.hcl");
+        let (code, _, errors) = decode_output(&shell(dir.path(), &line).output().unwrap());
+        assert_eq!(code, 0, "{settings}: {errors}");
+        errors
+    };
+    for (ignored, corrected, warning) in [
+        (
+            "acl { enable_key_list_policy = true }",
+            "acl { enable_key_list_policy = true, enabled = true }",
+            "`acl.enable_key_list_policy` has no effect",
+        ),
+        (
+            r#"acl { tokens { initial_management = "secret" } }"#,
+            r#"acl { enabled = true, tokens { initial_management = "secret" } }"#,
+            "`acl.tokens.initial_management` has no effect",
+        ),
+        (
+            r#"watches { type = "nodes", args = ["true"], http_handler_config { path = "http://127.0.0.1/" } }"#,
+            r#"watches { type = "nodes", handler_type = "http", http_handler_config { path = "http://127.0.0.1/" } }"#,
+            "no effect: watches.http_handler_config",
+        ),
+        (
+            r#"addresses { dns = "unix:///run/dns.sock" }"#,
+            r#"addresses { dns = "127.0.0.1" }"#,
+            "DNS is not served on unix sockets",
+        ),
+    ] {
+        let (before, after) = (warnings(ignored), warnings(corrected));
+        assert!(before.contains(warning), "{ignored}: {before}");
+        assert!(!after.contains(warning), "{corrected}: {after}");
+    }
 }
 
 #[test]

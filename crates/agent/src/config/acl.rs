@@ -123,15 +123,32 @@ impl AclFragment {
         }
     }
 
+    /// Returns a warning for each setting that applies only if this agent's own configuration enables ACLs.
+    fn warnings_without_acls(&self) -> impl Iterator<Item = String> {
+        let denies = self.default_policy == Some(DefaultPolicy::Deny);
+        // With `acl.enabled` alone, the servers would change the cluster's default policy to `allow`.
+        let advice = if denies {
+            "add that key to enable ACLs"
+        } else {
+            "add that key together with your cluster's `acl.default_policy`"
+        };
+        let settings = [
+            (denies, "acl.default_policy = \"deny\""),
+            (self.enable_key_list_policy == Some(true), "acl.enable_key_list_policy"),
+            (self.tokens.initial_management.is_some(), "acl.tokens.initial_management"),
+        ];
+        settings.into_iter().filter(|(is_set, _)| *is_set).map(move |(_, setting)| {
+            format!("`{setting}` has no effect without `acl.enabled = true`; {advice}")
+        })
+    }
+
     pub(super) fn check(self, warnings: &mut Vec<String>) -> Acl {
         let usual = acl::Settings::default();
         let enabled = self.enabled.or(self.datacenter).unwrap_or(false);
         let secure = self.secure.unwrap_or(false);
         warnings.extend(default_policy_warning(secure, self.default_policy));
-        if !secure && !enabled && self.enabled.is_none() && self.default_policy == Some(DefaultPolicy::Deny) {
-            warnings.push(
-                "`acl.default_policy = \"deny\"` has no effect without `acl.enabled = true`; add that key to enable ACLs".to_owned(),
-            );
+        if !secure && !enabled && self.enabled.is_none() {
+            warnings.extend(self.warnings_without_acls());
         }
         let settings = acl::Settings {
             enabled,

@@ -53,6 +53,11 @@ impl Addresses {
             }
             _ => Vec::new(),
         };
+        if fragment.addresses_dns.as_deref().is_some_and(|own| own.contains("unix:")) {
+            warnings.push(
+                "addresses.dns: DNS is not served on unix sockets, so 127.0.0.1 is used instead; set an IP address".to_owned(),
+            );
+        }
         let (dns_key, dns) = of("addresses.dns", fragment.addresses_dns.as_deref());
         Ok(Self {
             bind,

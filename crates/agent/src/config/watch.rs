@@ -96,6 +96,9 @@ impl WatchDefinition {
         let wrong = |text: &str| (item.line(), format!("watches: {text}"));
         let script = script.filter(|text| !text.trim().is_empty());
         let args = args.filter(|words| !words.is_empty());
+        if post.is_some() && kind != "http" {
+            unused.push("watches.http_handler_config without `handler_type = \"http\"`".to_owned());
+        }
         let handler = match (kind.as_str(), script, args, post) {
             ("http", None, None, Some(post)) => WatchHandler::Post(post),
             ("http", None, None, None) => {
