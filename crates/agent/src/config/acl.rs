@@ -125,21 +125,18 @@ impl AclFragment {
 
     /// Returns a warning for each setting that applies only if this agent's own configuration enables ACLs.
     fn warnings_without_acls(&self) -> impl Iterator<Item = String> {
-        let denies = self.default_policy == Some(DefaultPolicy::Deny);
-        // With `acl.enabled` alone, the servers would change the cluster's default policy to `allow`.
-        let advice = if denies {
-            "add that key to enable ACLs"
-        } else {
-            "add that key together with your cluster's `acl.default_policy`"
-        };
+        // With `acl.enabled` alone, the servers would replace the cluster's policy with the weaker defaults.
+        const ADVICE: &str = "remove the setting, or add that key together with your cluster's values of \
+            `acl.default_policy` and `acl.enable_key_list_policy`";
         let settings = [
-            (denies, "acl.default_policy = \"deny\""),
+            (self.default_policy == Some(DefaultPolicy::Deny), "acl.default_policy = \"deny\""),
             (self.enable_key_list_policy == Some(true), "acl.enable_key_list_policy"),
             (self.tokens.initial_management.is_some(), "acl.tokens.initial_management"),
         ];
-        settings.into_iter().filter(|(is_set, _)| *is_set).map(move |(_, setting)| {
-            format!("`{setting}` has no effect without `acl.enabled = true`; {advice}")
-        })
+        settings
+            .into_iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, setting)| format!("`{setting}` has no effect without `acl.enabled = true`; {ADVICE}"))
     }
 
     pub(super) fn check(self, warnings: &mut Vec<String>) -> Acl {

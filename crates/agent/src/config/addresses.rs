@@ -55,7 +55,7 @@ impl Addresses {
         };
         if fragment.addresses_dns.as_deref().is_some_and(|own| own.contains("unix:")) {
             warnings.push(
-                "addresses.dns: DNS is not served on unix sockets, so 127.0.0.1 is used instead; set an IP address".to_owned(),
+                "addresses.dns: DNS is not served on unix sockets, so the path is treated as 127.0.0.1; set an IP address".to_owned(),
             );
         }
         let (dns_key, dns) = of("addresses.dns", fragment.addresses_dns.as_deref());
