@@ -171,7 +171,13 @@ fn client_with_acls_recovers_the_cluster_with_the_steps_in_the_hint() {
     run(&client, "corediscover kv put a kept && corediscover snapshot save backup.snap", 0);
     lost.kill();
     let refusal = run(&client, &format!("{recover} -token not-cached"), 1);
-    for key in ["acl.enabled", "acl.default_policy", "acl.down_policy", "acl.tokens.initial_management"] {
+    for key in [
+        "acl.enabled",
+        "acl.default_policy",
+        "acl.enable_key_list_policy",
+        "acl.down_policy",
+        "acl.tokens.initial_management",
+    ] {
         assert!(refusal.contains(key), "{refusal}");
     }
 

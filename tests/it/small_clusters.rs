@@ -63,6 +63,7 @@ fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
     let (_, cluster) = refusal.split_once("operator recover -cluster ").unwrap();
     let cluster = &cluster[..36];
     assert!(refusal.contains("no KV entries") && refusal.contains("-force"), "{refusal}");
+    assert!(refusal.contains("snapshot restore FILE"), "{refusal}");
     let recover = recover.replace("ID", cluster);
     let (code, _, error) = client.types(&recover);
     assert!(code == 1 && error.contains("nothing to recover"), "{error}");

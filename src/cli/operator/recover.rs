@@ -10,10 +10,10 @@ use crate::cli::{EXIT_SUCCESS, Output, Usage, block_on};
 
 /// Tokens are stored only on servers, so a client needs another way to authorize the recovery.
 const WITHOUT_SERVERS: &str = "if a server is left, run this there. In a secured cluster, run it with sudo and without a \
-    token. Otherwise restart this agent with `acl.enabled = true`, your cluster's `acl.default_policy`, \
-    `acl.down_policy = \"allow\"` and a secret in `acl.tokens.initial_management`, and repeat the command. That down \
-    policy allows every request until the cluster is recovered, so first close the HTTP port to other machines, and \
-    remove the down policy afterwards (docs/backup.md)";
+    token. Otherwise restart this agent with `acl.enabled = true`, your cluster's values of `acl.default_policy` and \
+    `acl.enable_key_list_policy`, `acl.down_policy = \"allow\"` and a secret in `acl.tokens.initial_management`. Then \
+    repeat the command. That down policy allows every request until the cluster is recovered, so first close the HTTP \
+    port to other machines, and remove the down policy afterwards (docs/backup.md)";
 
 /// Arguments of `operator recover`.
 #[derive(clap::Args)]
@@ -81,7 +81,8 @@ fn what_it_does(has_keys: bool, cluster: &str) -> anyhow::Error {
         "this machine is a client: it has the cluster's nodes, services and checks, but no KV entries",
         format!(
             "if a server is left, run this there. If all are gone for good, run `{command} -force` here, then restore \
-             the KV entries from the last `operator export` with `corediscover operator import FILE`"
+             a backup with `corediscover snapshot restore FILE`. An export has no tokens, but `corediscover operator import FILE` \
+             restores its KV entries. With `verify_server_hostname`, first give this agent a server certificate"
         ),
     )
 }
