@@ -11,6 +11,7 @@
 //! | [`federation`] | the interface to other datacenters, and its messages |
 //! | `metrics`, [`telemetry`] | counters and timers; gauges, and the formats in which metrics are reported |
 //! | [`protection`] | the agent's report on its listeners and certificates, for `doctor` |
+//! | [`large_message`] | the encoders and decoders that are compiled only once |
 //! | [`codec`], [`connection_limits`], [`join_address`] | the encoding, limits and addresses that several listeners share |
 //!
 //! # Flows
@@ -44,6 +45,7 @@ pub mod connection_limits;
 pub mod federation;
 pub mod handle;
 pub mod join_address;
+pub mod large_message;
 mod metrics;
 pub mod protection;
 pub mod telemetry;

@@ -33,6 +33,7 @@ use corediscover_base::secret::Secret;
 pub use corediscover_base::url::escape;
 use corediscover_host::names;
 use corediscover_host::tls::{self, Trust};
+use futures_util::future::BoxFuture;
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -313,51 +314,55 @@ impl Client {
         self.get(path, query).await?.accepted()?.json(path)
     }
 
-    async fn request_within(
-        &self,
+    fn request_within<'a>(
+        &'a self,
         method: Method,
-        path: &str,
-        query: Query<'_>,
+        path: &'a str,
+        query: Query<'a>,
         body: Bytes,
         time_max: Duration,
-    ) -> Result<Reply, ClientError> {
-        // Reject dot segments, because URL normalization would turn `deregister/..` into a different request.
-        if let Some(dots) = path.split('/').find(|part| matches!(*part, "." | "..")) {
-            return Err(ClientError::Name(dots.to_owned()));
-        }
-        let lacks_length = body.is_empty() && method == Method::PUT;
-        let is_fleet_lock = matches!(path, "/v1/pre-reboot" | "/v1/steady-state");
-        let request = |http: &reqwest::Client| {
-            let mut request = http.request(method.clone(), format!("{}{path}", self.base)).timeout(time_max);
-            if !body.is_empty() {
-                request = request.body(body.clone());
+    ) -> BoxFuture<'a, Result<Reply, ClientError>> {
+        Box::pin(async move {
+            // Reject dot segments, because URL normalization would turn `deregister/..` into a different request.
+            if let Some(dots) = path.split('/').find(|part| matches!(*part, "." | "..")) {
+                return Err(ClientError::Name(dots.to_owned()));
             }
-            if is_fleet_lock {
-                request = request.header("fleet-lock-protocol", "true");
+            let lacks_length = body.is_empty() && method == Method::PUT;
+            let is_fleet_lock = matches!(path, "/v1/pre-reboot" | "/v1/steady-state");
+            let request = |http: &reqwest::Client| {
+                let mut request =
+                    http.request(method.clone(), format!("{}{path}", self.base)).timeout(time_max);
+                if !body.is_empty() {
+                    request = request.body(body.clone());
+                }
+                if is_fleet_lock {
+                    request = request.header("fleet-lock-protocol", "true");
+                }
+                if lacks_length {
+                    // Without `Content-Length`, a proxy in front of the agent may respond with 411.
+                    request = request.header(CONTENT_LENGTH, 0);
+                }
+                request
+            };
+            let response = self.send(request, path, query).await?;
+            let status = response.status().as_u16();
+            let headers = response
+                .headers()
+                .iter()
+                .map(|(name, value)| {
+                    (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
+                })
+                .collect();
+            let body = response.bytes().await.map_err(|source| self.unreachable(source))?;
+            let reply = Reply { status, headers, body };
+            let is_complete = reply.headers.contains_key("x-corediscover-results-complete");
+            if reply.is_filtered()
+                || reply.denies_by_default() && self.token.current().is_none() && !is_complete
+            {
+                self.may_be_filtered.store(true, Ordering::Relaxed);
             }
-            if lacks_length {
-                // Without `Content-Length`, a proxy in front of the agent may respond with 411.
-                request = request.header(CONTENT_LENGTH, 0);
-            }
-            request
-        };
-        let response = self.send(request, path, query).await?;
-        let status = response.status().as_u16();
-        let headers = response
-            .headers()
-            .iter()
-            .map(|(name, value)| {
-                (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
-            })
-            .collect();
-        let body = response.bytes().await.map_err(|source| self.unreachable(source))?;
-        let reply = Reply { status, headers, body };
-        let is_complete = reply.headers.contains_key("x-corediscover-results-complete");
-        if reply.is_filtered() || reply.denies_by_default() && self.token.current().is_none() && !is_complete
-        {
-            self.may_be_filtered.store(true, Ordering::Relaxed);
-        }
-        Ok(reply)
+            Ok(reply)
+        })
     }
 
     /// Sends a request with this client's credentials. A write may be repeated too, because 403 means that the

@@ -40,7 +40,7 @@ impl Backend for Services {
             let agent = &self.agent;
             agent.acl.await_cluster_policy().await.map_err(Failure::other)?;
             match call {
-                Call::Api(request) => Ok(Reply::Api(Box::pin(self.api.serve_forwarded(*request)).await)),
+                Call::Api(request) => Ok(Reply::Api(self.api.serve_forwarded(*request).await)),
                 Call::Lookup(request) => Box::pin(lookup::serve(agent, *request)).await,
                 Call::Acls { token, known, wait, wants_delta } => {
                     Box::pin(primary::export(agent, token, known, wait, wants_delta)).await

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Order, OrderReply};
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_catalog::sync::servers::MembershipStatus;
 use corediscover_host::tasks::Spawner;
 use corediscover_raft::rpc::messages::OrderAnswer;
@@ -37,11 +37,11 @@ impl StandingClient {
         nomination: Option<u64>,
     ) -> Option<MembershipStatus> {
         self.channels.lock().retain(|address, _| servers.contains(address));
-        let request = encode(&Order::Standing { id, nomination }).ok()?;
+        let request = Order::Standing { id, nomination }.encode().ok()?;
         for address in servers {
             let channel = self.channel(*address);
             match channel.call(Method::OrderHere, request.clone(), RESPONSE_TIMEOUT).await {
-                Ok(body) => match decode::<OrderAnswer>(&body) {
+                Ok(body) => match OrderAnswer::decode(&body) {
                     Ok(Ok(OrderReply::Standing(standing))) => return Some(standing),
                     Ok(Ok(_)) => {
                         tracing::debug!(%address, "unexpected response to a query for this server's role");

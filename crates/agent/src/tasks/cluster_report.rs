@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Order, OrderReply};
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::names::ClusterId;
 use corediscover_catalog::sync::servers::Report;
 use corediscover_host::tasks::Spawner;
@@ -24,9 +24,9 @@ pub(crate) async fn fetch(
 ) -> anyhow::Result<(ClusterId, Report)> {
     let connection = Connection::open(address, requester, spawner).await?;
     let cluster = connection.peer().cluster.clone();
-    let response = connection.call(Method::Order, encode(&Order::Report)?, RESPONSE_TIMEOUT).await;
+    let response = connection.call(Method::Order, Order::Report.encode()?, RESPONSE_TIMEOUT).await;
     connection.close();
-    match decode::<OrderAnswer>(&response?)? {
+    match OrderAnswer::decode(&response?)? {
         Ok(OrderReply::Report(report)) => {
             Ok((cluster.context("the server has not joined a cluster yet")?, *report))
         }

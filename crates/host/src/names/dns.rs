@@ -5,6 +5,7 @@
 use std::io::{Error, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};
 
+use futures_util::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_resolver::Resolver;
@@ -43,32 +44,42 @@ impl From<Failure> for Error {
 type Outcome = std::result::Result<Vec<IpAddr>, Failure>;
 
 /// Returns at least one address. The next configuration is only used if no server of the previous one responds.
-pub(super) async fn find(host: &str, configurations: &[ResolvConf]) -> Result<Vec<IpAddr>> {
-    let mut last = None;
-    for configuration in configurations {
-        let mut failure = None;
-        let mut skips_search = false;
-        for candidate in configuration.candidates(host) {
-            let is_searched = candidate != host.trim_end_matches('.');
-            let Some(name) = parse(&candidate).filter(|_| !(is_searched && skips_search)) else { continue };
-            match query_servers(&name, configuration).await {
-                Some(Ok(found)) => return Ok(found),
-                Some(Err(unreachable @ Failure::Unreachable(..))) => {
-                    // As glibc does, give up on the other search domains but still try the name itself.
-                    skips_search |= is_searched;
-                    failure = Some(unreachable);
+pub(super) fn find<'a>(
+    host: &'a str,
+    configurations: &'a [ResolvConf],
+) -> BoxFuture<'a, Result<Vec<IpAddr>>> {
+    Box::pin(async move {
+        let mut last = None;
+        for configuration in configurations {
+            let mut failure = None;
+            let mut skips_search = false;
+            for candidate in configuration.candidates(host) {
+                let is_searched = candidate != host.trim_end_matches('.');
+                let Some(name) = parse(&candidate).filter(|_| !(is_searched && skips_search)) else {
+                    continue;
+                };
+                match query_servers(&name, configuration).await {
+                    Some(Ok(found)) => return Ok(found),
+                    Some(Err(unreachable @ Failure::Unreachable(..))) => {
+                        // As glibc does, give up on the other search domains but still try the name itself.
+                        skips_search |= is_searched;
+                        failure = Some(unreachable);
+                    }
+                    // A server's error is more useful to report than a miss in another search domain.
+                    Some(Err(other)) if !matches!(failure, Some(Failure::Rejected(..))) => {
+                        failure = Some(other);
+                    }
+                    _ => {}
                 }
-                // A server's error is more useful to report than a miss in another search domain.
-                Some(Err(other)) if !matches!(failure, Some(Failure::Rejected(..))) => failure = Some(other),
-                _ => {}
+            }
+            last = failure;
+            if !matches!(last, Some(Failure::Unreachable(..))) {
+                break;
             }
         }
-        last = failure;
-        if !matches!(last, Some(Failure::Unreachable(..))) {
-            break;
-        }
-    }
-    Err(last.map_or_else(|| Error::new(ErrorKind::InvalidInput, "it is not a valid host name"), Error::from))
+        Err(last
+            .map_or_else(|| Error::new(ErrorKind::InvalidInput, "it is not a valid host name"), Error::from))
+    })
 }
 
 /// Builds a name from raw labels, because hickory's parsers reject some that glibc accepts, such as `web_1`.

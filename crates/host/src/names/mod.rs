@@ -77,8 +77,7 @@ pub async fn connect(address: &str) -> Result<TcpStream> {
 }
 
 async fn query(host: &str, configurations: &[ResolvConf]) -> Result<Vec<SocketAddr>> {
-    // Boxed, so that hickory's large futures do not become part of every caller's.
-    match Box::pin(dns::find(host, configurations)).await {
+    match dns::find(host, configurations).await {
         Ok(found) => Ok(found.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect()),
         Err(error) => local::own_addresses(host).ok_or(error),
     }

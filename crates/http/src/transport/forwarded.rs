@@ -1,5 +1,6 @@
 //! Serves a request that another datacenter has forwarded, with the same permissions and limits as any other.
 
+use futures_util::future::BoxFuture;
 use hyper::HeaderMap;
 
 use super::body::BodyLimit;
@@ -16,24 +17,27 @@ use corediscover_agent_core::handle::ReadMode;
 
 impl InProcessApi {
     /// Handles a request from another datacenter. A route that is closed to other datacenters is not found.
-    pub async fn serve_forwarded(&self, forwarded: ApiRequest) -> ApiReply {
-        let route = routes().find(|route| route.method == forwarded.method && route.path == forwarded.route);
-        let Some(route) = route.filter(|route| route.forward != Forward::Never) else {
-            return not_found().into_reply();
-        };
-        let mut reply = self
-            .respond(&route, forwarded)
-            .await
-            .unwrap_or_else(|error| refusal(&route, &error))
-            .into_reply();
-        let agent = &self.api.agent;
-        if matches!(route.forward, Forward::ToOwner(_))
-            && reply.status == 200
-            && agent.consensus.barrier(ReadMode::Default).await.is_ok()
-        {
-            reply.acl_index = agent.replica.load().acl_index();
-        }
-        reply
+    pub fn serve_forwarded(&self, forwarded: ApiRequest) -> BoxFuture<'_, ApiReply> {
+        Box::pin(async move {
+            let route =
+                routes().find(|route| route.method == forwarded.method && route.path == forwarded.route);
+            let Some(route) = route.filter(|route| route.forward != Forward::Never) else {
+                return not_found().into_reply();
+            };
+            let mut reply = self
+                .respond(&route, forwarded)
+                .await
+                .unwrap_or_else(|error| refusal(&route, &error))
+                .into_reply();
+            let agent = &self.api.agent;
+            if matches!(route.forward, Forward::ToOwner(_))
+                && reply.status == 200
+                && agent.consensus.barrier(ReadMode::Default).await.is_ok()
+            {
+                reply.acl_index = agent.replica.load().acl_index();
+            }
+            reply
+        })
     }
 
     async fn respond(&self, route: &Route, forwarded: ApiRequest) -> Result<ApiResponse, HttpError> {

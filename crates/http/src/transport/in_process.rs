@@ -6,6 +6,7 @@ use corediscover_agent_core::acl::{Caller, Peer};
 use corediscover_agent_core::handle::AgentHandle;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::watch::Question;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Collected};
 use hyper::HeaderMap;
 use tokio_util::sync::CancellationToken;
@@ -50,37 +51,44 @@ impl InProcessApi {
 
     /// Handles a `GET` request for the local or the named datacenter. An empty token selects the agent's
     /// default token.
-    pub async fn get(
-        &self,
-        question: &Question<'_>,
-        datacenter: Option<&str>,
-        token: &Secret,
-    ) -> InsideReply {
-        let own = question.query.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
-        let datacenter = datacenter.map(|name| ("dc".to_owned(), name.to_owned()));
-        let query = own.chain(datacenter).collect::<Query>();
-        let route = routes().find(|route| (route.method, route.path) == ("GET", question.route));
-        let remote = route.and_then(|route| self.api.remote_datacenter(&route, question.name, &query));
-        let response = match (&route, remote) {
-            (Some(route), Some(name)) => {
-                let (rest, caller) = (question.name.to_owned(), Caller::anybody(token.clone()));
-                self.api.forward(&name, route, &Request { rest, query, caller, ..Request::default() }).await
-            }
-            (Some(route), None) => {
-                match self.api.admitted_by_cluster(route, question.name, &query, || token.clone()).await {
-                    Ok(caller) => {
-                        let caller = self.api.audited(caller, route, &Peer::Agent, &HeaderMap::new());
-                        let rest = question.name.to_owned();
-                        self.api.respond(route, &Request { rest, query, caller, ..Request::default() }).await
-                    }
-                    Err(error) => refusal(route, &error),
+    pub fn get<'a>(
+        &'a self,
+        question: &'a Question<'a>,
+        datacenter: Option<&'a str>,
+        token: &'a Secret,
+    ) -> BoxFuture<'a, InsideReply> {
+        Box::pin(async move {
+            let own = question.query.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+            let datacenter = datacenter.map(|name| ("dc".to_owned(), name.to_owned()));
+            let query = own.chain(datacenter).collect::<Query>();
+            let route = routes().find(|route| (route.method, route.path) == ("GET", question.route));
+            let remote = route.and_then(|route| self.api.remote_datacenter(&route, question.name, &query));
+            let response = match (&route, remote) {
+                (Some(route), Some(name)) => {
+                    let (rest, caller) = (question.name.to_owned(), Caller::anybody(token.clone()));
+                    self.api
+                        .forward(&name, route, &Request { rest, query, caller, ..Request::default() })
+                        .await
                 }
-            }
-            (None, _) => not_found(),
-        };
-        let (head, body) = response.into_response().into_parts();
-        let index = head.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
-        let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
-        InsideReply { status: head.status.as_u16(), index, body }
+                (Some(route), None) => {
+                    match self.api.admitted_by_cluster(route, question.name, &query, || token.clone()).await {
+                        Ok(caller) => {
+                            let caller = self.api.audited(caller, route, &Peer::Agent, &HeaderMap::new());
+                            let rest = question.name.to_owned();
+                            self.api
+                                .respond(route, &Request { rest, query, caller, ..Request::default() })
+                                .await
+                        }
+                        Err(error) => refusal(route, &error),
+                    }
+                }
+                (None, _) => not_found(),
+            };
+            let (head, body) = response.into_response().into_parts();
+            let index =
+                head.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
+            let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
+            InsideReply { status: head.status.as_u16(), index, body }
+        })
     }
 }

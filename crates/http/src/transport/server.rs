@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::tasks::Spawner;
+use futures_util::future::BoxFuture;
 use nix::errno::Errno;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -44,85 +45,87 @@ pub fn start_with(listeners: Listeners, agent: AgentHandle, settings: Settings, 
 ///
 /// # Errors
 /// Never: an error on a connection closes only that connection.
-pub async fn run(
+pub fn run(
     listeners: Listeners,
     agent: AgentHandle,
     settings: Settings,
     stop: CancellationToken,
-) -> anyhow::Result<()> {
-    let limits = settings.limits.clone();
-    let api = Arc::new(Api::new(agent, settings, stop.clone()));
-    let open = Connections::default();
-    let (mut failed, mut refused) = (0_u64, 0_u64);
-    // Connection tasks are joined here, so that open requests can complete during shutdown.
-    let mut connections = JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            Some(ended) = connections.join_next() => {
-                report(ended);
-                continue;
-            }
-            accepted = std::future::poll_fn(|context| listeners.poll_accept(context)) => accepted,
-        };
-        match accepted {
-            Err(error) => {
-                let out_of_files = [Errno::EMFILE, Errno::ENFILE].map(|errno| Some(errno as i32));
-                let closed_one = out_of_files.contains(&error.raw_os_error()) && open.close_an_idle_one();
-                failed += 1;
-                // Log at powers of two: the first failure appears immediately, and a thousand failures take
-                // ten lines.
-                if failed.is_power_of_two() {
-                    tracing::warn!(%error, times = failed, "cannot accept a connection");
-                }
-                tokio::time::sleep(if closed_one { CLOSE_PAUSE } else { ACCEPT_PAUSE }).await;
-            }
-            Ok(Stream::Tcp { stream, peer, ends, tls, loopback_port }) => {
-                let Some(slot) = open.admit(Some(peer), limits.share_of(peer), limits.connections) else {
-                    refused += 1;
-                    if refused.is_power_of_two() {
-                        tracing::warn!(%peer, times = refused, "too many HTTP connections");
-                    }
-                    if tls.is_none() {
-                        refuse(&stream, peer);
-                    }
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let limits = settings.limits.clone();
+        let api = Arc::new(Api::new(agent, settings, stop.clone()));
+        let open = Connections::default();
+        let (mut failed, mut refused) = (0_u64, 0_u64);
+        // Connection tasks are joined here, so that open requests can complete during shutdown.
+        let mut connections = JoinSet::new();
+        loop {
+            let accepted = tokio::select! {
+                () = stop.cancelled() => break,
+                Some(ended) = connections.join_next() => {
+                    report(ended);
                     continue;
-                };
-                prepare(&stream);
-                // A child token avoids lock contention, because connections on all threads poll their token
-                // constantly.
-                let (api, stop) = (api.clone(), stop.child_token());
-                let handshake_timeout = limits.handshake_deadline;
-                match tls {
-                    None => connections.spawn(serve(api, stream, slot, ends, loopback_port, stop)),
-                    Some(tls) => connections.spawn(async move {
-                        let handshake =
-                            Box::pin(https::handshake(stream, &tls, handshake_timeout, &slot, &stop));
-                        if let Some(stream) = handshake.await {
-                            // The certificate binds the host name, so DNS rebinding does not work here.
-                            serve(api, stream, slot, ends, None, stop).await;
+                }
+                accepted = std::future::poll_fn(|context| listeners.poll_accept(context)) => accepted,
+            };
+            match accepted {
+                Err(error) => {
+                    let out_of_files = [Errno::EMFILE, Errno::ENFILE].map(|errno| Some(errno as i32));
+                    let closed_one = out_of_files.contains(&error.raw_os_error()) && open.close_an_idle_one();
+                    failed += 1;
+                    // Log at powers of two: the first failure appears immediately, and a thousand failures take
+                    // ten lines.
+                    if failed.is_power_of_two() {
+                        tracing::warn!(%error, times = failed, "cannot accept a connection");
+                    }
+                    tokio::time::sleep(if closed_one { CLOSE_PAUSE } else { ACCEPT_PAUSE }).await;
+                }
+                Ok(Stream::Tcp { stream, peer, ends, tls, loopback_port }) => {
+                    let Some(slot) = open.admit(Some(peer), limits.share_of(peer), limits.connections) else {
+                        refused += 1;
+                        if refused.is_power_of_two() {
+                            tracing::warn!(%peer, times = refused, "too many HTTP connections");
                         }
-                    }),
-                };
-            }
-            Ok(Stream::Unix(stream)) => {
-                if let Some(slot) = open.admit(None, connection_limits::ALL, limits.connections) {
-                    let peer = Peer::Unix { uid: stream.peer_cred().ok().map(|owner| owner.uid()) };
-                    connections.spawn(serve(api.clone(), stream, slot, peer, None, stop.child_token()));
+                        if tls.is_none() {
+                            refuse(&stream, peer);
+                        }
+                        continue;
+                    };
+                    prepare(&stream);
+                    // A child token avoids lock contention, because connections on all threads poll their token
+                    // constantly.
+                    let (api, stop) = (api.clone(), stop.child_token());
+                    let handshake_timeout = limits.handshake_deadline;
+                    match tls {
+                        None => connections.spawn(serve(api, stream, slot, ends, loopback_port, stop)),
+                        Some(tls) => connections.spawn(async move {
+                            let handshake =
+                                Box::pin(https::handshake(stream, &tls, handshake_timeout, &slot, &stop));
+                            if let Some(stream) = handshake.await {
+                                // The certificate binds the host name, so DNS rebinding does not work here.
+                                serve(api, stream, slot, ends, None, stop).await;
+                            }
+                        }),
+                    };
+                }
+                Ok(Stream::Unix(stream)) => {
+                    if let Some(slot) = open.admit(None, connection_limits::ALL, limits.connections) {
+                        let peer = Peer::Unix { uid: stream.peer_cred().ok().map(|owner| owner.uid()) };
+                        connections.spawn(serve(api.clone(), stream, slot, peer, None, stop.child_token()));
+                    }
                 }
             }
         }
-    }
-    drop(listeners);
-    let all = async {
-        while let Some(ended) = connections.join_next().await {
-            report(ended);
+        drop(listeners);
+        let all = async {
+            while let Some(ended) = connections.join_next().await {
+                report(ended);
+            }
+        };
+        if tokio::time::timeout(STOP_GRACE, all).await.is_err() {
+            connections.shutdown().await;
         }
-    };
-    if tokio::time::timeout(STOP_GRACE, all).await.is_err() {
-        connections.shutdown().await;
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 fn report(ended: Result<(), tokio::task::JoinError>) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_agent_core::codec::encode;
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::{pace, protocol};
 use corediscover_catalog::state::{Command, Depth};
 use corediscover_host::timers::next_tick;
@@ -127,7 +128,7 @@ fn readable(commands: Vec<AppliedCommand>, speaks: u32) -> anyhow::Result<Vec<(u
         if command.protocol <= speaks {
             readable.push((command.index, command.bytes));
         } else if speaks > protocol::FIRST {
-            readable.push((command.index, encode(&Command::Protocol { number: speaks })?));
+            readable.push((command.index, Command::Protocol { number: speaks }.encode()?));
         }
     }
     Ok(readable)

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use corediscover_agent_core::codec::{RemoteError, decode, encode};
-use corediscover_agent_core::handle::ServerRead;
+use corediscover_agent_core::handle::{Order, ServerRead};
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::names::ClusterId;
 use corediscover_catalog::state::KvAnswer;
 use parking_lot::Mutex;
@@ -81,10 +82,11 @@ impl Service {
             Method::RaftSnapshot => encode(&self.take_piece(decode(&body)?).await?),
             Method::Propose | Method::ProposeHere => {
                 let write = Write::received(&body)?;
-                encode(&match request.method {
+                let response = match request.method {
                     Method::Propose => state.propose(write).await,
                     _ => state.propose_here(write).await,
-                })
+                };
+                response.encode()
             }
             Method::ReadIndex => {
                 let query: ReadIndexQuestion = decode(&body)?;
@@ -98,9 +100,9 @@ impl Service {
                 encode(&response)
             }
             Method::Read => {
-                let read: ServerRead = decode(&body)?;
+                let read = ServerRead::decode(&body)?;
                 state.admit_read(peer, &read.query)?;
-                encode(&state.read(read).await)
+                state.read(read).await.encode()
             }
             Method::KvRead => {
                 let query: KvReadQuestion = decode(&body)?;
@@ -110,8 +112,8 @@ impl Service {
                 encode(&response)
             }
             Method::Status => encode(&state.status()),
-            Method::Order => encode(&state.order(decode(&body)?).await),
-            Method::OrderHere => encode(&state.order_here(decode(&body)?).await),
+            Method::Order => state.order(Order::decode(&body)?).await.encode(),
+            Method::OrderHere => state.order_here(Order::decode(&body)?).await.encode(),
             Method::Follow
             | Method::Birth
             | Method::Promise

@@ -12,6 +12,7 @@ use corediscover_base::names::ClusterId;
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
+use futures_util::future::BoxFuture;
 use openraft::error::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -47,81 +48,83 @@ impl Server {
     ///
     /// # Errors
     /// When the data directory is in use, damaged, or belongs to another node or cluster.
-    pub async fn open(
+    pub fn open(
         settings: Settings,
         identity: Arc<Identity>,
         replica: Arc<Replica>,
         router: &Router,
         spawner: Spawner,
-    ) -> anyhow::Result<Self> {
-        let dir = settings.data.as_ref().map(|data| data.display().to_string()).unwrap_or_default();
-        let (directory, log, store): Data = open_data(&settings, &identity)?;
-        let feed = Arc::new(Feed::default());
-        let machine = StateMachine::open(store.clone(), Arc::clone(&replica), Arc::clone(&feed))?;
-        let channels = Channels::new(Arc::clone(&identity), spawner.clone());
-        let config =
-            Arc::new(raft_config().validate().context("the Raft election timeouts are inconsistent")?);
-        let networks = Networks(Arc::clone(&channels));
-        let raft = Raft::new(identity.node(), config, networks, log.clone(), machine)
-            .await
-            .context("cannot start Raft")?;
-        let votes_from = Instant::now() + silence_after_start(&raft).await?;
-        start_elections(&raft, votes_from, settings.platform.random_share(), &spawner);
-        let stop = spawner.stop_token();
-        let state = Arc::new_cyclic(|weak: &std::sync::Weak<ServerState>| {
-            let fetch_index = |mode: ReadMode| {
-                let weak = weak.clone();
-                move |deadline| {
-                    let state = weak.upgrade();
-                    async move {
-                        match state {
-                            Some(state) => state.read_index(mode, deadline).await,
-                            None => Err(corediscover_agent_core::handle::NoLeader),
+    ) -> BoxFuture<'_, anyhow::Result<Self>> {
+        Box::pin(async move {
+            let dir = settings.data.as_ref().map(|data| data.display().to_string()).unwrap_or_default();
+            let (directory, log, store): Data = open_data(&settings, &identity)?;
+            let feed = Arc::new(Feed::default());
+            let machine = StateMachine::open(store.clone(), Arc::clone(&replica), Arc::clone(&feed))?;
+            let channels = Channels::new(Arc::clone(&identity), spawner.clone());
+            let config =
+                Arc::new(raft_config().validate().context("the Raft election timeouts are inconsistent")?);
+            let networks = Networks(Arc::clone(&channels));
+            let raft = Raft::new(identity.node(), config, networks, log.clone(), machine)
+                .await
+                .context("cannot start Raft")?;
+            let votes_from = Instant::now() + silence_after_start(&raft).await?;
+            start_elections(&raft, votes_from, settings.platform.random_share(), &spawner);
+            let stop = spawner.stop_token();
+            let state = Arc::new_cyclic(|weak: &std::sync::Weak<ServerState>| {
+                let fetch_index = |mode: ReadMode| {
+                    let weak = weak.clone();
+                    move |deadline| {
+                        let state = weak.upgrade();
+                        async move {
+                            match state {
+                                Some(state) => state.read_index(mode, deadline).await,
+                                None => Err(corediscover_agent_core::handle::NoLeader),
+                            }
                         }
                     }
+                };
+                let (reads_default, task) = Barrier::new(stop.clone(), fetch_index(ReadMode::Default));
+                spawner.start("default reads", task);
+                let (reads_consistent, task) = Barrier::new(stop.clone(), fetch_index(ReadMode::Consistent));
+                spawner.start("consistent reads", task);
+                ServerState {
+                    raft,
+                    identity,
+                    replica,
+                    feed,
+                    channels,
+                    leader: watch::channel(None).0,
+                    stood_in: AtomicU64::new(0),
+                    spawner: spawner.clone(),
+                    contact: Mutex::new(None),
+                    is_cut_off: AtomicBool::new(false),
+                    lease: Lease::default(),
+                    heard: watch::channel(None).0,
+                    reads_default,
+                    reads_consistent,
+                    autopilot: Mutex::default(),
+                    quotas: Quotas::default(),
+                    images: tokio::sync::Mutex::default(),
+                    votes_from,
+                    store,
+                    space: log.space(),
+                    dir,
+                    storage: watch::channel(None).0,
+                    handing_over: AtomicBool::new(false),
+                    alone: AtomicBool::new(false),
+                    #[cfg(any(test, feature = "testing"))]
+                    acknowledged: Mutex::default(),
+                    log,
+                    directory: Mutex::new(directory),
+                    platform: settings.platform,
                 }
-            };
-            let (reads_default, task) = Barrier::new(stop.clone(), fetch_index(ReadMode::Default));
-            spawner.start("default reads", task);
-            let (reads_consistent, task) = Barrier::new(stop.clone(), fetch_index(ReadMode::Consistent));
-            spawner.start("consistent reads", task);
-            ServerState {
-                raft,
-                identity,
-                replica,
-                feed,
-                channels,
-                leader: watch::channel(None).0,
-                stood_in: AtomicU64::new(0),
-                spawner: spawner.clone(),
-                contact: Mutex::new(None),
-                is_cut_off: AtomicBool::new(false),
-                lease: Lease::default(),
-                heard: watch::channel(None).0,
-                reads_default,
-                reads_consistent,
-                autopilot: Mutex::default(),
-                quotas: Quotas::default(),
-                images: tokio::sync::Mutex::default(),
-                votes_from,
-                store,
-                space: log.space(),
-                dir,
-                storage: watch::channel(None).0,
-                handing_over: AtomicBool::new(false),
-                alone: AtomicBool::new(false),
-                #[cfg(any(test, feature = "testing"))]
-                acknowledged: Mutex::default(),
-                log,
-                directory: Mutex::new(directory),
-                platform: settings.platform,
-            }
-        });
-        state.see_leader();
-        spawner.start("consensus", Arc::clone(&state).run());
-        spawner.start_short("Raft clock", Arc::clone(&state).manage_ticks());
-        router.set_consensus(Service::new(Arc::clone(&state)));
-        Ok(Self { state })
+            });
+            state.see_leader();
+            spawner.start("consensus", Arc::clone(&state).run());
+            spawner.start_short("Raft clock", Arc::clone(&state).manage_ticks());
+            router.set_consensus(Service::new(Arc::clone(&state)));
+            Ok(Self { state })
+        })
     }
 
     /// Bootstraps a new cluster with exactly these voters. Each of them may call this, with the same members.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::Replica;
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::protocol;
 use corediscover_catalog::state::{Catalog, Changes, Command, Depth};
 use futures_util::{Stream, StreamExt as _};
@@ -115,7 +115,7 @@ impl StateMachine {
 
 /// Decodes the command of a log entry, and returns it with its protocol version. Fails if this release could misread it.
 pub(super) fn decode_command(index: u64, bytes: &[u8]) -> io::Result<(Command, u32)> {
-    let command: Command = decode(bytes).map_err(|error| {
+    let command = Command::decode(bytes).map_err(|error| {
         let text = format!("Raft log entry {index} contains a command that this version cannot decode");
         io::Error::new(io::ErrorKind::InvalidData, format!("{text}: {error}"))
     })?;
@@ -194,7 +194,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                             .for_every_agent(&outcome.result)
                             .or_else(|| outcome.changes.tokens.command())
                         {
-                            let bytes = encode(&effect).map_err(io::Error::other)?;
+                            let bytes = effect.encode().map_err(io::Error::other)?;
                             commands.push(AppliedCommand { index, protocol: effect.protocol(), bytes });
                         }
                         changes.merge(std::mem::take(&mut outcome.changes));

@@ -4,8 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{AutopilotHandle, NoLeader, Order, OrderError, OrderReply, ReadMode};
+use corediscover_agent_core::large_message::LargeMessage as _;
 #[cfg(any(test, feature = "testing"))]
 use histories::mutants::{self, Mutant};
 use tokio::time::Instant;
@@ -56,7 +56,7 @@ impl ServerState {
     }
 
     async fn order_at(&self, leader: &Leader, order: &Order) -> OrderAnswer {
-        let request = encode(order).map_err(|error| OrderError::Refused(error.to_string()))?;
+        let request = order.encode().map_err(|error| OrderError::Refused(error.to_string()))?;
         let channel = self.channels.to(leader.id, &leader.peer);
         let is_repeatable = order.is_repeatable();
         let result = tokio::select! {
@@ -69,7 +69,7 @@ impl ServerState {
             }
         };
         match result {
-            Ok(response) => decode::<OrderAnswer>(&response)
+            Ok(response) => OrderAnswer::decode(&response)
                 .unwrap_or_else(|error| Err(OrderError::Refused(error.to_string()))),
             Err(error) if error.may_repeat(is_repeatable) => Err(NoLeader.into()),
             Err(error) => Err(OrderError::Refused(format!("the leader did not respond: {error}"))),

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corediscover_agent_core::codec::{RemoteError, decode, encode};
+use corediscover_agent_core::codec::RemoteError;
 use corediscover_agent_core::handle::{NoLeader, ProposeError};
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_agent_core::telemetry::WriteKind;
 use corediscover_catalog::limits::Addition;
 use corediscover_catalog::state;
@@ -46,12 +47,12 @@ pub(super) struct Write {
 impl Write {
     /// Encodes a command.
     pub(super) fn new(command: &Command) -> Result<Self, RemoteError> {
-        Ok(Self::of(command, encode(command)?))
+        Ok(Self::of(command, command.encode()?))
     }
 
     /// Wraps a command that another agent encoded.
     pub(super) fn received(bytes: &[u8]) -> Result<Self, RemoteError> {
-        let command: Command = decode(bytes)?;
+        let command = Command::decode(bytes)?;
         // Copied, because the log keeps the bytes for a long time and would otherwise pin the whole receive
         // buffer.
         Ok(Self::of(&command, Bytes::copy_from_slice(bytes)))
@@ -99,9 +100,8 @@ impl ServerState {
             () = self.replaced(leader, REPLACED_WAIT) => Err(RpcError::Lost("the leader changed".to_owned())),
         };
         match result {
-            Ok(response) => {
-                decode(&response).unwrap_or_else(|error| Err(ProposeError::Uncertain(error.to_string())))
-            }
+            Ok(response) => ProposeAnswer::decode(&response)
+                .unwrap_or_else(|error| Err(ProposeError::Uncertain(error.to_string()))),
             Err(error @ RpcError::TooOld(_)) => Err(ProposeError::Unavailable(error.to_string())),
             Err(error) if error.nothing_done() => {
                 tracing::debug!(leader = %leader.peer.name, %error, "the leader did not accept a forwarded write");

@@ -24,6 +24,7 @@ use corediscover_agent_core::handle::{
     Blocking, Consensus, ConsensusState, ConsensusStatus, Freshness, NoLeader, Order, OrderError, OrderReply,
     ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::protocol;
 use corediscover_catalog::state::{Command, Reply, ServerAnswer};
 use corediscover_host::disk::Disk;
@@ -293,14 +294,14 @@ impl Consensus for Client {
             let changes = catalog.apply(catalog.index() + 1, &command).changes;
             self.inner.replica.publish(Arc::new(catalog), &changes);
         }
-        let body = encode(&command).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
+        let body = command.encode().map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         let deadline = Instant::now() + HOLD;
         let request = Request { method: Method::Propose, body };
         // Do not retry after `TooOld`: while one server is too old, every server rejects the write.
         let again = |error: &RpcError| error.nothing_done() && !matches!(error, RpcError::TooOld(_));
         let result = self.inner.call_server(command.protocol(), request, deadline, WRITE_WAIT, again).await;
         match result {
-            Ok(response) => decode::<ProposeAnswer>(&response)
+            Ok(response) => ProposeAnswer::decode(&response)
                 .unwrap_or_else(|error| Err(ProposeError::Uncertain(error.to_string())))
                 .map(|(_, reply)| reply),
             Err(error @ RpcError::TooOld(_)) => Err(ProposeError::Unavailable(error.to_string())),
@@ -334,14 +335,14 @@ impl Consensus for Client {
     }
 
     async fn order(&self, order: Order) -> Result<OrderReply, OrderError> {
-        let body = encode(&order).map_err(|error| OrderError::Refused(error.to_string()))?;
+        let body = order.encode().map_err(|error| OrderError::Refused(error.to_string()))?;
         let deadline = Instant::now() + HOLD;
         let request = Request { method: Method::Order, body };
         let is_repeatable = order.is_repeatable();
         let again = |error: &RpcError| error.may_repeat(is_repeatable);
         let result = self.inner.call_server(protocol::FIRST, request, deadline, WRITE_WAIT, again).await;
         match result {
-            Ok(response) => decode::<OrderAnswer>(&response)
+            Ok(response) => OrderAnswer::decode(&response)
                 .unwrap_or_else(|error| Err(OrderError::Refused(error.to_string()))),
             Err(error) if error.may_repeat(is_repeatable) => Err(NoLeader.into()),
             Err(error) => Err(OrderError::Refused(format!("the server did not respond: {error}"))),

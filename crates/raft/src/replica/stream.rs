@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::BytesMut;
 use corediscover_agent_core::codec::{decode, encode};
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_catalog::state::{Catalog, Changes, Command, TableCommand};
 use tokio::time::Instant;
 
@@ -156,7 +157,7 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
                 let (mut changes, mut is_to_save) = (Changes::default(), false);
                 for (index, bytes) in commands {
                     if index > catalog.index() {
-                        let command: Command = decode(&bytes)?;
+                        let command = Command::decode(&bytes)?;
                         // Coordinates alone are not worth a save: they change constantly in a large cluster
                         // and are measured again.
                         is_to_save |= !matches!(command, Command::Table(TableCommand::Coordinates(_)));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use corediscover_agent_core::codec::decode;
 use corediscover_agent_core::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
 use corediscover_host::tasks::Spawner;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -107,54 +108,62 @@ impl Connection {
     ///
     /// # Errors
     /// If the agent is unreachable or in another cluster, or one of the two fails to authenticate.
-    pub async fn open(address: SocketAddr, identity: &Identity, spawner: &Spawner) -> Result<Self, RpcError> {
-        let Established { peer, ground, mut reader, writer } = Box::pin(connect(address, identity)).await?;
-        let encryption = identity.encryption().clone();
-        let (out, frames) = mpsc::channel(FRAMES_WAITING_MAX);
-        let closed = CancellationToken::new();
-        let shared = Arc::new(Shared {
-            out,
-            waiting: Mutex::default(),
-            next: AtomicU64::new(1),
-            closed: closed.clone(),
-            draining: closed.child_token(),
-        });
-        let theirs = Arc::downgrade(&shared);
-        let closing = CloseGuard { shared: theirs.clone(), reason: "closed by this agent".to_owned() };
-        spawner.start_short("rpc connection", async move {
-            let reading = async {
-                loop {
-                    match read(&mut reader).await {
-                        Ok(Some(frame)) => {
-                            let Some(shared) = theirs.upgrade() else { return "no longer used".to_owned() };
-                            shared.deliver(frame).await;
+    pub fn open<'a>(
+        address: SocketAddr,
+        identity: &'a Identity,
+        spawner: &'a Spawner,
+    ) -> BoxFuture<'a, Result<Self, RpcError>> {
+        Box::pin(async move {
+            let Established { peer, ground, mut reader, writer } = connect(address, identity).await?;
+            let encryption = identity.encryption().clone();
+            let (out, frames) = mpsc::channel(FRAMES_WAITING_MAX);
+            let closed = CancellationToken::new();
+            let shared = Arc::new(Shared {
+                out,
+                waiting: Mutex::default(),
+                next: AtomicU64::new(1),
+                closed: closed.clone(),
+                draining: closed.child_token(),
+            });
+            let theirs = Arc::downgrade(&shared);
+            let closing = CloseGuard { shared: theirs.clone(), reason: "closed by this agent".to_owned() };
+            spawner.start_short("rpc connection", async move {
+                let reading = async {
+                    loop {
+                        match read(&mut reader).await {
+                            Ok(Some(frame)) => {
+                                let Some(shared) = theirs.upgrade() else {
+                                    return "no longer used".to_owned();
+                                };
+                                shared.deliver(frame).await;
+                            }
+                            Ok(None) => return "closed by the other side".to_owned(),
+                            Err(error) => return error.to_string(),
                         }
-                        Ok(None) => return "closed by the other side".to_owned(),
-                        Err(error) => return error.to_string(),
                     }
-                }
-            };
-            let has_others = || theirs.upgrade().is_some_and(|shared| shared.waiting.lock().len() > 1);
-            let drained = async {
-                encryption.until_void(ground).await;
-                if let Some(shared) = theirs.upgrade() {
-                    shared.drain();
-                }
-                tokio::time::sleep(DRAIN_TIME_MAX).await;
-            };
-            let reason = tokio::select! {
-                biased;
-                reason = reading => reason,
-                written = write_all(frames, writer, has_others) => match written {
-                    Ok(()) => "no longer used".to_owned(),
-                    Err(error) => error.to_string(),
-                },
-                () = closed.cancelled() => "closed by this agent".to_owned(),
-                () = drained => "the cluster's key has changed".to_owned(),
-            };
-            closing.because(reason);
-        });
-        Ok(Self { shared, peer: Arc::new(peer) })
+                };
+                let has_others = || theirs.upgrade().is_some_and(|shared| shared.waiting.lock().len() > 1);
+                let drained = async {
+                    encryption.until_void(ground).await;
+                    if let Some(shared) = theirs.upgrade() {
+                        shared.drain();
+                    }
+                    tokio::time::sleep(DRAIN_TIME_MAX).await;
+                };
+                let reason = tokio::select! {
+                    biased;
+                    reason = reading => reason,
+                    written = write_all(frames, writer, has_others) => match written {
+                        Ok(()) => "no longer used".to_owned(),
+                        Err(error) => error.to_string(),
+                    },
+                    () = closed.cancelled() => "closed by this agent".to_owned(),
+                    () = drained => "the cluster's key has changed".to_owned(),
+                };
+                closing.because(reason);
+            });
+            Ok(Self { shared, peer: Arc::new(peer) })
+        })
     }
 
     /// The other side's handshake.

@@ -18,6 +18,7 @@ use corediscover_host::net;
 use corediscover_host::net::Stream;
 use corediscover_host::tasks::Spawner;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
@@ -169,39 +170,41 @@ impl Listener {
     ///
     /// # Errors
     /// Never fails; tasks return a `Result`.
-    pub async fn run(self, spawner: Spawner) -> anyhow::Result<()> {
-        let stop = spawner.stop_token();
-        let mut refused: u64 = 0;
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                () = stop.cancelled() => return Ok(()),
-                accepted = self.socket.accept() => accepted,
-            };
-            match accepted {
-                Ok((_, from)) if !self.allows(from.ip()) => {
-                    tracing::debug!(%from, "refusing a connection from outside serf_wan_allowed_cidrs");
-                }
-                Ok((stream, from)) => {
-                    if let Some(slot) = self.slot_for(from.ip().to_canonical()) {
-                        RPC_ACCEPT.count();
-                        self.start(stream, from, slot, &spawner);
-                        continue;
+    pub fn run(self, spawner: Spawner) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let stop = spawner.stop_token();
+            let mut refused: u64 = 0;
+            loop {
+                let accepted = tokio::select! {
+                    biased;
+                    () = stop.cancelled() => return Ok(()),
+                    accepted = self.socket.accept() => accepted,
+                };
+                match accepted {
+                    Ok((_, from)) if !self.allows(from.ip()) => {
+                        tracing::debug!(%from, "refusing a connection from outside serf_wan_allowed_cidrs");
                     }
-                    refused += 1;
-                    // Log at powers of two, so that the first refusal is logged at once but a flood does not
-                    // fill the log.
-                    if refused.is_power_of_two() {
-                        let hint = "`ss -tn` shows which machine holds the connections";
-                        tracing::warn!(%from, times = refused, hint, "refusing an RPC connection: too many are open");
+                    Ok((stream, from)) => {
+                        if let Some(slot) = self.slot_for(from.ip().to_canonical()) {
+                            RPC_ACCEPT.count();
+                            self.start(stream, from, slot, &spawner);
+                            continue;
+                        }
+                        refused += 1;
+                        // Log at powers of two, so that the first refusal is logged at once but a flood does not
+                        // fill the log.
+                        if refused.is_power_of_two() {
+                            let hint = "`ss -tn` shows which machine holds the connections";
+                            tracing::warn!(%from, times = refused, hint, "refusing an RPC connection: too many are open");
+                        }
                     }
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept an RPC connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept an RPC connection");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
                 }
             }
-        }
+        })
     }
 
     fn slot_for(&self, address: IpAddr) -> Option<Arc<Slot>> {

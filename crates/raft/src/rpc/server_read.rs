@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadError, ServerRead};
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_catalog::state::{KvQuery, ServerAnswer, ServerQuery, ServerRows};
 
 use super::messages::{KvReadAnswer, KvReadQuestion, ServerReadAnswer};
@@ -20,9 +21,9 @@ pub async fn server_read<Fut>(
 where
     Fut: Future<Output = Result<Bytes, RpcError>> + Send,
 {
-    let request = encode(read).map_err(|_| NoLeader)?;
+    let request = read.encode().map_err(|_| NoLeader)?;
     match (call(Method::Read, request).await, &read.query) {
-        (Ok(response), _) => Ok(decode::<ServerReadAnswer>(&response).map_err(|_| NoLeader)??),
+        (Ok(response), _) => Ok(ServerReadAnswer::decode(&response).map_err(|_| NoLeader)??),
         (Err(RpcError::TooOld(_)), ServerQuery::Keys(query)) => {
             let (found, freshness) = read_keys(read, query, &call).await?;
             Ok((ServerAnswer { index: found.index, rows: ServerRows::Keys(found.rows) }, freshness))

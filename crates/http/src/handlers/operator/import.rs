@@ -2,8 +2,8 @@
 //!
 //! It needs the same permission as restoring a snapshot, which can write the same rows.
 
-use corediscover_agent_core::codec;
 use corediscover_agent_core::handle::ProposeError;
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_catalog::state::{Command, Reply, TxnOp};
 use corediscover_host::runtime::compute;
 use corediscover_snapshot::import::{self, COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection};
@@ -29,8 +29,8 @@ pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         PackedError::TooManyValues => HttpError::ResultTooLarge(format!("The import {error}")),
         _ => HttpError::Invalid(format!("The import {error}")),
     })?;
-    let commands: Vec<Command> =
-        codec::decode(&request.body).map_err(|error| HttpError::Invalid(error.to_string()))?;
+    let commands =
+        Vec::<Command>::decode(&request.body).map_err(|error| HttpError::Invalid(error.to_string()))?;
     if commands.len() > COMMANDS_MAX {
         return Err(too_large());
     }
