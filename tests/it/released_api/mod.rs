@@ -6,6 +6,7 @@
 
 mod v0_2;
 mod v0_3;
+mod v0_4;
 
 use std::time::Duration;
 
