@@ -1,7 +1,7 @@
 //! Reads and changes the scheduler's table through a [`Transport`].
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::schedule::EXTENDED_PROTOCOL;
@@ -99,15 +99,16 @@ impl<'a> Cluster<'a> {
         wait: Duration,
         mut is_done: impl FnMut(&Overview) -> bool,
     ) -> anyhow::Result<Overview> {
-        let begin = Instant::now();
+        let begin = self.transport.now();
         loop {
             anyhow::ensure!(!is_interrupted(), "the command was interrupted");
             let found = self.overview();
-            if found.as_ref().is_ok_and(|found| !found.unplanned && is_done(found)) || begin.elapsed() >= wait
+            if found.as_ref().is_ok_and(|found| !found.unplanned && is_done(found))
+                || self.transport.now() - begin >= wait
             {
                 return found;
             }
-            std::thread::sleep(POLL_INTERVAL);
+            self.transport.sleep(POLL_INTERVAL);
         }
     }
 }

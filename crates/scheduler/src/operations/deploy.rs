@@ -71,7 +71,12 @@ pub(super) struct Update {
 /// Versions are the time in milliseconds, so they also increase after a unit was destroyed. The table is not
 /// trusted: signing the successor of a huge version would make machines refuse all later ones.
 pub fn next_version(stored: Option<u64>) -> u64 {
-    let now = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default();
+    next_version_at(stored, jiff::Timestamp::now())
+}
+
+/// Like [`next_version`], with the caller's clock.
+pub fn next_version_at(stored: Option<u64>, time: jiff::Timestamp) -> u64 {
+    let now = u64::try_from(time.as_millisecond()).unwrap_or_default();
     stored.filter(|version| (now..now + CLOCK_SKEW_MAX).contains(version)).map_or(now, |version| version + 1)
 }
 

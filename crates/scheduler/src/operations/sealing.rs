@@ -55,6 +55,17 @@ impl Sealer {
         text: &str,
         attachments: Option<&Attachments>,
     ) -> anyhow::Result<String> {
+        self.seal_with(name, text, attachments, rand::random)
+    }
+
+    /// Like [`Sealer::seal`], with the caller's RNG. Outside tests, its numbers must be unpredictable.
+    pub fn seal_with(
+        &mut self,
+        name: &str,
+        text: &str,
+        attachments: Option<&Attachments>,
+        new_salt: impl FnOnce() -> u128,
+    ) -> anyhow::Result<String> {
         let Some(attachments) = attachments else { return Ok(unseal(text)) };
         let with_salt = |salt| Attachments { salt, ..attachments.clone() };
         let salts = self.salts.entry(family(name)).or_default();
@@ -63,8 +74,7 @@ impl Sealer {
         let unchanged = preferred.chain(salts.iter()).find_map(|(digest, salt)| {
             Some(with_salt(salt.clone())).filter(|salted| salted.digest() == *digest)
         });
-        let salted =
-            unchanged.unwrap_or_else(|| with_salt(format!("{:032x}", rand::random::<u128>()).into()));
+        let salted = unchanged.unwrap_or_else(|| with_salt(format!("{:032x}", new_salt()).into()));
         salted.check().map_err(anyhow::Error::msg)?;
         let digest = salted.digest();
         salts.insert(digest.clone(), salted.salt.clone());

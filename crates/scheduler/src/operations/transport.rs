@@ -1,5 +1,7 @@
 //! The requests of the scheduler's API, and the means of delivering them.
 
+use std::time::{Duration, Instant};
+
 use corediscover_catalog::acl::SECURITY_PATH;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::{CHANGES_PATH, PREVIOUS_PATH, SALTS_PATH, STATE_PATH, UNITS_PATH};
@@ -27,6 +29,16 @@ pub trait Transport {
     fn identify(&self, _host: &str) -> Option<HostIdentity> {
         None
     }
+
+    /// The clock that limits polling. A simulated cluster has its own.
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    /// Waits between two polls, by the clock of [`Transport::now`].
+    fn sleep(&self, duration: Duration) {
+        std::thread::sleep(duration);
+    }
 }
 
 impl<T: Transport> Transport for &T {
@@ -36,6 +48,14 @@ impl<T: Transport> Transport for &T {
 
     fn identify(&self, host: &str) -> Option<HostIdentity> {
         T::identify(self, host)
+    }
+
+    fn now(&self) -> Instant {
+        T::now(self)
+    }
+
+    fn sleep(&self, duration: Duration) {
+        T::sleep(self, duration);
     }
 }
 
