@@ -13,7 +13,6 @@ use corediscover_scheduler::signing::check_signers;
 
 use super::remote::Remote;
 use super::submission::{self, Signed};
-use super::{now, probes};
 use crate::model::plan::Wanted;
 use crate::model::record::Record;
 use crate::model::snapshot::Snapshot;
@@ -44,7 +43,7 @@ pub(super) fn prune(
         if name.instance.starts_with(RUN_PREFIX) {
             // A unit's version is the time of its signature.
             return i64::try_from(snapshot.files[&name.unit()].version / 1000)
-                .is_ok_and(|time| time < now() - RUN_SECONDS_MAX);
+                .is_ok_and(|time| time < remote.process.timestamp().as_second() - RUN_SECONDS_MAX);
         }
         name.replica().is_none()
             && !name.instance.starts_with(JOB_PREFIX)
@@ -94,13 +93,7 @@ pub(super) fn remove_versions(
                 .map(|reference| Change::SetImage { reference: (*reference).to_owned(), image: None })
                 .collect(),
         )?;
-        // A machine may lack an image, or have a container of the operator that uses it.
-        probes::on_nodes(
-            remote,
-            &snapshot.overview,
-            r#"docker image rm -- "$@" || true"#,
-            &Vec::from_iter(images),
-        )?;
+        remote.connection.remove_images(&snapshot.overview, &Vec::from_iter(images))?;
     }
     for network in networks {
         let reason =
@@ -124,7 +117,7 @@ pub(super) fn sign_again(
     let overview = &snapshot.overview;
     let is_allowed =
         |key: &Signer| overview.machines.values().any(|machine| machine.signers.contains(&key.fingerprint()));
-    let Ok(key) = own_key(&remote.session.key_files(), is_allowed) else { return Ok(()) };
+    let Ok(key) = own_key(&remote.connection.key_files(), is_allowed) else { return Ok(()) };
     let files = snapshot.files.values().filter(|file| {
         application_of(&file.name) == Some(application)
             && !snapshot.untrusted.contains(&file.name)

@@ -10,12 +10,14 @@ use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::interruption::Interruption;
 use corediscover_scheduler::operations::sealing::Sealer;
 
+use super::connection::Connection;
 use super::driver::Driver;
 use super::ledger::Ledger;
-use super::remote::{Remote, connect};
+use super::remote::Remote;
 use super::revision::Request;
+use super::ssh::connect;
 use super::submission::{Signed, update_anchors};
-use super::{Access, Reporter, UNCHANGED, diagnosis, now, refusal};
+use super::{Access, Reporter, UNCHANGED, diagnosis, refusal};
 use crate::model::REPLICAS_MAX;
 use crate::model::record::{Outcome, ROLLBACK, Record};
 use crate::model::rollout::Rollout;
@@ -30,6 +32,66 @@ pub struct Control<'a> {
 }
 
 impl Control<'_> {
+    fn through<'a>(&'a self, connection: &'a dyn Connection) -> Controller<'a> {
+        Controller { connection, application: self.application, timeout: self.timeout }
+    }
+
+    pub fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        self.through(&connect(self.access, reporter.console)?).scale(counts, reporter)
+    }
+
+    pub fn rollback(&self, number: Option<u64>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        self.through(&connect(self.access, reporter.console)?).rollback(number, reporter)
+    }
+
+    pub fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        self.through(&connect(self.access, reporter.console)?).restart(services, reporter)
+    }
+
+    pub fn move_service(
+        &self,
+        service: &str,
+        index: u32,
+        request: &MoveRequest,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        let session = connect(self.access, reporter.console)?;
+        let remote = Remote::new(&session)?;
+        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
+        let snapshot = remote.existing(self.application, &[service.to_owned()])?;
+        let found = snapshot.replicas(self.application).find(|(name, description)| {
+            name.service == service
+                && description.rules.pinned
+                && name.replica().is_some_and(|(_, number)| number == index)
+        });
+        let (name, description) = found.ok_or_else(|| {
+            let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
+            fault(format!("{service} has no pinned replica with the number {index}"), advice)
+        })?;
+        let code = move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)?;
+        update_anchors(&remote, self.application, &remote.snapshot(self.application)?)?;
+        if code != EXIT_SUCCESS || snapshot.overview.is_image_lost(&description.image.reference) {
+            return Ok(code);
+        }
+        let (mut rollout, begin) =
+            (Rollout::wait_for(&name.unit(), self.timeout), remote.process.timestamp().as_second());
+        let mut driver =
+            Driver { remote: &remote, ledger: &mut ledger, interruption: &Interruption::default(), reporter };
+        if let Some(failure) = driver.run(&mut rollout, &Signed::default())? {
+            return Err(diagnosis::explain(&remote, &failure, begin));
+        }
+        Ok(EXIT_SUCCESS)
+    }
+}
+
+/// Runs the subcommands of [`Control`] through an open connection.
+pub(super) struct Controller<'a> {
+    pub connection: &'a dyn Connection,
+    pub application: &'a str,
+    pub timeout: Duration,
+}
+
+impl Controller<'_> {
     /// Applies a revision that consists of stored versions.
     fn revise(
         &self,
@@ -37,8 +99,7 @@ impl Control<'_> {
         reporter: &mut Reporter<'_>,
         choose: impl FnOnce(&Record, &Snapshot) -> anyhow::Result<(String, Target)>,
     ) -> anyhow::Result<u8> {
-        let session = connect(self.access, reporter.console)?;
-        let remote = Remote::new(&session)?;
+        let remote = Remote::new(self.connection)?;
         let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, services)?;
         let (action, target) = choose(&ledger.record, &snapshot).context(UNCHANGED)?;
@@ -52,7 +113,7 @@ impl Control<'_> {
         )
     }
 
-    pub fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+    pub(super) fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         let services: Vec<String> = counts.iter().map(|(name, _)| name.clone()).collect();
         self.revise(&services, reporter, |record, snapshot| {
             // Scaling starts from the last successful revision, so it would undo a part of the interrupted one.
@@ -86,7 +147,7 @@ impl Control<'_> {
         })
     }
 
-    pub fn rollback(&self, number: Option<u64>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+    pub(super) fn rollback(&self, number: Option<u64>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         self.revise(&[], reporter, |record, snapshot| {
             let revision = record.rollback_target(number).ok_or_else(|| {
                 let which =
@@ -103,9 +164,8 @@ impl Control<'_> {
         })
     }
 
-    pub fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
-        let session = connect(self.access, reporter.console)?;
-        let remote = &Remote::new(&session)?;
+    pub(super) fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        let remote = &Remote::new(self.connection)?;
         let mut ledger = Ledger::read_idle(remote, self.application, reporter.console)?;
         let (snapshot, mut units) =
             (remote.existing(self.application, services)?, BTreeMap::<String, Vec<String>>::new());
@@ -120,46 +180,15 @@ impl Control<'_> {
                 "to run a job again, use `corediscover app run`",
             ));
         }
-        let (mut rollout, interruption, begin) =
-            (Rollout::restart(units, self.timeout), &Interruption::defer()?, now());
+        let (mut rollout, interruption, begin) = (
+            Rollout::restart(units, self.timeout),
+            &*remote.process.defer_signals()?,
+            remote.process.timestamp().as_second(),
+        );
         let failure = ledger.locked(remote, |ledger| {
             Driver { remote, ledger, interruption, reporter }.run(&mut rollout, &Signed::default())
         })?;
         failure.map_or(Ok(EXIT_SUCCESS), |failure| Err(diagnosis::explain(remote, &failure, begin)))
-    }
-
-    pub fn move_service(
-        &self,
-        service: &str,
-        index: u32,
-        request: &MoveRequest,
-        reporter: &mut Reporter<'_>,
-    ) -> anyhow::Result<u8> {
-        let session = connect(self.access, reporter.console)?;
-        let remote = Remote::new(&session)?;
-        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
-        let snapshot = remote.existing(self.application, &[service.to_owned()])?;
-        let found = snapshot.replicas(self.application).find(|(name, description)| {
-            name.service == service
-                && description.rules.pinned
-                && name.replica().is_some_and(|(_, number)| number == index)
-        });
-        let (name, description) = found.ok_or_else(|| {
-            let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
-            fault(format!("{service} has no pinned replica with the number {index}"), advice)
-        })?;
-        let code = move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)?;
-        update_anchors(&remote, self.application, &remote.snapshot(self.application)?)?;
-        if code != EXIT_SUCCESS || snapshot.overview.is_image_lost(&description.image.reference) {
-            return Ok(code);
-        }
-        let (mut rollout, begin) = (Rollout::wait_for(&name.unit(), self.timeout), now());
-        let mut driver =
-            Driver { remote: &remote, ledger: &mut ledger, interruption: &Interruption::default(), reporter };
-        if let Some(failure) = driver.run(&mut rollout, &Signed::default())? {
-            return Err(diagnosis::explain(&remote, &failure, begin));
-        }
-        Ok(EXIT_SUCCESS)
     }
 }
 

@@ -12,11 +12,14 @@ use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::sealing::{Sealer, warn_if_open};
 use serde_json::json;
 
+use super::connection::Connection;
 pub use super::images::ImageOptions;
-use super::images::Images;
+use super::images::{Builder, Images};
 use super::ledger::Ledger;
-use super::remote::{Remote, check_abilities, connect};
+use super::process::{Process, ThisProcess};
+use super::remote::{Remote, check_abilities};
 use super::revision::{Checked, Request};
+use super::ssh::connect;
 use super::{Access, Reporter, UNCHANGED, refusal, submission};
 use crate::model::clashes;
 use crate::model::compose::Project;
@@ -44,8 +47,17 @@ struct Translator<'a> {
     notes: Vec<String>,
 }
 
-impl Translator<'_> {
-    fn target(&mut self, images: &mut Images<'_>, reporter: &mut Reporter<'_>) -> anyhow::Result<Target> {
+impl<'a> Translator<'a> {
+    fn new(project: &'a Project, inputs: Inputs) -> Self {
+        Self { project, inputs, sealer: Sealer::default(), notes: Vec::new() }
+    }
+
+    fn target(
+        &mut self,
+        process: &dyn Process,
+        images: &mut Images<'_>,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<Target> {
         self.inputs.images.clone_from(&images.chosen);
         let translation = match translate(self.project, &self.inputs) {
             Ok(translation) => translation,
@@ -55,10 +67,11 @@ impl Translator<'_> {
         let mut target = Target { application: self.project.name().to_owned(), services: BTreeMap::new() };
         for (name, mut translated) in translation.services {
             translated.attachments.logins.extend(images.login(&name)?);
-            let sealed = self.sealer.seal(
+            let sealed = self.sealer.seal_with(
                 &target.unit(&name, "1").unit(),
                 &translated.text,
                 Some(&translated.attachments),
+                || process.random(),
             );
             let sealed = sealed.with_context(|| format!("services.{name}"))?;
             target.services.insert(name, Service::new(&translated, sealed));
@@ -112,20 +125,30 @@ pub fn run(
     let project = compose.project(reporter.console)?;
     check_application(project.name()).map_err(refusal)?;
     let inputs = read_inputs(&compose, &project, options)?;
-    let mut translator =
-        Translator { project: &project, inputs, sealer: Sealer::default(), notes: Vec::new() };
     if options.dry_run && !Session::is_possible(&access.machines) {
-        return plan_without_cluster(&mut translator, reporter);
+        return plan_without_cluster(&mut Translator::new(&project, inputs), reporter);
     }
-    let mut session = connect(access, reporter.console)?;
-    let prepared = prepare(&mut session, &compose, &mut translator, options, reporter);
+    deploy(&mut connect(access, reporter.console)?, &compose, &project, inputs, options, reporter)
+}
+
+/// Deploys a project whose files have been read.
+pub(super) fn deploy(
+    connection: &mut dyn Connection,
+    builder: &dyn Builder,
+    project: &Project,
+    inputs: Inputs,
+    options: &Options,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let mut translator = Translator::new(project, inputs);
+    let prepared = prepare(connection, builder, &mut translator, options, reporter);
     translator.print_notes(reporter);
     let (mut ledger, checked) = prepared.context(UNCHANGED)?;
     checked.warnings.iter().for_each(|warning| reporter.console.note(warning));
     if options.dry_run {
         return print_plan(&checked.plan, &checked.request.target, reporter);
     }
-    let remote = Remote::new(&session)?;
+    let remote = Remote::new(connection)?;
     if !checked.plan.changes_nothing() {
         warn_if_open(&remote.cluster, reporter.console);
     }
@@ -134,13 +157,13 @@ pub fn run(
 
 /// Does everything that precedes the first change to the application.
 fn prepare(
-    session: &mut Session<'_>,
-    compose: &Compose<'_>,
+    connection: &mut dyn Connection,
+    builder: &dyn Builder,
     translator: &mut Translator<'_>,
     options: &Options,
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<(Ledger, Checked)> {
-    let (application, remote) = (translator.project.name(), Remote::new(session)?);
+    let (application, remote) = (translator.project.name(), Remote::new(connection)?);
     let ledger = if options.dry_run {
         Ledger::read(&remote, application)
     } else {
@@ -153,7 +176,7 @@ fn prepare(
         enable(&remote)?;
         snapshot = remote.snapshot(application)?;
     }
-    translator.inputs.domain = session.domain();
+    translator.inputs.domain = connection.domain();
     let versions = snapshot.versions(application).into_iter().map(|(_, version)| version);
     let anchors = snapshot.anchors(application).filter(|(name, _)| !snapshot.untrusted.contains(*name));
     translator.inputs.earlier = versions.chain(anchors.map(|(_, anchor)| anchor)).cloned().collect();
@@ -170,7 +193,7 @@ fn prepare(
         timeout: options.timeout,
     };
     // This plan finds most problems before a build or a pull takes its time.
-    let first = request(translator.target(&mut images, reporter)?);
+    let first = request(translator.target(remote.process, &mut images, reporter)?);
     if options.dry_run && !is_prepared {
         translator.notes.push("placement is checked only after the cluster's first deployment".to_owned());
         return Ok((ledger, first.unchecked(snapshot)?));
@@ -189,12 +212,12 @@ fn prepare(
         );
         return Ok((ledger, checked));
     }
-    images.resolve(compose, &remote, &snapshot, reporter)?;
+    images.resolve(builder, &remote, &snapshot, reporter)?;
     if has_lost_image {
         remove_waiting_replicas(&remote, application, &snapshot)?;
     }
     drop(remote);
-    let has_pushed = images.push(session, &snapshot.overview, reporter.console)?;
+    let has_pushed = images.push(builder, connection, &snapshot.overview, reporter.console)?;
     if !has_pushed
         && !has_lost_image
         && images.chosen == translator.inputs.images
@@ -202,8 +225,8 @@ fn prepare(
     {
         return Ok((ledger, checked));
     }
-    let remote = Remote::new(session)?;
-    let checked = request(translator.target(&mut images, reporter)?).check(
+    let remote = Remote::new(connection)?;
+    let checked = request(translator.target(remote.process, &mut images, reporter)?).check(
         &remote,
         &ledger,
         remote.snapshot(application)?,
@@ -242,8 +265,11 @@ fn enable(remote: &Remote<'_>) -> anyhow::Result<()> {
 
 fn plan_without_cluster(translator: &mut Translator<'_>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
     let snapshot = Snapshot::default();
-    let target = translator
-        .target(&mut Images::new(translator.project, &snapshot, ImageOptions::default()), reporter)?;
+    let target = translator.target(
+        &ThisProcess,
+        &mut Images::new(translator.project, &snapshot, ImageOptions::default()),
+        reporter,
+    )?;
     reporter.refuse(clashes::with_applications(&target, &snapshot))?;
     translator.notes.push(
         "no cluster is known, so only the file was checked. A VOLUME in an image also pins its service"

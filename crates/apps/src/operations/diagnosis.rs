@@ -4,11 +4,10 @@ use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_fleet::Machine;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::executor::CLEAN_EXITS;
-use serde_json::Value;
 
+use super::connection::Host;
 use super::remote::Remote;
 use crate::model::compose::items;
 use crate::model::rollout::Failure;
@@ -17,7 +16,7 @@ use crate::model::summary::label;
 const LOG_LINES: usize = 15;
 
 /// The machine of a copy that has the unit's current version, but is not ready.
-fn troubled_machine<'a>(remote: &Remote<'a>, overview: &Overview, unit: &str) -> Option<&'a Machine> {
+fn troubled_machine<'a>(remote: &Remote<'a>, overview: &Overview, unit: &str) -> Option<&'a dyn Host> {
     let (node, _) = overview
         .units
         .get(unit)?
@@ -34,9 +33,7 @@ pub(super) fn find_unhealthy<'a>(
 ) -> Option<Failure> {
     units.find_map(|unit| {
         let container = UnitName::parse(unit)?.container();
-        let words = ["docker", "container", "inspect", "--format={{json .State}}", "--", &container];
-        let answer = troubled_machine(remote, overview, unit)?.run_as_root(&words, &[]).ok()?;
-        let state: Value = serde_json::from_slice(&answer.stdout).ok()?;
+        let state = troubled_machine(remote, overview, unit)?.container_state(&container).ok()?;
         let last = items(&state["Health"]["Log"])
             .last()
             .and_then(|check| check["Output"].as_str())
@@ -59,10 +56,8 @@ pub(super) fn explain(
     let read = || {
         let overview = remote.cluster.overview().ok()?;
         // The machine's clock may differ from this one.
-        let age = format!("--since=-{}s", super::now() - since + 1);
-        let words =
-            ["journalctl", "--no-pager", "--quiet", "--output=short", "--lines=200", &age, "--unit", unit];
-        let journal = troubled_machine(remote, &overview, unit)?.run_as_root(&words, &[]).ok()?.text();
+        let seconds = remote.process.timestamp().as_second() - since + 1;
+        let journal = troubled_machine(remote, &overview, unit)?.journal(unit, seconds).ok()?;
         Some(detail::journal_messages(unit, &journal))
     };
     let log = read().unwrap_or_default();

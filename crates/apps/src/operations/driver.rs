@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_host::hint::fault;
-use corediscover_scheduler::operations::interruption::Interruption;
 
 use super::ledger::{Ledger, RETRY_TIME};
+use super::process::DeferredSignal;
 use super::remote::Remote;
 use super::submission::{self, Signed};
 use super::{Reporter, diagnosis};
@@ -23,7 +23,7 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) struct Driver<'a, 'b> {
     pub remote: &'a Remote<'a>,
     pub ledger: &'a mut Ledger,
-    pub interruption: &'a Interruption,
+    pub interruption: &'a dyn DeferredSignal,
     pub reporter: &'a mut Reporter<'b>,
 }
 
@@ -38,7 +38,8 @@ struct Shown {
 impl Driver<'_, '_> {
     /// Returns the failure of a unit. An error means that the command cannot continue at all.
     pub(super) fn run(&mut self, rollout: &mut Rollout, signed: &Signed) -> anyhow::Result<Option<Failure>> {
-        let (begin, mut inspected, mut shown) = (Instant::now(), Instant::now(), Shown::default());
+        let begin = self.remote.process.now();
+        let (mut inspected, mut shown) = (begin, Shown::default());
         while !rollout.is_done() {
             if self.interruption.is_pending() {
                 return Err(fault(
@@ -52,7 +53,7 @@ impl Driver<'_, '_> {
             let result = if overview.unplanned {
                 Ok(())
             } else {
-                rollout.advance(&overview, begin.elapsed(), &mut turn)
+                rollout.advance(&overview, self.remote.process.since(begin), &mut turn)
             };
             self.finish_jobs(&turn, &overview)?;
             self.show(&turn, &overview, &mut shown);
@@ -60,15 +61,15 @@ impl Driver<'_, '_> {
                 return Ok(Some(failure));
             }
             signed.send(self.remote, &overview, &turn.orders)?;
-            if inspected.elapsed() >= INSPECTION_INTERVAL && !turn.waiting.is_empty() {
-                inspected = Instant::now();
+            if self.remote.process.since(inspected) >= INSPECTION_INTERVAL && !turn.waiting.is_empty() {
+                inspected = self.remote.process.now();
                 let units = turn.waiting.iter().map(|(unit, _)| unit);
                 if let Some(failure) = diagnosis::find_unhealthy(self.remote, &overview, units) {
                     return Ok(Some(failure));
                 }
             }
             if overview.unplanned || !turn.waiting.is_empty() {
-                std::thread::sleep(POLL_INTERVAL);
+                self.remote.process.sleep(POLL_INTERVAL);
             }
         }
         Ok(None)
@@ -76,10 +77,12 @@ impl Driver<'_, '_> {
 
     /// An election must not end a deployment.
     fn overview(&self) -> anyhow::Result<Overview> {
-        let begin = Instant::now();
+        let begin = self.remote.process.now();
         loop {
             match self.remote.cluster.overview() {
-                Err(_) if begin.elapsed() < RETRY_TIME => std::thread::sleep(Duration::from_secs(1)),
+                Err(_) if self.remote.process.since(begin) < RETRY_TIME => {
+                    self.remote.process.sleep(Duration::from_secs(1));
+                }
                 other => return other,
             }
         }
@@ -122,8 +125,10 @@ impl Driver<'_, '_> {
             }
         }
         for (unit, reason) in &turn.waiting {
-            let since = shown.awaited.entry(unit.clone()).or_insert_with(Instant::now);
-            if since.elapsed() >= QUIET_TIME && shown.delays.insert((unit.clone(), reason.clone())) {
+            let since = *shown.awaited.entry(unit.clone()).or_insert_with(|| self.remote.process.now());
+            if self.remote.process.since(since) >= QUIET_TIME
+                && shown.delays.insert((unit.clone(), reason.clone()))
+            {
                 self.reporter.line(&format!("waiting for {} ({reason})", label(unit)));
             }
         }

@@ -5,14 +5,17 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_catalog::schedule::application::{RUN_PREFIX, UnitName};
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
+use corediscover_fleet::commands::session::Session;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::progress::{Progress, progress};
 use corediscover_scheduler::operations::sealing::Sealer;
 
+use super::connection::not_connected;
 use super::ledger::Ledger;
-use super::remote::{Remote, connect};
+use super::remote::Remote;
+use super::ssh::connect;
 use super::submission::{self, Signed};
 use super::{Access, refusal};
 use crate::model::container::OneOff;
@@ -59,7 +62,7 @@ pub fn exec(
     words.extend(command.has_terminal.then_some("--tty"));
     words.extend(command.user.iter().flat_map(|user| ["--user", user]));
     words.extend(command.workdir.iter().flat_map(|directory| ["--workdir", directory]));
-    let machine = remote.machine(overview, node)?;
+    let machine = session.machine(overview, node).ok_or_else(|| not_connected(node))?;
     // The values may be secrets, so they travel in a file that only root can read, and that is unlinked once it is open.
     let file = format!("/run/corediscover-exec-{:016x}", rand::random::<u64>());
     if !command.environment.is_empty() {
@@ -132,7 +135,7 @@ pub fn run(
         console,
     )?;
     signed.store(&remote, &snapshot.overview, std::slice::from_ref(&wanted))?;
-    let result = start(&remote, name, command, console);
+    let result = start(&session, &remote, name, command, console);
     if let Err(error) =
         remote.cluster.overview().and_then(|overview| submission::destroy(&remote, &overview, [unit.clone()]))
     {
@@ -142,6 +145,7 @@ pub fn run(
 }
 
 fn start(
+    session: &Session<'_>,
     remote: &Remote<'_>,
     name: UnitName<'_>,
     command: &OneOff,
@@ -162,7 +166,7 @@ fn start(
         .get(&unit)
         .and_then(|unit| unit.current().next())
         .context("another command has removed the unit")?;
-    let machine = remote.machine(&overview, node)?;
+    let machine = session.machine(&overview, node).ok_or_else(|| not_connected(node))?;
     let create = [machine.program(), "app", "create-container", "--one-off", &unit];
     machine.run_as_root(&create, &serde_json::to_vec(command)?)?.expect_success("creating the container")?;
     let code = machine.run_interactively(

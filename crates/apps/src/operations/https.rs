@@ -1,7 +1,7 @@
 //! Requests certificates for an application's routes, and reports the names that have none.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corediscover_catalog::acme::{self, HostName, LETS_ENCRYPT, ProxyFlags, Report, SettingsChange, State};
 use corediscover_host::hint::causes;
@@ -89,9 +89,9 @@ fn request(
     for name in names.iter().filter(|name| is_awaited(&report, name)) {
         reporter.line(&format!("waiting for the certificate of {name}"));
     }
-    let end = Instant::now() + WAIT;
-    while names.iter().any(|name| is_awaited(&report, name)) && Instant::now() < end {
-        std::thread::sleep(POLL_INTERVAL);
+    let end = remote.process.now() + WAIT;
+    while names.iter().any(|name| is_awaited(&report, name)) && remote.process.now() < end {
+        remote.process.sleep(POLL_INTERVAL);
         report = remote.get(acme::PATH, &[])?;
     }
     for name in names {

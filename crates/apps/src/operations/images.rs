@@ -8,8 +8,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corediscover_catalog::schedule::attachments::Login;
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_fleet::Machine;
-use corediscover_fleet::commands::session::Session;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
@@ -17,19 +15,14 @@ use corediscover_scheduler::operations::attach::Workstation;
 use serde_json::{Value, json};
 
 use super::Reporter;
+use super::connection::{Completion, Connection, Host};
 use super::remote::Remote;
 use crate::model::compose::{Project, is_unset};
 use crate::model::image::{self, Image};
 use crate::model::snapshot::Snapshot;
 use crate::model::translate::image_source;
-use crate::workstation::{Compose, docker, inspect_image};
+use crate::workstation::{Compose, inspect_image};
 
-/// Pulls with the Docker configuration on standard input, if there is one. `/run` is in memory.
-const PULL: &str = r#"directory=$(mktemp -d -p /run) || exit
-    trap 'rm -rf "$directory"' EXIT HUP INT TERM
-    cat > "$directory/config.json"
-    [ ! -s "$directory/config.json" ] || export DOCKER_CONFIG="$directory"
-    docker pull --quiet "$@""#;
 /// The time for the machines to report a pushed image.
 const REPORT_WAIT: Duration = Duration::from_secs(15);
 
@@ -39,6 +32,24 @@ pub struct ImageOptions {
     pub pull: bool,
     pub no_build: bool,
     pub with_registry_auth: bool,
+}
+
+/// Compose and Docker on the workstation.
+pub(super) trait Builder {
+    fn build(&self, services: &[&str], pull: bool) -> anyhow::Result<()>;
+
+    /// The output of `docker image inspect`.
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value>;
+}
+
+impl Builder for Compose<'_> {
+    fn build(&self, services: &[&str], pull: bool) -> anyhow::Result<()> {
+        Compose::build(self, services, pull)
+    }
+
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value> {
+        inspect_image(reference)
+    }
 }
 
 pub(super) struct Images<'a> {
@@ -83,7 +94,7 @@ impl<'a> Images<'a> {
 
     pub(super) fn resolve(
         &mut self,
-        compose: &Compose<'_>,
+        builder: &dyn Builder,
         remote: &Remote<'_>,
         snapshot: &Snapshot,
         reporter: &mut Reporter<'_>,
@@ -91,7 +102,7 @@ impl<'a> Images<'a> {
         let built = self.built_services();
         if !built.is_empty() && !self.options.no_build {
             reporter.line(&format!("building {}", built.join(", ")));
-            compose.build(&built, self.options.pull)?;
+            builder.build(&built, self.options.pull)?;
         }
         let built: BTreeSet<String> =
             built.into_iter().map(|name| image_source(self.project, name)).collect();
@@ -101,12 +112,13 @@ impl<'a> Images<'a> {
             let image = match found.get(&source) {
                 Some(image) => image.clone(),
                 None if built.contains(&source) => {
-                    let inspection = inspect_image(&source)
+                    let inspection = builder
+                        .inspect_image(&source)
                         .map_err(|error| fault(causes(&error), "build the image, or omit --no-build"));
                     Image::to_push(&source, self.project.name(), &inspection?)
                 }
                 None => self
-                    .find(name, service, &remote.nodes(&snapshot.overview), reporter)
+                    .find(builder, name, service, &remote.nodes(&snapshot.overview), reporter)
                     .with_context(|| format!("services.{name}.image"))?,
             };
             found.insert(source, image.clone());
@@ -117,9 +129,10 @@ impl<'a> Images<'a> {
 
     fn find(
         &mut self,
+        builder: &dyn Builder,
         name: &str,
         service: &Value,
-        machines: &[(String, &Machine)],
+        machines: &[(String, &dyn Host)],
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<Image> {
         let (source, policy) =
@@ -139,22 +152,19 @@ impl<'a> Images<'a> {
         if let Some(image) = earlier.clone().filter(|image| image.has_digest() && !must_pull) {
             return Ok(Image { login, ..image });
         }
-        let local = inspect_image(&source).ok();
+        let local = builder.inspect_image(&source).ok();
         let to_push =
             local.as_ref().map(|inspection| Image::to_push(&source, self.project.name(), inspection));
-        let on = |machine: &Machine| {
-            let answer = machine
-                .run_as_root(&["docker", "image", "inspect", "--format={{json .}}", "--", &source], &[])
-                .ok()?;
+        let on = |machine: &dyn Host| {
             Some(Image {
                 login: login.clone(),
-                ..Image::on_machine(&source, &serde_json::from_slice(&answer.stdout).ok()?)
+                ..Image::on_machine(&source, &machine.inspect_image(&source).ok()?)
             })
         };
         // As in Compose, an image that was built here takes precedence over one with the same name in a registry.
         let is_own = local.is_some_and(|inspection| !Image::on_machine(&source, &inspection).has_digest());
         let pushed = earlier.filter(Image::is_pushed);
-        let present = || machines.iter().find_map(|(_, machine)| on(machine));
+        let present = || machines.iter().find_map(|(_, machine)| on(*machine));
         if !must_pull
             && let Some(image) =
                 to_push.clone().filter(|_| is_own || pushed.is_some()).or(pushed).or_else(present)
@@ -165,22 +175,17 @@ impl<'a> Images<'a> {
         let mut error = "`pull_policy` is never".to_owned();
         if must_pull || policy != "never" {
             reporter.line(&format!("pulling {source} on {node}"));
-            let platform = service["platform"].as_str().map(|platform| format!("--platform={platform}"));
-            let words: Vec<&str> = ["sh", "-c", PULL, "sh"]
-                .into_iter()
-                .chain(platform.as_deref())
-                .chain(["--", &source])
-                .collect();
             let config = login
                 .as_ref()
                 .map(|registry| self.workstation.login(registry))
                 .transpose()?
                 .map(docker_config);
-            let answer = machine.run_as_root(&words, config.unwrap_or_default().as_bytes())?;
-            if answer.code == 0 {
-                return on(machine).context("the image has disappeared after the pull");
+            match machine.pull(&source, service["platform"].as_str(), config.as_deref())? {
+                Completion::Succeeded => {
+                    return on(*machine).context("the image has disappeared after the pull");
+                }
+                Completion::Failed(cause) => error = cause.to_string(),
             }
-            answer.errors().trim().clone_into(&mut error);
         }
         let advice = "correct the name. For a private registry, run `docker login` on this computer, and add --with-registry-auth";
         let image = to_push
@@ -196,19 +201,10 @@ impl<'a> Images<'a> {
     fn known_registry(
         &mut self,
         source: &str,
-        machines: &[(String, &Machine)],
+        machines: &[(String, &dyn Host)],
         console: &mut dyn Console,
     ) -> Option<String> {
-        let default = || {
-            Some(
-                machines
-                    .first()?
-                    .1
-                    .run_as_root(&["docker", "info", "--format={{.IndexServerAddress}}"], &[])
-                    .ok()?
-                    .text(),
-            )
-        };
+        let default = || machines.first()?.1.default_registry().ok();
         let registry = image::registry(source).map(str::to_owned).or_else(default)?.trim().to_owned();
         let found = self.workstation.login(&registry);
         found
@@ -222,7 +218,8 @@ impl<'a> Images<'a> {
     /// Sends the workstation's images to the machines that lack them. Returns whether there were any.
     pub(super) fn push(
         &self,
-        session: &mut Session<'_>,
+        builder: &dyn Builder,
+        connection: &mut dyn Connection,
         overview: &Overview,
         console: &mut dyn Console,
     ) -> anyhow::Result<bool> {
@@ -232,7 +229,7 @@ impl<'a> Images<'a> {
         };
         let is_here = |image: &Image| {
             let tag = |reference: &str| reference.rsplit(':').next().map(str::to_owned);
-            inspect_image(&image.source).is_ok_and(|found| {
+            builder.inspect_image(&image.source).is_ok_and(|found| {
                 tag(&Image::to_push("", self.project.name(), &found).reference) == tag(&image.reference)
             })
         };
@@ -244,25 +241,16 @@ impl<'a> Images<'a> {
         if missing.is_empty() {
             return Ok(false);
         }
-        let references: Vec<String> = missing.keys().cloned().collect();
-        let tagged = missing
-            .iter()
-            .try_for_each(|(reference, source)| docker(&["tag", "--", source, reference]).map(drop));
-        let pushed = tagged.and_then(|()| session.push(&references, console));
-        for reference in &references {
-            // The tag would keep every build on this computer. It does no other harm.
-            docker(&["image", "rm", "--", reference]).ok();
-        }
-        pushed?;
+        connection.push_images(&missing, console)?;
         for node in overview.machines.keys().filter(|node| !is_online(overview, node)) {
             console.note(&format!(
                 "WARNING: {node} is down, so it cannot run the new images. Repeat this command when it is back"
             ));
         }
         let is_reported = |overview: &Overview| {
-            references.iter().all(|reference| !holders(overview, reference).contains(&false))
+            missing.keys().all(|reference| !holders(overview, reference).contains(&false))
         };
-        session.cluster().poll(REPORT_WAIT, is_reported).map(|_| true)
+        connection.cluster().poll(REPORT_WAIT, is_reported).map(|_| true)
     }
 }
 

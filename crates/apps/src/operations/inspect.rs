@@ -8,7 +8,8 @@ use corediscover_host::console::EXIT_SUCCESS;
 use serde_json::json;
 
 use super::ledger::{self, Ledger};
-use super::remote::{Remote, connect};
+use super::remote::Remote;
+use super::ssh::connect;
 use super::{Access, Reporter, https, unknown_application};
 use crate::model::summary::{HistoryRow, ReplicaRow, table};
 use crate::model::unit::application_of;

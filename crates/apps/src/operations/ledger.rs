@@ -12,7 +12,6 @@ use corediscover_host::versioned::Format;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::now;
 use super::remote::Remote;
 use crate::model::record::{FORMAT, Lease, PREFIX, Record};
 use crate::relay::Request;
@@ -77,11 +76,11 @@ impl Ledger {
         application: &str,
         console: &mut dyn Console,
     ) -> anyhow::Result<Self> {
-        let (first, begin) = (Self::read(remote, application)?, Instant::now());
+        let (first, begin) = (Self::read(remote, application)?, remote.process.now());
         let Some(Lease { holder, .. }) = &first.record.lease else { return Ok(first) };
         console.note(&format!("checking whether the command that {holder} has started is still running"));
         loop {
-            std::thread::sleep(Duration::from_secs(1));
+            remote.process.sleep(Duration::from_secs(1));
             let ledger = Self::read(remote, application)?;
             if ledger.record.lease.is_some() && ledger.index != first.index {
                 return Err(fault(
@@ -89,7 +88,7 @@ impl Ledger {
                     "wait until it has finished",
                 ));
             }
-            if ledger.record.lease.is_none() || begin.elapsed() >= EXPIRES_AFTER {
+            if ledger.record.lease.is_none() || remote.process.since(begin) >= EXPIRES_AFTER {
                 return Ok(ledger);
             }
         }
@@ -102,8 +101,11 @@ impl Ledger {
         work: impl FnOnce(&mut Self) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let holder = std::env::var("USER").unwrap_or_else(|_| "an operator".to_owned());
-        self.record.lease =
-            Some(Lease { id: format!("{:032x}", rand::random::<u128>()), holder, renewed: now() });
+        self.record.lease = Some(Lease {
+            id: format!("{:032x}", remote.process.random()),
+            holder,
+            renewed: remote.process.timestamp().as_second(),
+        });
         self.save(remote).context(super::UNCHANGED)?;
         let result = work(self);
         self.record.lease = None;
@@ -113,7 +115,7 @@ impl Ledger {
 
     /// Confirms that this command still has the lease, if it has taken one.
     pub(super) fn renew(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
-        if self.renewed.is_some_and(|time| time.elapsed() >= RENEW_AFTER) {
+        if self.renewed.is_some_and(|time| remote.process.since(time) >= RENEW_AFTER) {
             self.save(remote)
         } else {
             Ok(())
@@ -122,7 +124,7 @@ impl Ledger {
 
     pub(super) fn save(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
         if let Some(lease) = &mut self.record.lease {
-            lease.renewed = now();
+            lease.renewed = remote.process.timestamp().as_second();
         }
         let (key, value) = (
             format!("{PREFIX}{}", self.application),
@@ -131,11 +133,11 @@ impl Ledger {
         let verb = if self.record == Record::default() { "delete-cas" } else { "cas" };
         let body =
             json!([{"KV": {"Verb": verb, "Key": key, "Value": value, "Index": self.index}}]).to_string();
-        let (request, begin) = (Request::Put { path: "/v1/txn".to_owned(), body }, Instant::now());
+        let (request, begin) = (Request::Put { path: "/v1/txn".to_owned(), body }, remote.process.now());
         let response = loop {
             match remote.request(&request) {
-                Err(_) if self.renewed.is_some() && begin.elapsed() < RETRY_TIME => {
-                    std::thread::sleep(Duration::from_secs(1));
+                Err(_) if self.renewed.is_some() && remote.process.since(begin) < RETRY_TIME => {
+                    remote.process.sleep(Duration::from_secs(1));
                 }
                 other => break other?,
             }
@@ -155,7 +157,7 @@ impl Ledger {
             }
             stored.index
         };
-        self.renewed = self.record.lease.as_ref().map(|_| Instant::now());
+        self.renewed = self.record.lease.as_ref().map(|_| remote.process.now());
         Ok(())
     }
 }

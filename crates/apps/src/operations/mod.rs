@@ -1,6 +1,7 @@
 //! `deploy` and the subcommands of `app`. They block, and a returned `u8` is the command's exit status.
 
 mod cleanup;
+mod connection;
 pub mod control;
 pub mod deploy;
 mod diagnosis;
@@ -10,10 +11,11 @@ mod https;
 mod images;
 pub mod inspect;
 mod ledger;
-mod probes;
+mod process;
 mod remote;
 pub mod removal;
 mod revision;
+mod ssh;
 mod submission;
 
 use corediscover_fleet::commands::machines::MachineOptions;
@@ -73,10 +75,6 @@ impl Reporter<'_> {
 
 fn refusal(Problem { place, reason, fix }: Problem) -> anyhow::Error {
     fault(format!("{place}: {reason}"), fix)
-}
-
-fn now() -> i64 {
-    jiff::Timestamp::now().as_second()
 }
 
 fn unknown_application(name: &str) -> anyhow::Error {

@@ -1,4 +1,4 @@
-//! Reads the cluster's state over SSH.
+//! Reads the cluster's state through a [`Connection`].
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -7,38 +7,27 @@ use anyhow::Context as _;
 use corediscover_catalog::schedule::inventory::APPLICATIONS;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
-use corediscover_fleet::Machine;
-use corediscover_fleet::commands::session::Session;
-use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
+use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::signing::check_signers;
 use serde::de::DeserializeOwned;
 
-use super::{Access, unknown_application};
+use super::connection::{Connection, Host, not_connected};
+use super::process::Process;
+use super::unknown_application;
+use crate::model::clashes::Surroundings;
+use crate::model::homes::Findings;
 use crate::model::snapshot::Snapshot;
 use crate::model::unit::application_of;
 use crate::relay::{Request, Response};
 
 const UPGRADE: &str = "upgrade the machines with `corediscover fleet up --apps --binary FILE HOST...`";
 
-/// Connects to all working machines of the cluster.
-pub(super) fn connect<'a>(access: &'a Access, console: &mut dyn Console) -> anyhow::Result<Session<'a>> {
-    let mut session = Session::open(&access.machines, console)?;
-    let overview = session.cluster().overview()?;
-    if access.cluster_id.as_ref().is_some_and(|id| *id != overview.cluster) {
-        return Err(fault(
-            "the remembered machines now belong to another cluster",
-            "if you have rebuilt the cluster, run `corediscover fleet up --apps HOST...` on this computer",
-        ));
-    }
-    session.reach_all(&overview, console)?;
-    Ok(session)
-}
-
 pub(super) struct Remote<'a> {
-    pub session: &'a Session<'a>,
+    pub connection: &'a dyn Connection,
+    pub process: &'a dyn Process,
     pub cluster: Cluster<'a>,
     signers: Vec<Signer>,
     /// The index of the machine that responded last.
@@ -46,8 +35,14 @@ pub(super) struct Remote<'a> {
 }
 
 impl<'a> Remote<'a> {
-    pub(super) fn new(session: &'a Session<'a>) -> anyhow::Result<Self> {
-        Ok(Self { session, cluster: session.cluster(), signers: session.signers()?, last: Cell::new(0) })
+    pub(super) fn new(connection: &'a dyn Connection) -> anyhow::Result<Self> {
+        Ok(Self {
+            connection,
+            process: connection.process(),
+            cluster: connection.cluster(),
+            signers: connection.signers()?,
+            last: Cell::new(0),
+        })
     }
 
     /// Reads the table, and verifies the signatures of one application.
@@ -81,17 +76,17 @@ impl<'a> Remote<'a> {
 
     /// Tries the machines in turn, so the request must be safe to repeat.
     pub(super) fn request(&self, request: &Request) -> anyhow::Result<Response> {
-        let (machines, input) = (self.session.machines(), serde_json::to_vec(request)?);
+        let machines = self.connection.hosts();
         let mut failure = None;
         for (at, machine) in machines.iter().enumerate().cycle().skip(self.last.get()).take(machines.len()) {
-            match machine.agent_output(&["app", "request"], &input) {
+            match machine.relay(request) {
                 Ok(text) => {
                     self.last.set(at);
                     return serde_json::from_str(&text).context("cannot parse the agent's response");
                 }
                 Err(error) if format!("{error:#}").contains("subcommand") => {
                     failure = failure.or(Some(fault(
-                        format!("{} runs a release without applications", machine.target.name),
+                        format!("{} runs a release without applications", machine.name()),
                         UPGRADE,
                     )));
                 }
@@ -113,18 +108,32 @@ impl<'a> Remote<'a> {
     }
 
     /// The working machines to which there is a connection, with their node names.
-    pub(super) fn nodes(&self, overview: &Overview) -> Vec<(String, &'a Machine)> {
+    pub(super) fn nodes(&self, overview: &Overview) -> Vec<(String, &'a dyn Host)> {
         let online = overview.machines.keys().filter(|node| is_online(overview, node));
-        online.filter_map(|node| Some((node.clone(), self.session.machine(overview, node)?))).collect()
+        online.filter_map(|node| Some((node.clone(), self.connection.host(overview, node)?))).collect()
     }
 
-    pub(super) fn machine(&self, overview: &Overview, node: &str) -> anyhow::Result<&'a Machine> {
-        let found = self.session.machine(overview, node);
-        found.ok_or_else(|| {
-            fault(
-                format!("there is no SSH connection to {node}"),
-                "check the machine, or add it with --machines",
-            )
+    pub(super) fn machine(&self, overview: &Overview, node: &str) -> anyhow::Result<&'a dyn Host> {
+        self.connection.host(overview, node).ok_or_else(|| not_connected(node))
+    }
+
+    pub(super) fn find_stores(
+        &self,
+        overview: &Overview,
+        application: &str,
+        stores: &BTreeSet<Store>,
+    ) -> anyhow::Result<Findings> {
+        if stores.is_empty() {
+            return Ok(Findings::new());
+        }
+        self.connection.find_stores(overview, application, stores)
+    }
+
+    pub(super) fn surroundings(&self, overview: &Overview) -> anyhow::Result<Surroundings> {
+        Ok(Surroundings {
+            machines: self.connection.machine_facts(overview)?,
+            catalog: self.get("/v1/catalog/services", &[])?,
+            topology: self.get("/v1/network/topology", &[])?,
         })
     }
 }

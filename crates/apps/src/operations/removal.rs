@@ -4,29 +4,22 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context as _;
-
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::EXIT_SUCCESS;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
-use corediscover_scheduler::operations::interruption::Interruption;
 
+use super::connection::{Completion, Connection};
 use super::driver::Driver;
 use super::ledger::Ledger;
-use super::remote::{Remote, connect};
+use super::remote::Remote;
+use super::ssh::connect;
 use super::submission::{self, Signed};
-use super::{Access, Reporter, UNCHANGED, cleanup, diagnosis, now, probes, unknown_application};
+use super::{Access, Reporter, UNCHANGED, cleanup, diagnosis, unknown_application};
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
 use crate::model::translate::DATA_DIRECTORY;
 use crate::model::unit::{Description, application_of};
-
-/// Deletes the volume or path `$1`, unless a container uses the volume.
-const DELETE: &str = r#"case $1 in
-    /*) rm -rf --one-file-system -- "$1" ;;
-    *) docker info > /dev/null && { ! docker volume inspect -- "$1" > /dev/null 2>&1 || docker volume rm -- "$1"; } ;;
-esac"#;
 
 pub fn run(
     access: &Access,
@@ -35,8 +28,17 @@ pub fn run(
     timeout: Duration,
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<u8> {
-    let session = connect(access, reporter.console)?;
-    let remote = &Remote::new(&session)?;
+    remove(&connect(access, reporter.console)?, application, with_volumes, timeout, reporter)
+}
+
+pub(super) fn remove(
+    connection: &dyn Connection,
+    application: &str,
+    with_volumes: bool,
+    timeout: Duration,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let remote = &Remote::new(connection)?;
     let mut ledger = Ledger::read_idle(remote, application, reporter.console)?;
     let snapshot = remote.snapshot(application)?;
     let units: BTreeSet<String> = snapshot.units(application).map(|(name, _)| name.unit()).collect();
@@ -50,7 +52,7 @@ pub fn run(
         let advice = format!("wait for the move, or run `corediscover fleet move {unit} --cancel`");
         return Err(fault(format!("{unit} is being moved"), advice).context(UNCHANGED));
     }
-    let (interruption, begin) = (&Interruption::defer()?, now());
+    let (interruption, begin) = (&*remote.process.defer_signals()?, remote.process.timestamp().as_second());
     ledger.locked(remote, |ledger| {
         submission::update_anchors(remote, application, &snapshot)?;
         let running = units.iter().filter(|unit| snapshot.overview.units[*unit].desired > Phase::Inactive);
@@ -61,7 +63,7 @@ pub fn run(
             return Err(diagnosis::explain(remote, &failure, begin));
         }
         // A network can be deleted only when its services have left the catalog.
-        std::thread::sleep(Duration::from_secs(1));
+        remote.process.sleep(Duration::from_secs(1));
         let snapshot = remote.snapshot(application)?;
         let versions = snapshot.units(application).map(|(name, _)| name.unit()).collect();
         cleanup::remove_versions(remote, &snapshot, &versions, reporter.console)?;
@@ -91,12 +93,9 @@ fn note_leftovers(
     let stores = descriptions
         .flat_map(|(_, description)| description.stores("1"))
         .filter(|(_, is_writable)| *is_writable);
-    for (store, holders) in probes::find_stores(
-        remote,
-        &snapshot.overview,
-        application,
-        &stores.map(|(store, _)| store).collect(),
-    )? {
+    for (store, holders) in
+        remote.find_stores(&snapshot.overview, application, &stores.map(|(store, _)| store).collect())?
+    {
         let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
         reporter.console.note(&format!(
             "WARNING: {store} still exists on {nodes}. Delete it there, or a new deployment will use it"
@@ -117,7 +116,6 @@ fn settle_data(
     let (Some((store, _)), Some(pin)) = (description.stores("").next(), overview.pins.get(name)) else {
         return submission::destroy(remote, overview, [name.clone()]);
     };
-    let (Store::Volume { name: source, .. } | Store::Path(source)) = &store;
     let place = format!("{store} on {}", pin.node);
     let is_shared =
         snapshot.descriptions.iter().filter(|(other, _)| application_of(other) != Some(application)).any(
@@ -142,9 +140,9 @@ fn settle_data(
         );
         return Err(fault(format!("cannot delete {place}, because {problem}"), advice));
     } else {
-        let answer =
-            remote.machine(overview, &pin.node)?.run_as_root(&["sh", "-c", DELETE, "sh", source], &[])?;
-        answer.expect_success("the command").with_context(|| format!("cannot delete {place}"))?;
+        if let Completion::Failed(error) = remote.machine(overview, &pin.node)?.delete_store(&store)? {
+            return Err(error.context(format!("cannot delete {place}")));
+        }
         reporter.line(&format!("deleted {place}"));
     }
     submission::destroy(remote, overview, [name.clone()])

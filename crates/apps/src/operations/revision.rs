@@ -10,7 +10,6 @@ use corediscover_catalog::schedule::detail::{self, PULL_FAILED};
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint;
-use corediscover_scheduler::operations::interruption::Interruption;
 use corediscover_scheduler::operations::sealing::Sealer;
 use serde_json::json;
 
@@ -18,7 +17,7 @@ use super::driver::Driver;
 use super::ledger::Ledger;
 use super::remote::Remote;
 use super::submission::{self, Signed};
-use super::{Reporter, UNCHANGED, cleanup, diagnosis, https, now, probes, refusal};
+use super::{Reporter, UNCHANGED, cleanup, diagnosis, https, refusal};
 use crate::model::clashes;
 use crate::model::exposure::Exposure;
 use crate::model::plan::{Action, Plan, Wanted};
@@ -70,7 +69,8 @@ impl Request {
         snapshot: Snapshot,
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<Checked> {
-        let revision = ledger.record.next(&self.action, self.target.states(), now());
+        let revision =
+            ledger.record.next(&self.action, self.target.states(), remote.process.timestamp().as_second());
         let mut checked = self.plan(revision, snapshot)?;
         reporter.refuse(clashes::with_applications(&checked.request.target, &checked.snapshot))?;
         checked.place(remote)?;
@@ -80,7 +80,7 @@ impl Request {
                 target,
                 plan,
                 snapshot,
-                &probes::surroundings(remote, &snapshot.overview)?,
+                &remote.surroundings(&snapshot.overview)?,
             ))?;
         }
         Ok(checked)
@@ -95,7 +95,7 @@ impl Checked {
     fn place(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
         let Self { request: Request { target, .. }, plan, snapshot, warnings, .. } = self;
         let (overview, stores) = (&snapshot.overview, plan.unrecorded_stores(target, snapshot));
-        let findings = probes::find_stores(remote, overview, &target.application, &stores)?;
+        let findings = remote.find_stores(overview, &target.application, &stores)?;
         plan.place(target, snapshot, &findings).map_err(refusal)?;
         let asked = remote.nodes(overview);
         for node in overview
@@ -148,9 +148,9 @@ impl Checked {
         let mut error = None;
         if !is_settled {
             let signed = self.sign(remote, sealer, reporter).context(UNCHANGED)?;
-            let interruption = Interruption::defer()?;
+            let interruption = remote.process.defer_signals()?;
             let result = ledger.locked(remote, |ledger| {
-                self.execute(&mut Driver { remote, ledger, interruption: &interruption, reporter }, &signed)
+                self.execute(&mut Driver { remote, ledger, interruption: &*interruption, reporter }, &signed)
             });
             if let Err(error) = &result
                 && interruption.is_pending()
@@ -211,7 +211,7 @@ impl Checked {
         let address = remote
             .nodes(&self.snapshot.overview)
             .first()
-            .map(|(_, machine)| machine.place().ip)
+            .map(|(_, machine)| machine.ip())
             .unwrap_or_default();
         let host = &if address.contains(':') { format!("[{address}]") } else { address };
         let lines = self.revision.services.iter().flat_map(|(name, state)| {
@@ -225,7 +225,8 @@ impl Checked {
 
     /// Returns the cause of a failure that has been reported.
     fn execute(&mut self, driver: &mut Driver<'_, '_>, signed: &Signed) -> anyhow::Result<Option<String>> {
-        let (remote, begin) = (driver.remote, now());
+        let remote = driver.remote;
+        let begin = remote.process.timestamp().as_second();
         // A revision that has succeeded before is only being repaired, so there is nothing to undo.
         let is_repair = self.revision.outcome == Outcome::Succeeded;
         let previous = driver.ledger.record.current().filter(|_| !is_repair).cloned();
@@ -368,7 +369,8 @@ impl Checked {
         let mut back = request.plan(previous.clone(), snapshot)?;
         back.plan.services.retain(|_, part| part.action != Action::Keep);
         back.place(remote)?;
-        let (signed, begin) = (back.sign(remote, &Sealer::default(), driver.reporter)?, now());
+        let (signed, begin) =
+            (back.sign(remote, &Sealer::default(), driver.reporter)?, remote.process.timestamp().as_second());
         if let (_, Some(failure)) = back.roll_out(driver, &signed)? {
             return Err(diagnosis::explain(remote, &failure, begin));
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::change::{Change, Submission};
@@ -10,7 +10,7 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
-use corediscover_scheduler::operations::deploy::next_version;
+use corediscover_scheduler::operations::deploy::next_version_at;
 use corediscover_scheduler::operations::sealing::Sealer;
 use corediscover_scheduler::operations::signers;
 
@@ -54,7 +54,7 @@ impl Signed {
             let unit = Arc::new(SignedUnit {
                 name: name.clone(),
                 text,
-                version: next_version(replaces),
+                version: next_version_at(replaces, remote.process.timestamp()),
                 ..SignedUnit::default()
             });
             signed.units.insert(
@@ -68,7 +68,7 @@ impl Signed {
         });
         signed.pins = pins.map(|(name, pin)| (name.clone(), pin.node.clone())).collect();
         let submissions = signed.units.values_mut().map(|(submission, _)| submission);
-        signers::sign(&remote.session.key_files(), overview, submissions, console)?;
+        signers::sign(&remote.connection.key_files(), overview, submissions, console)?;
         Ok(signed)
     }
 
@@ -97,10 +97,10 @@ impl Signed {
             let attempt = |overview: &Overview| {
                 remote.cluster.change(orders.iter().flat_map(|order| self.changes(order, overview)).collect())
             };
-            let (begin, mut result, mut failures) = (Instant::now(), attempt(overview), 0);
+            let (begin, mut result, mut failures) = (remote.process.now(), attempt(overview), 0);
             // A refusal by a cluster that responds is final after a few attempts.
-            while result.is_err() && begin.elapsed() < RETRY_TIME && failures < 3 {
-                std::thread::sleep(Duration::from_secs(1));
+            while result.is_err() && remote.process.since(begin) < RETRY_TIME && failures < 3 {
+                remote.process.sleep(Duration::from_secs(1));
                 if let Ok(overview) = remote.cluster.overview() {
                     (result, failures) = (attempt(&overview), failures + 1);
                 }

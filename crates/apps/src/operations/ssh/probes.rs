@@ -1,15 +1,16 @@
 //! Asks the machines for the facts that the scheduler's table lacks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use corediscover_catalog::schedule::application::PREFIX;
 use corediscover_catalog::schedule::overview::Overview;
+use corediscover_fleet::commands::session::Session;
 use corediscover_fleet::{Machine, on_all};
+use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::unit_data::Store;
 
-use super::remote::Remote;
-use crate::model::clashes::{MachineFacts, Surroundings};
+use crate::model::clashes::MachineFacts;
 use crate::model::homes::Findings;
 
 /// Prints a line for each store: `-` if there is no such data, or else `+` and the running containers that use it.
@@ -27,7 +28,7 @@ const FIND_STORES: &str = r#"volumes=$(docker volume ls --quiet) || exit
 
 /// Runs a script as root on all working machines, and returns each output with the node's name.
 pub(super) fn on_nodes(
-    remote: &Remote<'_>,
+    session: &Session<'_>,
     overview: &Overview,
     script: &str,
     arguments: &[&str],
@@ -38,25 +39,25 @@ pub(super) fn on_nodes(
             machine.run_as_root(&words, &[]).and_then(|answer| answer.expect_success("a query of Docker"));
         Ok((node.clone(), text.with_context(|| node.clone())?))
     };
-    on_all(&remote.nodes(overview), run, |_, _| ()).into_iter().collect()
+    let online = overview.machines.keys().filter(|node| is_online(overview, node));
+    let nodes: Vec<_> =
+        online.filter_map(|node| Some((node.clone(), session.machine(overview, node)?))).collect();
+    on_all(&nodes, run, |_, _| ()).into_iter().collect()
 }
 
 pub(super) fn find_stores(
-    remote: &Remote<'_>,
+    session: &Session<'_>,
     overview: &Overview,
     application: &str,
     stores: &BTreeSet<Store>,
 ) -> anyhow::Result<Findings> {
     let mut findings = Findings::new();
-    if stores.is_empty() {
-        return Ok(findings);
-    }
     let sources: Vec<&str> = stores
         .iter()
         .map(|(Store::Volume { name: source, .. } | Store::Path(source))| source.as_str())
         .collect();
     for (node, text) in
-        on_nodes(remote, overview, FIND_STORES, &[&[application], sources.as_slice()].concat())?
+        on_nodes(session, overview, FIND_STORES, &[&[application], sources.as_slice()].concat())?
     {
         for (store, users) in
             stores.iter().zip(text.lines()).filter_map(|(store, line)| Some((store, line.strip_prefix('+')?)))
@@ -68,14 +69,13 @@ pub(super) fn find_stores(
     Ok(findings)
 }
 
-pub(super) fn surroundings(remote: &Remote<'_>, overview: &Overview) -> anyhow::Result<Surroundings> {
-    let machines = on_nodes(remote, overview, MachineFacts::SCRIPT, &[])?.into_iter().map(|(node, text)| {
-        let has_proxy = remote.session.machine(overview, &node).and_then(Machine::runs_proxy) == Some(true);
+pub(super) fn machine_facts(
+    session: &Session<'_>,
+    overview: &Overview,
+) -> anyhow::Result<BTreeMap<String, MachineFacts>> {
+    let machines = on_nodes(session, overview, MachineFacts::SCRIPT, &[])?.into_iter().map(|(node, text)| {
+        let has_proxy = session.machine(overview, &node).and_then(Machine::runs_proxy) == Some(true);
         (node, MachineFacts { has_proxy, ..MachineFacts::parse(&text) })
     });
-    Ok(Surroundings {
-        machines: machines.collect(),
-        catalog: remote.get("/v1/catalog/services", &[])?,
-        topology: remote.get("/v1/network/topology", &[])?,
-    })
+    Ok(machines.collect())
 }

@@ -1,0 +1,111 @@
+//! The traits through which the operations reach a cluster. They are implemented over SSH, and in memory for tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_scheduler::model::unit_data::Store;
+use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_scheduler::operations::signers::KeyFiles;
+use serde_json::Value;
+
+use super::process::Process;
+use crate::model::clashes::MachineFacts;
+use crate::model::homes::Findings;
+use crate::relay::Request;
+
+/// One command's connection to the machines of a cluster.
+pub(super) trait Connection {
+    /// The process that runs the command.
+    fn process(&self) -> &dyn Process;
+
+    /// A client for the scheduler's API.
+    fn cluster(&self) -> Cluster<'_>;
+
+    /// All connected machines, in the order in which requests try them.
+    fn hosts(&self) -> Vec<&dyn Host>;
+
+    /// The machine with this node name, if it is connected.
+    fn host(&self, overview: &Overview, node: &str) -> Option<&dyn Host>;
+
+    /// The files that may have the operator's signing key.
+    fn key_files(&self) -> KeyFiles;
+
+    /// The keys that may sign units, according to a machine's disk.
+    fn signers(&self) -> anyhow::Result<Vec<Signer>>;
+
+    /// The DNS domain of the cluster.
+    fn domain(&self) -> String;
+
+    /// Searches all working machines for these volumes and paths.
+    fn find_stores(
+        &self,
+        overview: &Overview,
+        application: &str,
+        stores: &BTreeSet<Store>,
+    ) -> anyhow::Result<Findings>;
+
+    /// The ports and networks of all working machines, by node name.
+    fn machine_facts(&self, overview: &Overview) -> anyhow::Result<BTreeMap<String, MachineFacts>>;
+
+    /// Sends images to the machines. `sources` maps each reference on the machines to a name on the workstation.
+    fn push_images(
+        &mut self,
+        sources: &BTreeMap<String, &str>,
+        console: &mut dyn Console,
+    ) -> anyhow::Result<()>;
+
+    /// Removes images from all working machines, except where a container uses them.
+    fn remove_images(&self, overview: &Overview, references: &[&str]) -> anyhow::Result<()>;
+}
+
+/// One connected machine.
+pub(super) trait Host {
+    /// The machine's name in the operator's list.
+    fn name(&self) -> &str;
+
+    /// The address to print in URLs.
+    fn ip(&self) -> String;
+
+    /// Whether the proxy was running when the connection was made; `None` if it is not installed.
+    fn runs_proxy(&self) -> Option<bool>;
+
+    /// Sends a request to the machine's agent, and returns the JSON of a [`crate::relay::Response`].
+    fn relay(&self, request: &Request) -> anyhow::Result<String>;
+
+    /// The output of `docker image inspect`. A missing image is an error.
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value>;
+
+    /// Pulls an image. `config` is a `config.json` for Docker with the operator's login.
+    fn pull(
+        &self,
+        reference: &str,
+        platform: Option<&str>,
+        config: Option<&str>,
+    ) -> anyhow::Result<Completion>;
+
+    /// The registry that Docker uses for a reference that names none.
+    fn default_registry(&self) -> anyhow::Result<String>;
+
+    /// The field `State` of `docker container inspect`. A missing container is an error.
+    fn container_state(&self, container: &str) -> anyhow::Result<Value>;
+
+    /// The end of a unit's log from the last `seconds`, in journalctl's format `short`.
+    fn journal(&self, unit: &str, seconds: i64) -> anyhow::Result<String>;
+
+    /// Deletes a volume or path if it exists. The deletion of a volume fails while a container uses it.
+    fn delete_store(&self, store: &Store) -> anyhow::Result<Completion>;
+}
+
+/// The result of a command that a machine has run. A lost connection is an `Err` instead.
+#[must_use]
+pub(super) enum Completion {
+    Succeeded,
+    Failed(anyhow::Error),
+}
+
+pub(super) fn not_connected(node: &str) -> anyhow::Error {
+    fault(format!("there is no SSH connection to {node}"), "check the machine, or add it with --machines")
+}

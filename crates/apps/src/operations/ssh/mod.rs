@@ -1,0 +1,101 @@
+//! Reaches a cluster over SSH.
+
+mod host;
+mod probes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_fleet::commands::session::Session;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_scheduler::model::unit_data::Store;
+use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_scheduler::operations::signers::KeyFiles;
+
+use super::Access;
+use super::connection::{Connection, Host};
+use super::process::{Process, ThisProcess};
+use crate::model::clashes::MachineFacts;
+use crate::model::homes::Findings;
+use crate::workstation::docker;
+
+/// Connects to all working machines of the cluster.
+pub(super) fn connect<'a>(access: &'a Access, console: &mut dyn Console) -> anyhow::Result<Session<'a>> {
+    let mut session = Session::open(&access.machines, console)?;
+    let overview = session.cluster().overview()?;
+    if access.cluster_id.as_ref().is_some_and(|id| *id != overview.cluster) {
+        return Err(fault(
+            "the remembered machines now belong to another cluster",
+            "if you have rebuilt the cluster, run `corediscover fleet up --apps HOST...` on this computer",
+        ));
+    }
+    session.reach_all(&overview, console)?;
+    Ok(session)
+}
+
+impl Connection for Session<'_> {
+    fn process(&self) -> &dyn Process {
+        &ThisProcess
+    }
+
+    fn cluster(&self) -> Cluster<'_> {
+        Session::cluster(self)
+    }
+
+    fn hosts(&self) -> Vec<&dyn Host> {
+        self.machines().iter().map(|machine| machine as &dyn Host).collect()
+    }
+
+    fn host(&self, overview: &Overview, node: &str) -> Option<&dyn Host> {
+        Some(self.machine(overview, node)?)
+    }
+
+    fn key_files(&self) -> KeyFiles {
+        Session::key_files(self)
+    }
+
+    fn signers(&self) -> anyhow::Result<Vec<Signer>> {
+        Session::signers(self)
+    }
+
+    fn domain(&self) -> String {
+        Session::domain(self)
+    }
+
+    fn find_stores(
+        &self,
+        overview: &Overview,
+        application: &str,
+        stores: &BTreeSet<Store>,
+    ) -> anyhow::Result<Findings> {
+        probes::find_stores(self, overview, application, stores)
+    }
+
+    fn machine_facts(&self, overview: &Overview) -> anyhow::Result<BTreeMap<String, MachineFacts>> {
+        probes::machine_facts(self, overview)
+    }
+
+    fn push_images(
+        &mut self,
+        sources: &BTreeMap<String, &str>,
+        console: &mut dyn Console,
+    ) -> anyhow::Result<()> {
+        let references: Vec<String> = sources.keys().cloned().collect();
+        let tagged = sources
+            .iter()
+            .try_for_each(|(reference, source)| docker(&["tag", "--", source, reference]).map(drop));
+        let pushed = tagged.and_then(|()| self.push(&references, console));
+        for reference in &references {
+            // The tag would keep every build on this computer. It does no other harm.
+            docker(&["image", "rm", "--", reference]).ok();
+        }
+        pushed
+    }
+
+    fn remove_images(&self, overview: &Overview, references: &[&str]) -> anyhow::Result<()> {
+        // A machine may lack an image, or have a container of the operator that uses it.
+        probes::on_nodes(self, overview, r#"docker image rm -- "$@" || true"#, references).map(drop)
+    }
+}
