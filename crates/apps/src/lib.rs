@@ -31,6 +31,13 @@
 //! - The lease uses compare-and-swap instead of a session, which would end with the machine that relays the requests.
 //! - Containers are created through the API, because neither a command line nor an environment file can hold every value.
 //!
+//! # Testing the operations
+//!
+//! The operations reach the machines through the traits in `operations/connection.rs`, and get the time, random numbers
+//! and signals from `operations/process.rs`. A new command on a machine needs a trait method, with one implementation in
+//! `operations/ssh` and one in `operations/tests/simulation`, which describes the cluster in memory. Only `app exec`, `run`,
+//! `logs` and `move` use SSH directly.
+//!
 //! # Adding a Compose key
 //!
 //! Add a row to `model/keys.rs`, translate the key in `model/translate`, add it to `tests/fixtures/apps-1/keys.yaml`,

@@ -17,6 +17,8 @@ pub mod removal;
 mod revision;
 mod ssh;
 mod submission;
+#[cfg(test)]
+mod tests;
 
 use corediscover_fleet::commands::machines::MachineOptions;
 use corediscover_host::console::Console;

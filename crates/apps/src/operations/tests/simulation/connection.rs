@@ -1,0 +1,201 @@
+//! Implements the operations' traits in memory. Each call that would use SSH is one step of the [`Terminal`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::signer::Signer;
+use corediscover_host::console::Console;
+use corediscover_scheduler::model::unit_data::Store;
+use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_scheduler::operations::signers::KeyFiles;
+use corediscover_scheduler::operations::transport::{self, Transport};
+use serde_json::{Value, json};
+
+use super::terminal::Terminal;
+use super::world::{NODES, World};
+use crate::model::clashes::MachineFacts;
+use crate::model::homes::Findings;
+use crate::model::short_digest;
+use crate::operations::connection::{Completion, Connection, Host};
+use crate::operations::images::Builder;
+use crate::operations::process::Process;
+use crate::relay::Request;
+
+pub(super) struct MemoryConnection<'a> {
+    terminal: &'a Terminal<'a>,
+    hosts: Vec<MemoryHost<'a>>,
+}
+
+impl<'a> MemoryConnection<'a> {
+    pub(super) fn new(terminal: &'a Terminal<'a>) -> Self {
+        Self { terminal, hosts: NODES.map(|node| MemoryHost { terminal, node }).into() }
+    }
+}
+
+impl Transport for MemoryConnection<'_> {
+    fn send(&self, request: &transport::Request) -> anyhow::Result<String> {
+        let json = serde_json::to_string(request)?;
+        let serve = |world: &mut World| world.servers.serve_scheduler(request);
+        match request {
+            transport::Request::Changes(_) => self.terminal.write(json, serve),
+            _ => self.terminal.read(json, serve),
+        }
+    }
+
+    fn now(&self) -> Instant {
+        self.terminal.now()
+    }
+
+    fn sleep(&self, duration: Duration) {
+        self.terminal.sleep(duration);
+    }
+}
+
+impl Connection for MemoryConnection<'_> {
+    fn process(&self) -> &dyn Process {
+        self.terminal
+    }
+
+    fn cluster(&self) -> Cluster<'_> {
+        Cluster::new(self)
+    }
+
+    fn hosts(&self) -> Vec<&dyn Host> {
+        self.hosts.iter().map(|host| host as &dyn Host).collect()
+    }
+
+    fn host(&self, _: &Overview, node: &str) -> Option<&dyn Host> {
+        Some(self.hosts.iter().find(|host| host.node == node)?)
+    }
+
+    fn key_files(&self) -> KeyFiles {
+        KeyFiles { given: Some(self.terminal.cluster.key_file()), candidates: Vec::new() }
+    }
+
+    fn signers(&self) -> anyhow::Result<Vec<Signer>> {
+        self.terminal
+            .read("signers".into(), |world| Ok(vec![world.machines[self.hosts[0].node].signer.clone()]))
+    }
+
+    fn domain(&self) -> String {
+        "consul".to_owned()
+    }
+
+    fn find_stores(&self, _: &Overview, _: &str, stores: &BTreeSet<Store>) -> anyhow::Result<Findings> {
+        self.terminal.read(format!("find {stores:?}"), |world| {
+            let mut findings = Findings::new();
+            for host in &self.hosts {
+                for store in world.machines[host.node].stores.intersection(stores) {
+                    findings.entry(store.clone()).or_default().insert(host.node.to_owned(), None);
+                }
+            }
+            Ok(findings)
+        })
+    }
+
+    fn machine_facts(&self, _: &Overview) -> anyhow::Result<BTreeMap<String, MachineFacts>> {
+        let facts = MachineFacts { has_proxy: true, ..MachineFacts::default() };
+        self.terminal.read("machine facts".into(), |_| {
+            Ok(self.hosts.iter().map(|host| (host.node.to_owned(), facts.clone())).collect())
+        })
+    }
+
+    fn push_images(&mut self, _: &BTreeMap<String, &str>, _: &mut dyn Console) -> anyhow::Result<()> {
+        panic!("pushed images are not simulated")
+    }
+
+    fn remove_images(&self, _: &Overview, _: &[&str]) -> anyhow::Result<()> {
+        panic!("pushed images are not simulated")
+    }
+}
+
+struct MemoryHost<'a> {
+    terminal: &'a Terminal<'a>,
+    node: &'static str,
+}
+
+impl Host for MemoryHost<'_> {
+    fn name(&self) -> &str {
+        self.node
+    }
+
+    fn ip(&self) -> String {
+        self.node.to_owned()
+    }
+
+    fn runs_proxy(&self) -> Option<bool> {
+        Some(true)
+    }
+
+    fn relay(&self, request: &Request) -> anyhow::Result<String> {
+        let serve = |world: &mut World| Ok(serde_json::to_string(&world.servers.serve(request)?)?);
+        match request {
+            Request::Get { .. } => self.terminal.read(serde_json::to_string(request)?, serve),
+            _ => self.terminal.write(serde_json::to_string(request)?, serve),
+        }
+    }
+
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value> {
+        self.terminal.read(format!("inspect {reference} on {}", self.node), |world| {
+            ensure!(world.machines[self.node].images.contains(reference), "no such image");
+            let repository = reference.split(':').next().unwrap();
+            Ok(json!({"RepoDigests": [format!("{repository}@sha256:{}", short_digest(reference, 64))]}))
+        })
+    }
+
+    fn pull(&self, reference: &str, _: Option<&str>, _: Option<&str>) -> anyhow::Result<Completion> {
+        self.terminal.write(format!("pull {reference} on {}", self.node), |world| {
+            let exists = world.machines.get_mut(self.node).unwrap().pull(reference);
+            Ok(if exists { Completion::Succeeded } else { Completion::Failed(anyhow!("manifest unknown")) })
+        })
+    }
+
+    fn default_registry(&self) -> anyhow::Result<String> {
+        panic!("registry logins are not simulated")
+    }
+
+    fn container_state(&self, name: &str) -> anyhow::Result<Value> {
+        self.terminal.read(format!("inspect {name} on {}", self.node), |world| {
+            let mut containers = world.machines[self.node].containers.values();
+            let container =
+                containers.find(|container| container.name == name).context("no such container")?;
+            let status = if container.is_unhealthy() { "unhealthy" } else { "healthy" };
+            Ok(json!({"Running": container.is_running(), "Health": {"Status": status}}))
+        })
+    }
+
+    fn journal(&self, unit: &str, _: i64) -> anyhow::Result<String> {
+        self.terminal.read(format!("journal of {unit} on {}", self.node), |world| {
+            let container = world.machines[self.node].containers.get(unit);
+            Ok(container
+                .map(|one| format!("{}[2]: this is {}\n", one.service, one.image))
+                .unwrap_or_default())
+        })
+    }
+
+    fn delete_store(&self, store: &Store) -> anyhow::Result<Completion> {
+        self.terminal.write(format!("delete {store} on {}", self.node), |world| {
+            let machine = world.machines.get_mut(self.node).unwrap();
+            if machine.containers.values().any(|one| one.is_running() && one.writes.contains(store)) {
+                return Ok(Completion::Failed(anyhow!("volume is in use")));
+            }
+            machine.stores.remove(store);
+            Ok(Completion::Succeeded)
+        })
+    }
+}
+
+/// A workstation without images, so that all images come from a registry.
+pub(super) struct NoImages;
+
+impl Builder for NoImages {
+    fn build(&self, _: &[&str], _: bool) -> anyhow::Result<()> {
+        panic!("builds are not simulated")
+    }
+
+    fn inspect_image(&self, _: &str) -> anyhow::Result<Value> {
+        bail!("no such image")
+    }
+}

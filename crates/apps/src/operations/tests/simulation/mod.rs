@@ -1,0 +1,125 @@
+//! A cluster of three machines in memory, on which the real operations run.
+//!
+//! | module | real | simulated |
+//! |---|---|---|
+//! | [`servers`] | the catalog with its tables and KV store, the API's JSON, and the planner | Raft and the HTTP routes |
+//! | [`machine`] | the executor's decisions, and the verification of signatures | systemd, Docker and health checks |
+//! | [`world`] | | the clock and the RNG |
+//! | [`terminal`], [`connection`] | the operations, and signing with `ssh-keygen` | SSH, Compose, signals and faults |
+//!
+//! Time passes only when a command begins or sleeps, or a test waits, so the same commands always give the same run.
+//! After each tick of the clock, the world checks that no data has two writers.
+//!
+//! A new command is a variant of [`Command`], and a new fault of the workstation is one of [`FaultKind`]. The behaviour
+//! of a container belongs in [`machine`], and a rule that must always hold in `World::observe`. A request that is not
+//! simulated, such as a build or a push, panics.
+
+mod connection;
+mod machine;
+mod servers;
+mod terminal;
+mod world;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_scheduler::signing::SigningKey;
+use tempfile::TempDir;
+
+use self::connection::MemoryConnection;
+pub(super) use self::terminal::{Command, Fault, FaultKind, Run, Step, Terminal};
+use self::world::{Observations, Past, World};
+use crate::model::summary::{HistoryRow, ReplicaRow};
+use crate::operations::ledger::Ledger;
+use crate::operations::remote::Remote;
+
+const APPLICATION: &str = "shop";
+const KEY_FILE: &str = "key";
+
+pub(super) struct TestCluster {
+    world: Mutex<World>,
+    key_directory: Arc<TempDir>,
+}
+
+impl TestCluster {
+    /// A cluster that has never had an application.
+    pub(super) fn new() -> Self {
+        let key_directory = Arc::new(tempfile::tempdir().unwrap());
+        let path = key_directory.path().join(KEY_FILE);
+        let mut keygen = std::process::Command::new("ssh-keygen");
+        assert!(keygen.args(["-qt", "ed25519", "-N", "", "-f"]).arg(&path).status().unwrap().success());
+        Self { world: World::new(&SigningKey::read(&path).unwrap().public).into(), key_directory }
+    }
+
+    /// An independent copy of the cluster in its current state.
+    pub(super) fn fork(&self) -> Self {
+        Self { world: self.world().clone().into(), key_directory: self.key_directory.clone() }
+    }
+
+    fn world(&self) -> MutexGuard<'_, World> {
+        self.world.lock().unwrap()
+    }
+
+    fn key_file(&self) -> PathBuf {
+        self.key_directory.path().join(KEY_FILE)
+    }
+
+    pub(super) fn run(&self, command: &Command) -> Run {
+        Terminal::new(self).run(command)
+    }
+
+    pub(super) fn wait(&self, duration: Duration) {
+        self.world().advance(duration);
+    }
+
+    fn inspect<T>(&self, read: impl FnOnce(&Remote<'_>) -> anyhow::Result<T>) -> T {
+        let terminal = Terminal::new(self);
+        read(&Remote::new(&MemoryConnection::new(&terminal)).unwrap()).unwrap()
+    }
+
+    /// The image and the state in each row of `app ps`.
+    pub(super) fn ps(&self) -> Vec<String> {
+        let snapshot = self.inspect(|remote| remote.snapshot(APPLICATION));
+        let rows = ReplicaRow::all(APPLICATION, &snapshot);
+        rows.iter().map(|row| format!("{} {}", row.image, row.state)).collect()
+    }
+
+    /// The command and the outcome in each row of `app history`.
+    pub(super) fn history(&self) -> Vec<String> {
+        let ledger = self.inspect(|remote| Ledger::read(remote, APPLICATION));
+        HistoryRow::all(&ledger.record).iter().map(|row| format!("{}: {}", row.action, row.outcome)).collect()
+    }
+
+    pub(super) fn overview(&self) -> Overview {
+        self.world().servers.schedule().overview()
+    }
+
+    /// The sorted images of the containers that run or keep restarting.
+    pub(super) fn containers(&self) -> Vec<String> {
+        let world = self.world();
+        let running = world.containers().filter(|container| container.is_running());
+        let mut images: Vec<_> = running.map(|container| container.image.clone()).collect();
+        images.sort();
+        images
+    }
+
+    /// The volumes and data directories, each with its machine.
+    pub(super) fn volumes(&self) -> Vec<String> {
+        let mut volumes = Vec::new();
+        for (node, machine) in &self.world().machines {
+            volumes.extend(machine.stores.iter().map(|store| format!("{store} on {node}")));
+        }
+        volumes
+    }
+
+    /// The observations since the last call.
+    pub(super) fn take_observations(&self) -> Observations {
+        self.world().take_observations()
+    }
+
+    pub(super) fn past(&self) -> Past {
+        self.world().past.clone()
+    }
+}

@@ -1,0 +1,155 @@
+//! The servers of the simulated cluster: one catalog, the planner, and the routes that the operations use.
+
+use std::sync::Arc;
+
+use corediscover_base::names::ClusterId;
+use corediscover_base::protocol;
+use corediscover_catalog::acl::{Level, SecurityStatus};
+use corediscover_catalog::api::{kv, txn};
+use corediscover_catalog::encoding::syntax;
+use corediscover_catalog::limits::prepare_changes;
+use corediscover_catalog::network::{ContainerNetwork, Join, JoinRequest, NetworkCommand, Settings};
+use corediscover_catalog::schedule::messages::Report;
+use corediscover_catalog::schedule::overview::{ScheduleQuery, ScheduleRows};
+use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
+use corediscover_catalog::state::{Catalog, Command, KvQuery, Reply, TableCommand};
+use corediscover_scheduler::model::liveness::Assessment;
+use corediscover_scheduler::model::planner::decide;
+use corediscover_scheduler::operations::transport;
+
+use crate::relay::{Request, Response};
+
+const KV: &str = "/v1/kv/";
+const NETWORKS: &str = "/v1/network/networks/";
+
+#[derive(Clone)]
+pub(super) struct Servers {
+    catalog: Catalog,
+    /// Whether the planner has seen the current table. Planning takes much of the tests' time.
+    is_planned: bool,
+}
+
+impl Servers {
+    pub(super) fn new() -> Self {
+        let mut servers = Self { catalog: Catalog::default(), is_planned: false };
+        servers.apply(Command::ClusterBorn { cluster_id: ClusterId::from_random(1) }).unwrap();
+        servers.apply(Command::Protocol { number: protocol::CURRENT }).unwrap();
+        servers
+    }
+
+    pub(super) fn schedule(&self) -> &Schedule {
+        self.catalog.table()
+    }
+
+    fn apply(&mut self, command: Command) -> anyhow::Result<Reply> {
+        Ok(self.catalog.apply(self.catalog.index() + 1, &command).result?)
+    }
+
+    fn change_schedule(&mut self, command: ScheduleCommand) -> anyhow::Result<Reply> {
+        self.is_planned = false;
+        self.apply(Command::Table(TableCommand::Schedule(command)))
+    }
+
+    fn change_network(&mut self, command: NetworkCommand) -> anyhow::Result<Response> {
+        let reply = self.apply(Command::Table(TableCommand::ContainerNetwork(command)))?;
+        Ok(Response { status: 200, body: (reply == Reply::Bool(true)).to_string() })
+    }
+
+    pub(super) fn join(&mut self, node: &str, report: &Report) {
+        let settings = Settings::default();
+        let number = u8::try_from(self.schedule().machines.len() + 1).unwrap();
+        let join = Join {
+            incarnation: report.machine_id.clone(),
+            node: node.into(),
+            endpoint: ([192, 0, 2, number], settings.port).into(),
+            request: JoinRequest { public_key: node.into(), settings, previous_slot: None },
+        };
+        self.change_network(NetworkCommand::Join(Box::new(join))).unwrap();
+        let report = Arc::new(report.clone());
+        self.change_schedule(ScheduleCommand::Attend { node: node.into(), report }).unwrap();
+    }
+
+    pub(super) fn receive_report(&mut self, node: &str, report: &Report) {
+        if self.schedule().is_news(node, report) {
+            let report = Arc::new(report.clone());
+            self.change_schedule(ScheduleCommand::Report { node: node.into(), report }).unwrap();
+        }
+    }
+
+    /// Runs the planner, with the assessment that all machines are alive.
+    pub(super) fn plan(&mut self) {
+        if !std::mem::replace(&mut self.is_planned, true)
+            && let Some(decision) = decide(self.schedule(), &Assessment::default(), |_| true, 0)
+        {
+            self.change_schedule(ScheduleCommand::Decide(decision)).unwrap();
+        }
+    }
+
+    pub(super) fn serve_scheduler(&mut self, request: &transport::Request) -> anyhow::Result<String> {
+        let query = match request {
+            transport::Request::State => ScheduleQuery::Overview,
+            transport::Request::Units(names) => ScheduleQuery::Units(names.iter().cloned().collect()),
+            transport::Request::Previous(names) => ScheduleQuery::Previous(names.iter().cloned().collect()),
+            transport::Request::Salts(names) => ScheduleQuery::Salts(names.iter().cloned().collect()),
+            transport::Request::Security => {
+                let status = SecurityStatus { default_policy: Level::Deny, ..SecurityStatus::default() };
+                return Ok(serde_json::to_string(&status)?);
+            }
+            transport::Request::Changes(changes) => {
+                let mut changes = changes.clone();
+                prepare_changes(&mut changes).map_err(anyhow::Error::msg)?;
+                self.change_schedule(ScheduleCommand::Change(changes))?;
+                return Ok("true".to_owned());
+            }
+        };
+        Ok(match self.schedule().query(&query) {
+            ScheduleRows::Overview(overview) => serde_json::to_string(&overview)?,
+            ScheduleRows::Units(units) => serde_json::to_string(&units)?,
+            ScheduleRows::Salts(salts) => serde_json::to_string(&salts)?,
+            other => panic!("{query:?} has returned {other:?}"),
+        })
+    }
+
+    pub(super) fn serve(&mut self, request: &Request) -> anyhow::Result<Response> {
+        match request {
+            Request::Get { path, query } if path.starts_with(KV) && query.is_empty() => {
+                let rows = self.catalog.kv_query(&KvQuery::Get { key: path[KV.len()..].to_owned() }).rows;
+                let mut body = Vec::new();
+                kv::rows(&mut body, &rows);
+                Ok(Response {
+                    status: if rows.is_empty() { 404 } else { 200 },
+                    body: String::from_utf8(body)?,
+                })
+            }
+            Request::Put { path, body } if path == "/v1/txn" => self.transact(body),
+            // The operations search this list only for services that belong to no application.
+            Request::Get { path, .. } if path == "/v1/catalog/services" => {
+                Ok(Response { status: 200, body: "{}".to_owned() })
+            }
+            Request::Get { path, .. } if path == "/v1/network/topology" => {
+                let topology = self.catalog.table::<ContainerNetwork>().topology();
+                Ok(Response { status: 200, body: serde_json::to_string(&topology)? })
+            }
+            Request::Put { path, .. } if path.starts_with(NETWORKS) => {
+                self.change_network(NetworkCommand::Create { name: path[NETWORKS.len()..].to_owned() })
+            }
+            Request::Delete { path } if path.starts_with(NETWORKS) => {
+                self.change_network(NetworkCommand::Delete { name: path[NETWORKS.len()..].to_owned() })
+            }
+            _ => panic!("{request:?} is not simulated"),
+        }
+    }
+
+    fn transact(&mut self, request: &str) -> anyhow::Result<Response> {
+        let transaction = txn::decode_txn(&syntax::parse_first(request.as_bytes())?, "dc1")?;
+        let Reply::Txn(result) = self.apply(Command::Txn(transaction.ops))? else {
+            panic!("the transaction has no result");
+        };
+        let mut body = Vec::new();
+        txn::answer(&mut body, &result, None);
+        Ok(Response {
+            status: if result.has_succeeded() { 200 } else { 409 },
+            body: String::from_utf8(body)?,
+        })
+    }
+}

@@ -1,0 +1,114 @@
+//! The whole state of the simulated cluster, and its clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use corediscover_catalog::schedule::signer::Signer;
+
+use super::machine::{Container, Machine};
+use super::servers::Servers;
+
+pub(super) const NODES: [&str; 3] = ["host-1", "host-2", "host-3"];
+/// The interval of the machines' heartbeats. A sleep lasts a whole number of ticks, which saves most polls.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The events that the application's users could notice.
+#[derive(Clone, Default)]
+pub(crate) struct Observations {
+    /// The image of each container that was started, in order.
+    pub started: Vec<String>,
+    /// For each service, the lowest number of replicas that received traffic, from the time when one first did.
+    pub fewest_serving: BTreeMap<String, usize>,
+}
+
+/// The ticks and the writes that have happened. Forks with the same past are in the same state.
+pub(crate) type Past = Vec<Event>;
+
+#[derive(Clone, PartialEq)]
+pub(crate) enum Event {
+    Tick,
+    Write(String),
+}
+
+#[derive(Clone)]
+pub(super) struct World {
+    pub servers: Servers,
+    /// By node name.
+    pub machines: BTreeMap<&'static str, Machine>,
+    /// The time since the cluster was formed.
+    pub now: Duration,
+    pub past: Past,
+    last_random: u128,
+    observations: Observations,
+}
+
+impl World {
+    pub(super) fn new(signer: &Signer) -> Self {
+        let mut world = Self {
+            servers: Servers::new(),
+            machines: BTreeMap::new(),
+            now: Duration::ZERO,
+            past: Past::new(),
+            last_random: 0,
+            observations: Observations::default(),
+        };
+        for node in NODES {
+            let machine = Machine::new(world.random(), signer.clone());
+            world.servers.join(node, &machine.report);
+            world.machines.insert(node, machine);
+        }
+        world.advance(TICK);
+        world
+    }
+
+    /// Salts and ids only have to differ from each other.
+    pub(super) fn random(&mut self) -> u128 {
+        self.last_random += 1;
+        self.last_random
+    }
+
+    pub(super) fn advance(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        while self.now < end {
+            self.now += TICK;
+            self.past.push(Event::Tick);
+            self.servers.plan();
+            for (node, machine) in &mut self.machines {
+                let started = machine.step(self.servers.schedule().plan_for(node), self.now);
+                self.observations.started.extend(started);
+                self.servers.receive_report(node, &machine.report);
+            }
+            self.observe();
+        }
+    }
+
+    pub(super) fn containers(&self) -> impl Iterator<Item = &Container> {
+        self.machines.values().flat_map(|machine| machine.containers.values())
+    }
+
+    pub(super) fn take_observations(&mut self) -> Observations {
+        let observations = std::mem::take(&mut self.observations);
+        self.observe();
+        observations
+    }
+
+    fn observe(&mut self) {
+        let mut writers = BTreeMap::new();
+        let mut serving: BTreeMap<String, usize> =
+            self.observations.fewest_serving.keys().map(|service| (service.clone(), 0)).collect();
+        for container in self.containers().filter(|container| container.is_running()) {
+            for store in &container.writes {
+                if let Some(other) = writers.insert(store, &container.name) {
+                    panic!("{other} and {} both write to {store}", container.name);
+                }
+            }
+            if container.is_serving() {
+                *serving.entry(container.service.clone()).or_default() += 1;
+            }
+        }
+        for (service, count) in serving {
+            let fewest = self.observations.fewest_serving.entry(service).or_insert(count);
+            *fewest = count.min(*fewest);
+        }
+    }
+}
