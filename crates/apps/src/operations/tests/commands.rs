@@ -41,8 +41,12 @@ fn update_keeps_all_web_servers_available_and_the_database_on_its_volume() {
 #[test]
 fn missing_image_is_reported_before_anything_changes() {
     let cluster = cluster_after(&[FIRST]);
+    let units = cluster.overview().units;
     let run = cluster.run(&Shop { web: "web:missing", ..SECOND }.deploy());
     run.assert_failure().assert_prints("nothing was changed").assert_prints("cannot pull web:missing");
+    assert_eq!(cluster.overview().units, units);
+    assert!(cluster.take_observations().started.is_empty());
+    assert_eq!(cluster.history(), ["deploy: succeeded"]);
     FIRST.assert_runs_on(&cluster);
 }
 

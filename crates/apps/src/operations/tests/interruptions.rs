@@ -1,7 +1,7 @@
 //! Interrupts commands at every step, and checks that repeating them gives the result of an uninterrupted run.
 //!
-//! A step is a request that changes the cluster. `make soak` also interrupts each read and each renewal of the lease,
-//! which takes several times as long.
+//! A step is a request that changes the cluster. `make test-slow` and `make soak` also interrupt each read and each
+//! renewal of the lease, which takes several times as long.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -53,7 +53,8 @@ fn faults(steps: &[Step]) -> Vec<Fault> {
 
 /// Runs the command on a copy of `start` for each fault, and calls `recover` with the cluster that it leaves.
 fn interrupt_at_every_step(start: &TestCluster, command: &Command, recover: impl Fn(&TestCluster)) {
-    let steps = start.fork().run(command).steps;
+    let uninterrupted = start.fork().run(command);
+    let steps = uninterrupted.steps;
     let mut seen = Vec::new();
     for fault in faults(&steps) {
         let cluster = start.fork();
@@ -63,6 +64,12 @@ fn interrupt_at_every_step(start: &TestCluster, command: &Command, recover: impl
             output = run.output;
             assert_eq!(run.steps[..=fault.step], steps[..=fault.step], "the run must be reproducible");
             assert!(fault.kind != FaultKind::CtrlC || run.status.is_none(), "the signal was ignored");
+            if fault.kind == FaultKind::LoseResponse && stored_record(&steps[fault.step]).is_some() {
+                assert_eq!(
+                    run.status, uninterrupted.status,
+                    "the command must notice that its record was stored"
+                );
+            }
             // Many faults leave the same state, from which the recovery would be the same.
             let past = cluster.past();
             if !seen.contains(&past) {

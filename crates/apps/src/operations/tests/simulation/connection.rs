@@ -178,7 +178,14 @@ impl Host for MemoryHost<'_> {
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion> {
         self.terminal.write(format!("delete {store} on {}", self.node), |world| {
             let machine = world.machines.get_mut(self.node).unwrap();
-            if machine.containers.values().any(|one| one.is_running() && one.writes.contains(store)) {
+            let is_used =
+                machine.containers.values().any(|one| one.is_running() && one.writes.contains(store));
+            if is_used {
+                // Only Docker refuses; `rm` would delete the files of a running container.
+                assert!(
+                    !matches!(store, Store::Path(_)),
+                    "{store} is deleted while a container writes to it"
+                );
                 return Ok(Completion::Failed(anyhow!("volume is in use")));
             }
             machine.stores.remove(store);
