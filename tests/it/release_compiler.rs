@@ -16,7 +16,7 @@ impl Builder {
         let builder = Self(tempfile::tempdir().unwrap());
         builder.write("packaging/release/cargo", include_str!("../../packaging/release/cargo"));
         builder.toolchain("own", miscompiles);
-        for tool in ["bash", "chmod", "dirname", "mkdir", "mktemp", "rm", "uname"] {
+        for tool in ["bash", "chmod", "dirname", "getconf", "mkdir", "mktemp", "rm", "sort", "uname"] {
             let mut paths = ["/usr/bin", "/bin"].into_iter().map(|dir| Path::new(dir).join(tool));
             symlink(paths.find(|path| path.exists()).unwrap(), builder.path("own/bin").join(tool)).unwrap();
         }

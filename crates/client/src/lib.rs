@@ -32,8 +32,8 @@ use bytes::Bytes;
 use corediscover_base::secret::Secret;
 pub use corediscover_base::url::escape;
 use corediscover_host::names;
+use corediscover_host::runtime::{Boxed, boxed};
 use corediscover_host::tls::{self, Trust};
-use futures_util::future::BoxFuture;
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -321,8 +321,8 @@ impl Client {
         query: Query<'a>,
         body: Bytes,
         time_max: Duration,
-    ) -> BoxFuture<'a, Result<Reply, ClientError>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<Reply, ClientError>> {
+        boxed(async move {
             // Reject dot segments, because URL normalization would turn `deregister/..` into a different request.
             if let Some(dots) = path.split('/').find(|part| matches!(*part, "." | "..")) {
                 return Err(ClientError::Name(dots.to_owned()));

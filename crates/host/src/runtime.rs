@@ -6,6 +6,8 @@ use std::sync::LazyLock;
 use std::task::Poll;
 
 use anyhow::Context as _;
+use futures_util::future::BoxFuture;
+use sync_wrapper::SyncFuture;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
@@ -39,6 +41,15 @@ fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> a
     let runtime = build();
     runtime.context("cannot start the runtime's threads")?.block_on(future);
     Ok(())
+}
+
+/// The result of [`boxed`]. Unlike a `BoxFuture`, it does not keep the futures that await it from being `Sync`.
+pub type Boxed<'a, T> = SyncFuture<BoxFuture<'a, T>>;
+
+/// Erases the type of a large future, so that it is compiled once. The body of an `async fn`, with everything that it
+/// awaits, is instead compiled in each crate that awaits it.
+pub fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> Boxed<'a, T> {
+    SyncFuture::new(Box::pin(future))
 }
 
 /// Runs a computation. If `is_long`, this thread's other tasks move to another thread in the meantime, so

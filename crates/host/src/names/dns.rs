@@ -5,7 +5,6 @@
 use std::io::{Error, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};
 
-use futures_util::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_resolver::Resolver;
@@ -14,6 +13,7 @@ use hickory_resolver::net::{DnsError, NetError};
 
 use super::resolv_conf::ResolvConf;
 use super::sockets::Sockets;
+use crate::runtime::{Boxed, boxed};
 
 /// Why a query gave no address.
 enum Failure {
@@ -44,11 +44,8 @@ impl From<Failure> for Error {
 type Outcome = std::result::Result<Vec<IpAddr>, Failure>;
 
 /// Returns at least one address. The next configuration is only used if no server of the previous one responds.
-pub(super) fn find<'a>(
-    host: &'a str,
-    configurations: &'a [ResolvConf],
-) -> BoxFuture<'a, Result<Vec<IpAddr>>> {
-    Box::pin(async move {
+pub(super) fn find<'a>(host: &'a str, configurations: &'a [ResolvConf]) -> Boxed<'a, Result<Vec<IpAddr>>> {
+    boxed(async move {
         let mut last = None;
         for configuration in configurations {
             let mut failure = None;

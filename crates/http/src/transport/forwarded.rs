@@ -1,6 +1,6 @@
 //! Serves a request that another datacenter has forwarded, with the same permissions and limits as any other.
 
-use futures_util::future::BoxFuture;
+use corediscover_host::runtime::{Boxed, boxed};
 use hyper::HeaderMap;
 
 use super::body::BodyLimit;
@@ -17,8 +17,8 @@ use corediscover_agent_core::handle::ReadMode;
 
 impl InProcessApi {
     /// Handles a request from another datacenter. A route that is closed to other datacenters is not found.
-    pub fn serve_forwarded(&self, forwarded: ApiRequest) -> BoxFuture<'_, ApiReply> {
-        Box::pin(async move {
+    pub fn serve_forwarded(&self, forwarded: ApiRequest) -> Boxed<'_, ApiReply> {
+        boxed(async move {
             let route =
                 routes().find(|route| route.method == forwarded.method && route.path == forwarded.route);
             let Some(route) = route.filter(|route| route.forward != Forward::Never) else {

@@ -6,7 +6,7 @@ use corediscover_agent_core::acl::{Caller, Peer};
 use corediscover_agent_core::handle::AgentHandle;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::watch::Question;
-use futures_util::future::BoxFuture;
+use corediscover_host::runtime::{Boxed, boxed};
 use http_body_util::{BodyExt as _, Collected};
 use hyper::HeaderMap;
 use tokio_util::sync::CancellationToken;
@@ -56,8 +56,8 @@ impl InProcessApi {
         question: &'a Question<'a>,
         datacenter: Option<&'a str>,
         token: &'a Secret,
-    ) -> BoxFuture<'a, InsideReply> {
-        Box::pin(async move {
+    ) -> Boxed<'a, InsideReply> {
+        boxed(async move {
             let own = question.query.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
             let datacenter = datacenter.map(|name| ("dc".to_owned(), name.to_owned()));
             let query = own.chain(datacenter).collect::<Query>();

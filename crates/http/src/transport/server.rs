@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_host::runtime::{Boxed, boxed};
 use corediscover_host::tasks::Spawner;
-use futures_util::future::BoxFuture;
 use nix::errno::Errno;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -50,8 +50,8 @@ pub fn run(
     agent: AgentHandle,
     settings: Settings,
     stop: CancellationToken,
-) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(async move {
+) -> Boxed<'static, anyhow::Result<()>> {
+    boxed(async move {
         let limits = settings.limits.clone();
         let api = Arc::new(Api::new(agent, settings, stop.clone()));
         let open = Connections::default();

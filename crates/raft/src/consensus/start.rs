@@ -11,8 +11,8 @@ use corediscover_agent_core::handle::{ReadMode, Replica};
 use corediscover_base::names::ClusterId;
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
+use corediscover_host::runtime::{Boxed, boxed};
 use corediscover_host::tasks::Spawner;
-use futures_util::future::BoxFuture;
 use openraft::error::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -54,8 +54,8 @@ impl Server {
         replica: Arc<Replica>,
         router: &Router,
         spawner: Spawner,
-    ) -> BoxFuture<'_, anyhow::Result<Self>> {
-        Box::pin(async move {
+    ) -> Boxed<'_, anyhow::Result<Self>> {
+        boxed(async move {
             let dir = settings.data.as_ref().map(|data| data.display().to_string()).unwrap_or_default();
             let (directory, log, store): Data = open_data(&settings, &identity)?;
             let feed = Arc::new(Feed::default());

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use corediscover_agent_core::codec::decode;
 use corediscover_agent_core::telemetry::{CLIENT_RPC, CLIENT_RPC_FAILED};
+use corediscover_host::runtime::{Boxed, boxed};
 use corediscover_host::tasks::Spawner;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -112,8 +112,8 @@ impl Connection {
         address: SocketAddr,
         identity: &'a Identity,
         spawner: &'a Spawner,
-    ) -> BoxFuture<'a, Result<Self, RpcError>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<Self, RpcError>> {
+        boxed(async move {
             let Established { peer, ground, mut reader, writer } = connect(address, identity).await?;
             let encryption = identity.encryption().clone();
             let (out, frames) = mpsc::channel(FRAMES_WAITING_MAX);

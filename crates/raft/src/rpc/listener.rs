@@ -16,9 +16,9 @@ use corediscover_base::names::ClusterId;
 use corediscover_host::interfaces::not_bound;
 use corediscover_host::net;
 use corediscover_host::net::Stream;
+use corediscover_host::runtime::{Boxed, boxed};
 use corediscover_host::tasks::Spawner;
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
@@ -170,8 +170,8 @@ impl Listener {
     ///
     /// # Errors
     /// Never fails; tasks return a `Result`.
-    pub fn run(self, spawner: Spawner) -> BoxFuture<'static, anyhow::Result<()>> {
-        Box::pin(async move {
+    pub fn run(self, spawner: Spawner) -> Boxed<'static, anyhow::Result<()>> {
+        boxed(async move {
             let stop = spawner.stop_token();
             let mut refused: u64 = 0;
             loop {
