@@ -1,5 +1,5 @@
-//! Tests an upgrade of a secured cluster from release 0.3. Secure mode, tokens, units, logins and the CA must work on
-//! every machine at every stage, also after a rollback. Pinned units must wait for the last old server.
+//! Tests an upgrade of a secured cluster from release 0.3 or 0.4. Secure mode, tokens, units, logins and the CA must work
+//! on every machine at every stage, also after a rollback.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,23 +28,52 @@ const CHANGES: &str = "/v1/scheduler/changes";
 const CLIENT: usize = 3;
 
 /// The scenario of [`crate::new_feature`] for an upgrade from release 0.3.
-pub(crate) fn features_work_throughout_upgrade_and_rollback() {
+pub(crate) fn pins_wait_for_the_last_old_server() {
     let mut cluster = Cluster::formed(1, Release::Old, &FLAGS);
     let mut operator = Operator::secure(&cluster);
     let load = Load::on(&cluster);
-    operator.use_features(&cluster, "old");
-
-    exchange(&mut cluster, &load, 0, Release::New);
-    for (leader, stage) in [(0, "new-leader"), (1, "old-leader")] {
-        transfer_leadership(&cluster, leader, &operator.root);
-        operator.use_features(&cluster, stage);
+    upgrade_and_roll_back(&mut cluster, &load, &mut operator, |operator, new_server| {
         for change in ["EnablePins", "Extend"] {
-            operator.assert_is_refused(&cluster.machines[0], change);
+            operator.assert_is_refused(new_server, change);
         }
         // An old server could not decode this query, so the agent responds itself.
-        let images =
-            call(&cluster.machines[0], &operator.root, "GET", "/v1/agent/scheduler/images", &Value::Null);
+        let images = call(new_server, &operator.root, "GET", "/v1/agent/scheduler/images", &Value::Null);
         assert_eq!(images, json!({}));
+    });
+
+    for number in [0, 1, 2] {
+        exchange(&mut cluster, &load, number, Release::New);
+    }
+    operator.enable_pins(&cluster.machines[0]);
+    operator.use_features(&cluster, "switched");
+    assert_data_is_refused(&mut cluster, &load, 1);
+    assert_keys(&cluster, &load.end());
+}
+
+/// The scenario of [`crate::new_feature`] for two releases with the same protocol version. No feature waits for the
+/// last old server, and none prevents a rollback.
+pub(crate) fn features_work_in_a_mixed_cluster() {
+    let mut cluster = Cluster::formed(1, Release::Old, &FLAGS);
+    let mut operator = Operator::secure(&cluster);
+    let load = Load::on(&cluster);
+    upgrade_and_roll_back(&mut cluster, &load, &mut operator, Operator::enable_pins);
+    assert_keys(&cluster, &load.end());
+}
+
+/// Uses the features at every stage. While only one server is new, `while_mixed` is called with that server: first with
+/// a new leader, and then with an old one.
+fn upgrade_and_roll_back(
+    cluster: &mut Cluster,
+    load: &Load,
+    operator: &mut Operator,
+    while_mixed: fn(&Operator, &Machine),
+) {
+    operator.use_features(cluster, "old");
+    exchange(cluster, load, 0, Release::New);
+    for (leader, stage) in [(0, "new-leader"), (1, "old-leader")] {
+        transfer_leadership(cluster, leader, &operator.root);
+        operator.use_features(cluster, stage);
+        while_mixed(operator, &cluster.machines[0]);
     }
     let stages: [(&[usize], Release, &str); 4] = [
         (&[2, 1], Release::New, "old-client"),
@@ -54,19 +83,10 @@ pub(crate) fn features_work_throughout_upgrade_and_rollback() {
     ];
     for (numbers, release, stage) in stages {
         for &number in numbers {
-            exchange(&mut cluster, &load, number, release);
+            exchange(cluster, load, number, release);
         }
-        operator.use_features(&cluster, stage);
+        operator.use_features(cluster, stage);
     }
-
-    for number in [0, 1, 2] {
-        exchange(&mut cluster, &load, number, Release::New);
-    }
-    call(&cluster.machines[0], &operator.root, "PUT", CHANGES, &json!(["EnablePins", "Extend"]));
-    operator.use_features(&cluster, "switched");
-    assert_data_is_refused(&mut cluster, &load, 1);
-    let acknowledged = load.end();
-    assert_keys(&cluster, &acknowledged);
 }
 
 /// Uses the features, and remembers the results that later stages must still find.
@@ -137,6 +157,10 @@ impl Operator {
         for machine in &cluster.machines {
             self.assert_nothing_is_lost(machine, stage);
         }
+    }
+
+    fn enable_pins(&self, machine: &Machine) {
+        call(machine, &self.root, "PUT", CHANGES, &json!(["EnablePins", "Extend"]));
     }
 
     fn assert_is_refused(&self, machine: &Machine, change: &str) {
