@@ -150,7 +150,8 @@ fn documented_commands_that_only_generate_output_succeed() {
 fn commands_in_the_readme_also_appear_in_the_manual() {
     let manual: Vec<String> = sections().iter().flat_map(|section| shell_lines(&section.text)).collect();
     let mut lines = shell_lines(&std::fs::read_to_string(root().join("README.md")).unwrap());
-    lines.retain(|line| line.starts_with("corediscover "));
+    let programs = ["corediscover", "etcdctl", "fleetctl", "vagrant"];
+    lines.retain(|line| programs.iter().any(|program| line.contains(program)));
     assert!(!lines.is_empty());
     for line in lines {
         assert!(manual.contains(&line), "the manual has no line `{line}`");

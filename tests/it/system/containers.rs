@@ -246,13 +246,19 @@ struct DockerMachine {
 
 impl DockerMachine {
     /// Runs the command that a user would type:
-    /// `$(docker run --rm corediscover cmd:run … ADDRESS[:JOIN] -d -v DIRECTORY:/data)`.
+    /// `eval "$(docker run --rm corediscover cmd:run … ADDRESS[:JOIN] -d -v DIRECTORY:/data)"`.
     fn start(number: usize, address: &str, bridge: &str, join: &str) -> Self {
         let (name, data) = (unique_name("consul"), tempfile::tempdir().unwrap());
         let [first, other] = crate::manual::lines("Agents in containers");
         let (line, example) =
             if join.is_empty() { (first, "10.0.0.1") } else { (other, "10.0.0.2:10.0.0.1") };
         assert!(line.contains(&format!("corediscover cmd:run {example} ")), "{line}");
+        // The instructions of progrium/consul have two colons, and a bare `$(…)`.
+        let line = if join.starts_with("::") {
+            line.strip_prefix("eval ").unwrap().trim_matches('"')
+        } else {
+            &line
+        };
         let line = line
             .replace(example, &format!("--name {name} --bridge-ip {bridge} {address}{join}"))
             .replace("corediscover cmd:run", &format!("{} cmd:run", image()))
