@@ -19,8 +19,9 @@ DEB_DIR := $(if $(CROSS),target/$(TRIPLE)/debian,target/debian)
 IMAGE   := corediscover:latest$(if $(CROSS),-$(DEBIAN_ARCH))
 # The Cargo profile of $(RELEASE). `release` optimises less, and builds much faster.
 PROFILE ?= dist
-# The profile of `make test-system`, which is `release` unless PROFILE is set.
-SYSTEM_PROFILE := $(if $(filter file,$(origin PROFILE)),release,$(PROFILE))
+# The static binary of the system tests. It comes from the tests' own unoptimised build, unless PROFILE is set.
+UNOPTIMISED  := target/static/corediscover
+TEST_PROGRAM := $(if $(filter file,$(origin PROFILE)),$(UNOPTIMISED),$(RELEASE))
 # A blank machine in a container, for tests/cluster and Vagrant's docker provider.
 NODE_IMAGE := corediscover-node
 PYTHON   := /usr/lib/python3/dist-packages
@@ -32,7 +33,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 
 # Each pair is a command (or an absolute path, which may be a glob) and the Debian package that provides it.
 BUILD_TOOLS := cc:gcc make:make protoc:protobuf-compiler pkg-config:pkg-config /usr/include/openssl/ssl.h:libssl-dev \
-  /usr/include/zstd.h:libzstd-dev $(if $(COREDISCOVER_CACHE),rsync:rsync)
+  /usr/include/zstd.h:libzstd-dev
 # These are the libraries of Debian's port, because the cross-compiler's own glibc gets no security updates.
 CROSS_TOOLS := $(ARCH)-linux-gnu-gcc:gcc-$(subst _,-,$(ARCH))-linux-gnu $(ARCH)-linux-gnu-pkg-config:pkgconf:$(DEBIAN_ARCH) \
   /usr/lib/$(ARCH)-linux-gnu/libc.a:libc6-dev:$(DEBIAN_ARCH) /usr/lib/$(ARCH)-linux-gnu/libssl.a:libssl-dev:$(DEBIAN_ARCH) \
@@ -42,14 +43,14 @@ EMULATOR = /usr/bin/qemu-$(ARCH)*:$(or $(shell apt-cache pkgnames qemu-user-stat
 # The packages of `make test`. Both Debian and Ubuntu must have them.
 QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:haproxy curl:curl openssl:openssl faketime:faketime \
   systemd-analyze:systemd bash:bash dash:dash busybox:busybox-static ssh-keygen:openssh-client script:bsdutils groff:groff-base \
-  git:git hostname:hostname /bin/kill:procps pebble:pebble age:age rsync:rsync
+  git:git hostname:hostname /bin/kill:procps pebble:pebble age:age
 SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
-  sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon prometheus:prometheus chromium:chromium /usr/sbin/collectd:collectd-core \
+  sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon chromium:chromium redis-server:redis-server docker-registry:docker-registry
+SLOW_TOOLS := prometheus:prometheus /usr/sbin/collectd:collectd-core \
   patroni:patroni $(PYTHON)/consul:python3-consul $(POSTGRES):postgresql pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
-  $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging \
-  redis-server:redis-server docker-registry:docker-registry
+  $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging
 MATRIX_TOOLS := qemu-system-x86_64:qemu-system-x86 dnsmasq:dnsmasq-base
 FUZZ_TOOLS  := c++:g++
 # All fuzz targets, unless one is selected with `make fuzz TARGET=dns_message`.
@@ -66,7 +67,8 @@ SIMULATIONS := simulation::
 # The tests of tests/it that need root, Docker, a browser or the static binary are selected in the same way.
 SYSTEM_TESTS := system::
 
-.PHONY: up build test test-system test-unit test-simulations test-it test-it-quick test-it-system test-cluster test-upgrade \
+.PHONY: up build test test-system test-unit test-simulations test-it test-it-quick test-it-system test-cluster test-apps test-upgrade \
+  test-slow test-slow-lib test-slow-it test-slow-cluster test-program link-static test-image test-package slow-tools \
   test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program dependencies \
   compile-tests compile-unit compile-it node-image system-images simulate simulate-mutants lint doc docs fmt \
   release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
@@ -86,33 +88,40 @@ test:
 
 # Runs test-it-system, test-upgrade and test-cluster as root, against the static binary.
 test-system:
-	@tests/run system PROFILE=$(SYSTEM_PROFILE)
+	@tests/run system
 
 # Tests the binary that is shipped, which packaging/release/cargo builds only with a compiler that passes its check. The empty
 # filter selects all of tests/it, because `make test` has run a part of it only against a debug binary.
 release-check:
 	@tests/run release-check PROFILE=dist SYSTEM_TESTS=
 
-TEST := cargo test --locked --no-fail-fast
-# A filter at the start of ARGS replaces the default filter, because a test runs if it matches any filter.
-select = $(if $(filter-out -%,$(firstword $(ARGS))),,$(1)) $(ARGS)
-# Runs tests as root, against the static release binary.
-PROGRAM_TEST := COREDISCOVER_PROGRAM=$(CURDIR)/$(RELEASE) $(TEST) \
-  $(if $(SUDO),--config "target.$(TRIPLE).runner='$(CURDIR)/tests/as-root'")
+# TIMES=1 prints the duration of each test. The option is unstable, so the runner allows it for the test programs only.
+TEST_OPTIONS := $(ARGS) $(if $(TIMES),-Zunstable-options --report-time)
+ALLOW_TIMES := $(if $(TIMES),env RUSTC_BOOTSTRAP=1)
+cargo-test = cargo test --locked --no-fail-fast $(if $(strip $(1)),--config "target.$(TRIPLE).runner='$(strip $(1))'")
+TEST := $(call cargo-test,$(ALLOW_TIMES))
+# Runs tests as root, against the static binary.
+PROGRAM_TEST = COREDISCOVER_PROGRAM=$(CURDIR)/$(TEST_PROGRAM) $(call cargo-test,$(ALLOW_TIMES) $(if $(SUDO),$(CURDIR)/tests/as-root))
+# A filter at the start of ARGS replaces the default selection, because a test runs if it matches any filter.
+FILTER := $(filter-out -%,$(firstword $(ARGS)))
+select = $(if $(FILTER),,$(1)) $(TEST_OPTIONS)
+# The filters in a file of tests/slow, and the options that leave their tests out.
+slow = $(shell grep '^[a-z]' tests/slow/$(1).txt)
+skip-slow = $(addprefix --skip=,$(call slow,$(1)))
 
 dependencies: build-tools
 	cargo fetch --locked
 
 test-unit: quick-tools
-	$(TEST) --lib -- --skip $(SIMULATIONS) $(ARGS)
+	$(TEST) --lib -- --skip $(SIMULATIONS) $(call select,$(call skip-slow,lib))
 
-# Runs each simulation with a few seeds. `make simulate` runs fifty times as many.
+# Runs each simulation with a few seeds. `make simulate` runs all of them.
 test-simulations: build-tools
-	$(TEST) --lib -- $(call select,$(SIMULATIONS))
+	$(TEST) --lib -- $(call select,$(SIMULATIONS) $(call skip-slow,lib))
 
 # py-consul's own tests run against our agents. pip verifies the download against the hash in requirements.txt.
 PY_CONSUL := target/py-consul/PKG-INFO
-$(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | test-tools
+$(PY_CONSUL): tests/fixtures/py-consul/requirements.txt | slow-tools
 	rm -rf $(@D)
 	pip download --quiet --no-deps --require-hashes --dest $(@D) --requirement $<
 	tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1
@@ -140,56 +149,81 @@ $(COMPOSE_INSTALLED):
 
 # Tests the debug binary with real processes on loopback. The tests mostly wait, so there are more threads than cores.
 test-it-quick: quick-tools
-	RUST_TEST_THREADS=8 $(TEST) --test it -- --skip $(SYSTEM_TESTS) $(ARGS)
+	RUST_TEST_THREADS=8 $(TEST) --test it -- --skip $(SYSTEM_TESTS) $(call select,$(call skip-slow,it))
 
-# Runs all of tests/it as root against the release binary, or the tests that ARGS selects.
-test-it: test-tools image docs $(PY_CONSUL)
-	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(ARGS)
+SLOW_IT_NEEDS := slow-tools docs $(PY_CONSUL)
 
-# Runs the tests that test-it-quick leaves out.
-test-it-system: test-tools image docs $(PY_CONSUL)
-	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(SYSTEM_TESTS))
+# Runs all of tests/it as root against the static binary, or the tests that ARGS selects.
+test-it: $(SLOW_IT_NEEDS) test-image
+	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(TEST_OPTIONS)
+
+# Runs the tests in modules named `system`. A filter can also select a slow test.
+test-it-system: test-tools $(if $(FILTER),$(SLOW_IT_NEEDS)) test-image
+	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(SYSTEM_TESTS) $(call skip-slow,it))
 
 # Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
-test-cluster: test-tools deb node-image
-	RUST_TEST_THREADS=4 $(PROGRAM_TEST) --test cluster -- $(ARGS)
+# An idle cluster needs CPU time too, so more threads would make the run longer on two cores.
+test-cluster: test-tools test-package node-image
+	RUST_TEST_THREADS=3 $(PROGRAM_TEST) --test cluster -- $(call select,$(call skip-slow,cluster))
 
-# Runs the tests that CI leaves out, on an x86-64 machine. Every part runs, even after a failure, and each also runs alone.
+# Deploys and updates an application on two machines. After an edit in `apps`, it compiles only that crate and the command line.
+test-apps:
+	@$(MAKE) --no-print-directory test-cluster ARGS='$(if $(FILTER),,guestbook_keeps_its_entries) $(ARGS)'
+
+# Runs the tests that tests/slow lists, with the gate's build. Every part runs, even after a failure.
+test-slow:
+	@tests/run slow
+
+# Also runs the simulations with more seeds, and interrupts deployments at their reads as well as their writes.
+test-slow-lib: quick-tools
+	CDSIM_PERCENT=2 $(TEST) --lib -- $(call select,$(SIMULATIONS) $(call slow,lib))
+	COREDISCOVER_SOAK_MINUTES=1 $(TEST) --lib -- $(call select,operations::tests::interruptions::)
+
+test-slow-it: $(SLOW_IT_NEEDS) test-image
+	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(call slow,it))
+
+test-slow-cluster: test-tools test-package node-image
+	RUST_TEST_THREADS=3 $(PROGRAM_TEST) --test cluster -- $(call select,$(call slow,cluster))
+
+# Runs the checks that the gate leaves out, on an x86-64 machine. Every part runs, even after a failure, and each also runs alone.
 test-matrix:
 	@tests/run matrix
 
+# These targets check properties of the optimised binary, such as its backtraces, its architectures and its speed.
+test-matrix-it test-systems soak-processes: TEST_PROGRAM := $(RELEASE)
+
 # Tests clients from conda-forge, and the aarch64 binary under qemu-user.
-test-matrix-it: test-tools test-clients $(CONSUL_INSTALLED) image
+test-matrix-it: slow-tools test-clients $(CONSUL_INSTALLED) image
 	$(call need,dnsmasq:dnsmasq-base,--no-install-recommends)
 	@$(MAKE) --no-print-directory release ARCH=aarch64
-	$(PROGRAM_TEST) --test it -- --ignored $(ARGS)
+	$(PROGRAM_TEST) --test it -- --ignored $(TEST_OPTIONS)
 
 # Runs the proxy's tests with the HAProxy of Debian 12, 13, unstable and experimental.
-test-haproxy: test-tools image
+test-haproxy: test-tools test-image
 	@versions=$$(tests/haproxy/fetch) || exit; failed=; for version in $$versions; do \
 	  $$version/bin/haproxy -v | head -n 1; \
-	  PATH=$$version/bin:$$PATH RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(or $(ARGS),proxy::) || failed="$$failed $${version##*/}"; \
+	  PATH=$$version/bin:$$PATH RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,proxy::) || failed="$$failed $${version##*/}"; \
 	done; [ -z "$$failed" ] || { echo "error: the tests failed with HAProxy$$failed" >&2; exit 1; }
 
 # Tests other Debian releases, a virtual machine, Podman, Swarm, aarch64 machines, and the files of `make dist`.
 test-systems: system-images dist
-	RUST_TEST_THREADS=2 $(PROGRAM_TEST) --test cluster -- --ignored $(ARGS)
+	RUST_TEST_THREADS=2 $(PROGRAM_TEST) --test cluster -- --ignored $(TEST_OPTIONS)
 
-# Tests the upgrades from releases 0.1 and 0.2. OLD is cleared, because it names the binary of the last release.
+# Tests the upgrades from releases 0.1, 0.2 and 0.3. OLD is cleared, because it names the binary of the last release.
 test-matrix-upgrade:
-	@failed=; for commit in 74851b6 13085a5; do \
+	@failed=; for commit in 74851b6 13085a5 7dcce18c; do \
 	  $(MAKE) --no-print-directory test-upgrade LAST_RELEASE=$$commit OLD= || failed="$$failed $$commit"; \
 	done; [ -z "$$failed" ] || { echo "error: the upgrade tests failed for the releases at$$failed" >&2; exit 1; }
 
 # Tests a rolling upgrade from an earlier release, and the downgrade. OLD is that release's binary, optionally compressed with xz.
-# Without OLD, the commit LAST_RELEASE is built from git. The default is release 0.3; 0.2 is 13085a5, and 0.1 is 74851b6.
-LAST_RELEASE := 7dcce18c
-OLD_PROGRAM  := $(or $(COREDISCOVER_CACHE),target)/released/$(LAST_RELEASE)/corediscover
-test-upgrade: test-tools release old-program
+# Without OLD, the commit LAST_RELEASE is built from git. The default is release 0.4; 0.3 is 7dcce18c, 0.2 is 13085a5, and 0.1 is 74851b6.
+LAST_RELEASE := 35460bd2
+OLD_PROGRAM  := target/released/$(LAST_RELEASE)/corediscover
+test-upgrade: test-tools test-program old-program
 	@mkdir -p target/released
 	@case '$(OLD)' in *.xz) xz -dc '$(OLD)' >target/released/old;; *) cp '$(or $(OLD),$(OLD_PROGRAM))' target/released/old;; esac
 	@chmod +x target/released/old
-	COREDISCOVER_OLD=$(CURDIR)/target/released/old $(PROGRAM_TEST) --test upgrade -- --test-threads=1 $(ARGS)
+	COREDISCOVER_OLD=$(CURDIR)/target/released/old $(PROGRAM_TEST) --test upgrade -- --test-threads=1 $(TEST_OPTIONS)
 
 last-release:
 	@echo $(LAST_RELEASE)
@@ -198,20 +232,18 @@ old-program: $(if $(OLD),,$(OLD_PROGRAM))
 	@:
 
 # The source is unpacked outside the repository, because Cargo would otherwise treat it as part of this workspace.
-# It is built in that directory too, so that its crates never mix with today's in a shared cache.
 $(OLD_PROGRAM): | build-tools
 	@git cat-file -e '$(LAST_RELEASE)^{commit}' || { echo 'error: this checkout lacks the commit $(LAST_RELEASE)' >&2; \
 	  echo 'hint: run `git fetch --unshallow`, or set OLD to the binary of that release' >&2; exit 1; }
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
 	  git archive --output="$$source/source.tar" $(LAST_RELEASE) && cd "$$source" && tar -xf source.tar && \
-	  CARGO_BUILD_BUILD_DIR="$$source/target" CARGO_INCREMENTAL=0 \
-	  cargo build --locked --ignore-rust-version --bin corediscover --target-dir target && \
+	  CARGO_INCREMENTAL=0 cargo build --locked --ignore-rust-version --bin corediscover --target-dir target && \
 	  install -D target/debug/corediscover '$(abspath $@).new'
 	mv '$@.new' '$@'
 
 # Builds the tests without running them.
 compile-tests: build-tools
-	$(TEST) --no-run
+	$(TEST) --no-run --tests
 
 compile-unit: build-tools
 	$(TEST) --no-run --lib
@@ -219,10 +251,8 @@ compile-unit: build-tools
 compile-it: build-tools
 	$(TEST) --no-run --test it --test cluster --test upgrade
 
-BUILD_NODE := $(SUDO) env COREDISCOVER_CACHE='$(abspath $(COREDISCOVER_CACHE))' tests/cluster/node/build
+BUILD_NODE := $(SUDO) tests/cluster/node/build
 node-image: test-tools
-	@# Otherwise root would create these directories, and the user could not build in them.
-	@mkdir -p target $(COREDISCOVER_CACHE)
 	$(BUILD_NODE) $(NODE_IMAGE)
 	@# Debian 13 checks that the binary runs on a system with a different glibc version.
 	$(BUILD_NODE) $(NODE_IMAGE)-trixie trixie
@@ -260,23 +290,23 @@ soak-storage: test-tools
 	$(SOAK) COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) \
 	  $(TEST) --release --lib -- --skip $(SIMULATIONS) $(ARGS)
 
-soak-processes: test-tools image docs deb node-image $(PY_CONSUL)
+soak-processes: $(SLOW_IT_NEEDS) image test-package node-image
 	$(SOAK) $(PROGRAM_TEST) --test it --test cluster -- --nocapture --test-threads=1 $(ARGS)
 
 soak-fuzz:
 	@$(MAKE) --no-print-directory fuzz SECONDS=$$(($(MINUTES) * 12))
 
 lint: build-tools
-	tests/cached cargo clippy --locked --all-targets --all-features -- --deny warnings
+	cargo clippy --locked --all-targets --all-features -- --deny warnings
 
 # Private items are included, so that the links in their comments are checked too.
 doc: build-tools
-	RUSTDOCFLAGS='--deny warnings' tests/cached cargo doc --locked --no-deps --lib --all-features --document-private-items --keep-going
+	RUSTDOCFLAGS='--deny warnings' cargo doc --locked --no-deps --lib --all-features --document-private-items --keep-going
 
 fmt:
 	cargo fmt --check
 
-STATIC_BUILD := tests/cached packaging/release/cargo $(TRIPLE) $(PROFILE) --locked --package corediscover
+STATIC_BUILD := packaging/release/cargo $(TRIPLE) $(PROFILE) --locked --package corediscover
 BUILT := $(or $(CARGO_TARGET_DIR),target)/$(TRIPLE)/$(PROFILE)
 
 release: build-tools $(if $(CROSS),cross-tools)
@@ -284,12 +314,21 @@ release: build-tools $(if $(CROSS),cross-tools)
 	@# An unchanged binary is not replaced, because running tests may be executing it.
 	cmp --silent $(BUILT)/corediscover $(RELEASE) || install -D $(BUILT)/corediscover $(RELEASE)
 
+test-program: $(if $(filter $(RELEASE),$(TEST_PROGRAM)),release,link-static)
+
+link-static: build-tools
+	tests/static/link $(UNOPTIMISED)
+
 PUBLIC_AUTHORITIES := /usr/share/ca-certificates/mozilla
 image: release
+image: IMAGE_PROGRAM := $(RELEASE)
+test-image: test-program
+test-image: IMAGE_PROGRAM := $(TEST_PROGRAM)
+image test-image:
 	@command -v docker >/dev/null || { echo 'error: docker is missing' >&2; echo 'hint: apt-get install docker.io' >&2; exit 1; }
 	rm -rf target/image
 	mkdir -p target/image/root/bin target/image/root/config target/image/root/data target/image/root/tmp
-	cp $(RELEASE) target/image/root/bin/corediscover
+	cp $(IMAGE_PROGRAM) target/image/root/bin/corediscover
 	ln -s corediscover target/image/root/bin/consul
 	ln -s corediscover target/image/root/bin/registrator
 	ln -s corediscover target/image/root/bin/consul-template
@@ -307,6 +346,9 @@ image: release
 # Builds a Debian package of the release binary: $(DEB_DIR)/corediscover_VERSION_ARCHITECTURE.deb.
 deb: release
 	packaging/debian/build $(RELEASE) $(DEB_DIR) $(ARCH)
+
+test-package: test-program
+	COREDISCOVER_DEB_COMPRESSION=none packaging/debian/build $(TEST_PROGRAM) target/test-package
 
 # Writes the files of a release page to DIST, for both architectures unless ARCH selects one. target/dist belongs to
 # the Cargo profile of that name. The directory is replaced only once all files are complete. PROFILE is ignored,
@@ -412,13 +454,16 @@ cross-tools:
 quick-tools: build-tools
 	$(call need,$(QUICK_TOOLS),--no-install-recommends)
 
+test-tools: quick-tools $(COMPOSE_INSTALLED)
+	$(call need,docker:docker.io)
+	@# These packages recommend daemons that no test needs, such as libvirt and Avahi.
+	$(call need,$(SYSTEM_TOOLS),--no-install-recommends)
+
 # Without this file, installing Debian's PostgreSQL package creates a database cluster and starts it.
 NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
-test-tools: quick-tools $(COMPOSE_INSTALLED)
+slow-tools: test-tools
 	@ls $(POSTGRES) >/dev/null 2>&1 || echo 'create_main_cluster = off' | $(SUDO) install -D -m 644 /dev/stdin $(NO_DATABASE)
-	$(call need,docker:docker.io)
-	@# These packages recommend daemons that no test needs: libvirt, Avahi and a Prometheus exporter.
-	$(call need,$(SYSTEM_TOOLS),--no-install-recommends)
+	$(call need,$(SLOW_TOOLS),--no-install-recommends)
 	@[ ! -e $(NO_DATABASE) ] || $(SUDO) rm $(NO_DATABASE)
 
 fuzz-tools: build-tools

@@ -49,7 +49,7 @@ finished() {
 keep_sudo() {
   [ "$(id -u)" != 0 ] || return 0
   sudo true
-  # The loop also ends if this script is killed, because it would otherwise hold the cache's lock forever.
+  # The loop also ends if this script is killed.
   background sh -c "while sleep 60 && kill -0 $$; do sudo -n true; done"
 }
 

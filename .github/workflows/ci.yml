@@ -25,8 +25,6 @@ jobs:
       options: --privileged --init
       volumes:
         - /var/lib/docker
-    env:
-      COREDISCOVER_CACHE: /var/cache/corediscover
     steps:
       # The upgrade test builds the last release from git.
       - uses: actions/checkout@v4
@@ -37,11 +35,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # The Makefile names the last release, whose binary never changes.
       - uses: actions/cache@v4
         with:
-          path: /var/cache/corediscover
-          key: gate-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'Makefile', 'tests/cluster/node/*') }}-${{ github.sha }}
-          restore-keys: gate-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'Makefile', 'tests/cluster/node/*') }}-
+          path: target/released/*/corediscover
+          key: last-release-${{ hashFiles('Makefile') }}
       - run: .ci/run
 
   # The gate runs as root on Debian. This job checks that `make test` needs neither.

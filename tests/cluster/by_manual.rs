@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
@@ -48,7 +49,8 @@ pub(crate) fn way(section: &str) -> String {
 #[track_caller]
 fn run_shell(machine: &Machine, lines: &str) -> String {
     // Background processes would keep the output pipe open, so redirect to a file.
-    let typed = format!("cd && exec bash -e >/root/typed 2>&1 <<'END'\n{lines}END\n");
+    // The default timeout is too short while other tests upload and sync their binaries.
+    let typed = format!("cd && FLEETCTL_SSH_TIMEOUT=1m exec bash -e >/root/typed 2>&1 <<'END'\n{lines}END\n");
     let output = machine.try_run(&["sh", "-c", &typed]);
     let printed = machine.run(&["cat", "/root/typed"]);
     assert!(output.status.success(), "{}: {lines}{printed}", machine.name);
@@ -61,6 +63,12 @@ struct Site {
     machines: Vec<Machine>,
     // Declared last, so that it is dropped after its machines.
     network: Network,
+}
+
+/// Both pages use the same addresses, so their tests cannot run in parallel.
+fn reserve_addresses() -> MutexGuard<'static, ()> {
+    static ADDRESSES: Mutex<()> = Mutex::new(());
+    ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn three_blank(network: &Network) -> Vec<Machine> {
@@ -122,13 +130,12 @@ impl Site {
 #[test]
 fn documented_commands_turn_blank_machines_into_a_cluster() {
     print_panics_at_once();
+    let _addresses = reserve_addresses();
     by_cloud_init();
     let site = by_ignition();
     // Provisioning over SSH does not use the etcd that is running on the workstation.
     let site = site.with_new_machines();
     by_ssh(&site);
-    // These examples use the same addresses, so they cannot run in parallel with the others.
-    by_getting_started(&site.with_new_machines());
 }
 
 fn by_cloud_init() {
@@ -178,10 +185,12 @@ fn by_ssh(site: &Site) {
 }
 
 /// Runs all commands of docs/getting-started.md in their order.
-fn by_getting_started(site: &Site) {
-    boot_plain_machines(site);
-    // The previous machines had the same addresses but different host keys.
-    site.workstation.run(&["rm", "/root/.ssh/known_hosts"]);
+#[test]
+fn getting_started_deploys_updates_and_removes_an_application() {
+    print_panics_at_once();
+    let _addresses = reserve_addresses();
+    let site = Site::new();
+    boot_plain_machines(&site);
     for machine in &site.machines {
         import_busybox(machine, "busybox", &[]);
     }

@@ -131,8 +131,10 @@ impl Machine {
         let container = format!("{}-{name}", network.name);
         let address = network.address(number);
         let mut line = vec!["create", "--name", &container, "--hostname", &name, "--network", &network.name];
-        line.extend(["--ip", &address]);
+        line.extend(["--ip", &address, "--pull=never"]);
         line.extend(PRIVILEGES);
+        // With a FUSE storage driver, the binary and the journal would cost much CPU time.
+        line.extend(["--volume=/opt", "--volume=/var/log"]);
         // `/usr` is an overlay of a volume shared by all machines and a volume for this machine's changes.
         // See `node/init`.
         let shared = format!("--volume={image}-usr:/.usr/shared:ro");

@@ -16,6 +16,7 @@ mod deployments;
 #[path = "../it/support/docker.rs"]
 mod docker;
 mod doctor;
+mod election;
 mod fleet;
 mod growing;
 mod host;
@@ -36,6 +37,7 @@ mod pebble;
 mod random;
 mod reboots;
 mod released;
+mod scope;
 mod shell;
 #[allow(dead_code, reason = "the other tests use the rest of it")]
 #[path = "../it/support/soak.rs"]

@@ -2,15 +2,13 @@
 //! the data.
 
 use std::fs;
-use std::path::Path;
 
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::network::status::{Diagnostics, assert_removed, until_connected};
+use crate::released::package;
 use crate::story::cluster_ids;
 use crate::wait::{eventually, print_panics_at_once};
 
-/// The output directory of `make deb`, which contains only the package.
-const FOLDER: &str = "target/debian";
 /// Shell command that repacks the package with a higher version as `/root/later.deb`.
 const MAKE_LATER: &str = "cd /root && dpkg-deb -R corediscover.deb later && \
     sed -i 's/^Version: .*/&+later/' later/DEBIAN/control && dpkg-deb -Znone -b later later.deb";
@@ -88,9 +86,7 @@ fn debian_package_keeps_the_cluster_through_upgrade_and_removal() {
     let machine = Machine::blank(&network, 1);
     let root = tempfile::tempdir().unwrap();
     fs::create_dir(root.path().join("root")).unwrap();
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
-    let package = fs::read_dir(dir).expect("`make deb` builds the package").next().unwrap().unwrap();
-    fs::copy(package.path(), root.path().join("root/corediscover.deb")).unwrap();
+    fs::copy(package(), root.path().join("root/corediscover.deb")).unwrap();
     machine.copy_in(root.path());
     machine.power_on();
     machine.until_running();

@@ -1,12 +1,19 @@
-//! Helpers for running the release binary.
+//! Helpers for running the static binary under test.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Returns the path of the release binary.
+/// Returns the path of the static binary under test, which make selects.
 pub(crate) fn binary() -> PathBuf {
-    binary_for(std::env::consts::ARCH)
+    std::env::var_os("COREDISCOVER_PROGRAM").expect("run this test with `make test-cluster`").into()
+}
+
+/// Returns the path of the Debian package of [`binary`].
+pub(crate) fn package() -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/test-package");
+    let mut files = directory.read_dir().expect("`make test-package` builds the package");
+    files.next().unwrap().unwrap().path()
 }
 
 /// Returns the path of the release binary for an architecture, such as `aarch64`.
@@ -63,7 +70,7 @@ impl Drop for ProvisionServer {
     }
 }
 
-/// Runs the release binary, asserts that it succeeds, and returns its stdout.
+/// Runs the binary, asserts that it succeeds, and returns its stdout.
 #[track_caller]
 pub(crate) fn corediscover(arguments: &[&str]) -> String {
     let output = Command::new(binary()).args(arguments).output().unwrap();

@@ -1,7 +1,8 @@
 //! The integration tests: one binary with one module per feature, using real processes.
 //!
 //! `make test` runs them as an ordinary user with the debug binary. A test that needs root, Docker, a browser, the static
-//! binary or a package of `SYSTEM_TOOLS` in the Makefile belongs in a module named `system`, which `make test-system` runs.
+//! binary or a package of `SYSTEM_TOOLS` or `SLOW_TOOLS` in the Makefile belongs in a module named `system`, which
+//! `make test-system` runs. Both commands leave out the tests that `tests/slow/it.txt` lists.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod aarch64;
@@ -20,7 +21,6 @@ mod benchmarks;
 mod bootstrap;
 mod certificates;
 mod checks;
-mod ci_cache;
 mod cli;
 mod cluster;
 mod cluster_ca;

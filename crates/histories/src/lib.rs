@@ -8,8 +8,8 @@
 //! * [`soak`]: upper bounds on wall-clock time, which only `make soak` checks.
 //!
 //! By default all seeds are fixed, so a commit always gets the same result. An optimised build
-//! (`make simulate`) executes all runs. An unoptimised build (`cargo test`, `make test`) executes the first 2
-//! percent.
+//! (`make simulate`) executes all runs. An unoptimised build (`cargo test`, `make test`) executes one in a
+//! thousand, but at least two. `make test-slow` executes 2 percent.
 //!
 //! | environment variable | effect |
 //! |---|---|

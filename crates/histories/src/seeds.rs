@@ -4,8 +4,9 @@ use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::time::{Duration, Instant};
 
-/// Runs are about ten times slower without optimisation, so a plain `cargo test` executes only a few.
-const USUAL_PERCENT: u64 = if cfg!(debug_assertions) { 2 } else { 100 };
+/// Runs are about ten times slower without optimisation, so a plain `cargo test` executes only one in this many.
+const UNOPTIMISED_DIVISOR: u64 = 1_000;
+const UNOPTIMISED_RUNS_MIN: u64 = 2;
 
 /// The seeds to run for one simulation.
 pub(super) enum Seeds {
@@ -24,7 +25,7 @@ pub(super) fn number_in(name: &str) -> Option<u64> {
 }
 
 impl Seeds {
-    /// Reads the selection from the environment. The default is a percentage of the seeds `0..count`.
+    /// Reads the selection from the environment. The default is all or some of the seeds `0..count`.
     pub(super) fn of_environment(count: u64) -> Self {
         if let Some(seed) = number_in("CDSIM_SEED") {
             return Self::One(seed);
@@ -34,7 +35,11 @@ impl Seeds {
             let base = RandomState::new().build_hasher().finish() % 1_000_000_000_000;
             return Self::Until { base, end: Instant::now() + Duration::from_mins(minutes) };
         }
-        Self::Fixed((count * number_in("CDSIM_PERCENT").unwrap_or(USUAL_PERCENT)).div_ceil(100))
+        Self::Fixed(match number_in("CDSIM_PERCENT") {
+            Some(percent) => (count * percent).div_ceil(100),
+            None if cfg!(debug_assertions) => (count / UNOPTIMISED_DIVISOR).max(UNOPTIMISED_RUNS_MIN),
+            None => count,
+        })
     }
 
     /// The seed of the run with this number, or `None` if there are no more runs.

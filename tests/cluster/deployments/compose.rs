@@ -1,7 +1,8 @@
-//! The application in examples/guestbook, on four secured machines.
+//! The application in examples/guestbook, on secured machines.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
 
@@ -9,6 +10,7 @@ use super::{Workstation, assert_has, boot, holder, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::manual;
+use crate::scope::Scope;
 use crate::story::RequestLoop;
 use crate::wait::eventually;
 
@@ -19,10 +21,16 @@ const DOMAIN: &str = "*.example.com";
 const GET: &str = "curl -fsS --max-time 30 -H Host:guestbook.example.com http://127.0.0.1";
 
 /// Runs scripts in the project's directory, without a list of machines.
-struct Operator(Workstation);
+struct Operator {
+    workstation: Workstation,
+    /// The tests build images with the same names on the host, so they cannot run in parallel.
+    _images: MutexGuard<'static, ()>,
+}
 
 impl Operator {
     fn new(machines: &[Machine]) -> Self {
+        static IMAGES: Mutex<()> = Mutex::new(());
+        let images = IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
         let workstation = Workstation::new(machines);
         symlink(crate::compose::program(), workstation.home.path().join("docker-compose")).unwrap();
         workstation.run(&format!(
@@ -37,12 +45,12 @@ impl Operator {
             fleetctl up --apps; fleetctl grace 10s",
             env!("CARGO_MANIFEST_DIR")
         ));
-        Self(workstation)
+        Self { workstation, _images: images }
     }
 
     #[track_caller]
     fn expect(&self, code: i32, script: &str) -> String {
-        self.0.expect(
+        self.workstation.expect(
             code,
             &format!("unset COREDISCOVER_MACHINES; export DOCKER_BUILDKIT=0; cd guestbook\n{script}"),
         )
@@ -71,8 +79,16 @@ impl Drop for Operator {
 
 #[test]
 fn application_survives_updates_an_interruption_and_dead_machines() {
-    let network = Network::new(26);
-    let machines = boot(&network, [1, 2, 3, 4]);
+    scenario(&Network::new(26), Scope::Core);
+}
+
+#[test]
+fn application_is_unaffected_by_mistakes_and_by_commands_for_another() {
+    scenario(&Network::new(31), Scope::Full);
+}
+
+fn scenario(network: &Network, scope: Scope) {
+    let machines = boot(network, [1, 2, 3, 4]);
     let operator = Operator::new(&machines);
 
     let output = operator.run("corediscover deploy");
@@ -86,7 +102,9 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
     client.shell(&format!("for entry in 1 2 3 4 5; do {GET}/cgi-bin/sign; done"));
     client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "5");
     client.until(&["corediscover", "explain", "guestbook"], |text| !text.contains("NXDOMAIN"));
-    mistakes_change_nothing(&operator);
+    if scope == Scope::Full {
+        mistakes_change_nothing(&operator);
+    }
 
     let request = format!("{GET}/");
     let requests = RequestLoop::repeat(client, "/run/requests", &request.split(' ').collect::<Vec<_>>());
@@ -98,7 +116,10 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
     let request = format!("{GET}/ --retry 5 --retry-all-errors && sleep 0.5");
     let requests = RequestLoop::repeat(client, "/run/retried", &["sh", "-c", &request]);
     second_application_is_isolated(&operator, client);
-    second_application_is_operated(&operator, &machines);
+    if scope == Scope::Full {
+        second_application_is_operated(&operator, &machines);
+    }
+    operator.run("corediscover app rm other");
     web_replicas_leave_a_dead_machine(&operator, &machines, [home, client]);
 
     client.shell_until(&format!("{GET}/cgi-bin/sign"), &|page| page == "Thank you.");
@@ -118,12 +139,27 @@ fn application_survives_updates_an_interruption_and_dead_machines() {
     assert!(!client.run(&["docker", "volume", "ls"]).contains("guestbook_data"));
 }
 
+/// The scenario of `make test-apps`, which is short enough to run after each edit.
+#[test]
+fn guestbook_keeps_its_entries_through_an_update() {
+    let network = Network::new(28);
+    let machines = boot(&network, [1, 3]);
+    let operator = Operator::new(&machines);
+    operator.run("corediscover deploy");
+    machines[0].shell_until(&format!("{GET}/cgi-bin/sign"), &|page| page == "Thank you.");
+    operator.run("echo second >app/www/index.html; corediscover deploy");
+    for machine in &machines {
+        assert_eq!(machine.shell(&format!("{GET}/")), "second");
+        machine.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "1");
+    }
+}
+
 fn mistakes_change_nothing(operator: &Operator) {
     for (change, message) in [
         ("ports: ['22:8080']", "port 22/tcp is already in use"),
         ("mem_reservation: 900G", "no machine can run it"),
     ] {
-        operator.0.write("guestbook/mistake.yaml", &format!("services: {{web: {{{change}}}}}"));
+        operator.workstation.write("guestbook/mistake.yaml", &format!("services: {{web: {{{change}}}}}"));
         let errors = operator.expect(1, "corediscover deploy -f compose.yaml -f mistake.yaml");
         assert_has(&errors, message);
         assert_has(&errors, "nothing was changed");
@@ -149,7 +185,7 @@ fn interrupted_update_is_finished(operator: &Operator, client: &Machine) {
 
 fn broken_version_is_rolled_back(operator: &Operator, client: &Machine) {
     operator
-        .0
+        .workstation
         .write("guestbook/broken.yaml", "services: {web: {command: [sh, -c, 'echo no such table; exit 3']}}");
     let errors = operator.expect(1, "corediscover deploy --no-build -f compose.yaml -f broken.yaml");
     assert_has(&errors, "| no such table");
@@ -171,7 +207,7 @@ fn second_application_is_isolated(operator: &Operator, client: &Machine) {
     let sidecar =
         format!("{{image: '{IMAGE}', init: true, command: [sleep, 1d], network_mode: 'service:db'}}");
     let file = format!("name: other\nservices: {{db: {service}, web: {service}, sidecar: {sidecar}}}");
-    operator.0.write("guestbook/other.yaml", &file);
+    operator.workstation.write("guestbook/other.yaml", &file);
     second_application_is_deployed_from_ci(operator);
     // The first application's database would ask for a password.
     assert_eq!(operator.run("corediscover app -p other run web redis-cli -h db ping"), "PONG\n");
@@ -211,7 +247,6 @@ fn second_application_is_operated(operator: &Operator, machines: &[Machine]) {
     on_other(&rollback);
     assert_eq!(operator.replicas("web -p other").len(), 1);
     assert_has(&operator.run(&list), "db,sidecar,web");
-    operator.run("corediscover app rm other");
 }
 
 fn web_replicas_leave_a_dead_machine(operator: &Operator, machines: &[Machine], spared: [&Machine; 2]) {

@@ -20,19 +20,45 @@ fn increment(machine: &Machine) -> String {
     machine.until(&["docker", "exec", "db", "sh", "-c", script], |_| true)
 }
 
+/// Both scenarios share a cluster. The second one comes last, because it leaves the cluster partitioned.
 #[test]
-fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine() {
+fn pinned_units_keep_their_data_and_exclusive_units_never_run_twice() {
     let network = Network::new(22);
     let machines = boot(&network, [1, 3, 4, 5]);
-    let mut operator = Workstation::new(&machines);
-    for machine in &machines {
+    let mut operator = form_cluster(&machines);
+    let members =
+        counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine(&mut operator, &machines);
+    operator.run("fleetctl destroy db backup; rm *.service; fleetctl grace 15s");
+    exclusive_units_are_killed_in_time_whatever_they_or_their_drop_ins_say(&operator, members);
+}
+
+#[test]
+fn exclusive_units_never_run_twice_in_a_cluster_with_debian_13() {
+    let network = Network::new(23);
+    let machines = boot(&network, [1, 2, 3]);
+    let operator = form_cluster(&machines);
+    exclusive_units_are_killed_in_time_whatever_they_or_their_drop_ins_say(&operator, machines.each_ref());
+}
+
+fn form_cluster(machines: &[Machine]) -> Workstation {
+    let operator = Workstation::new(machines);
+    for machine in machines {
         import_busybox(machine, "db", &[SLEEPER]);
     }
+    operator.run("fleetctl up --scheduler");
+    operator
+}
+
+/// Returns the machines that are still members.
+fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine<'a>(
+    operator: &mut Workstation,
+    machines: &'a [Machine; 4],
+) -> [&'a Machine; 3] {
     operator.write("db.service", COUNTER);
-    let output = operator.run("fleetctl up --scheduler; fleetctl grace 10s; fleetctl start db 2>&1");
+    let output = operator.run("fleetctl grace 10s; fleetctl start db 2>&1");
     assert_has(&output, "WARNING: db.service keeps data on its machine (dbdata)");
-    let home = holder(&machines, "db");
-    let [witness, spare, removed] = others(&machines, home)[..] else { panic!("there are four machines") };
+    let home = holder(machines, "db");
+    let [witness, spare, removed] = others(machines, home)[..] else { panic!("there are four machines") };
     let name = &home.name;
     operator.machines = format!("{},{name}", witness.name);
     assert_eq!(increment(home), "1");
@@ -98,7 +124,8 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine()
     assert_eq!(increment(holder([witness, spare], "db")), "1");
     operator.run(&format!("fleetctl undrain {name}; fleetctl unpin db --to {name} --force"));
     assert_eq!(increment(home), "6");
-    move_with_a_follower(&operator, home, spare);
+    move_with_a_follower(operator, home, spare);
+    [home, witness, spare]
 }
 
 /// Moves the counter as the manual describes, first with a rule and a running follower in the way.
@@ -125,27 +152,26 @@ fn processes(machine: &Machine) -> Vec<String> {
     ids.lines().map(str::to_owned).collect()
 }
 
-#[test]
-fn exclusive_units_are_killed_in_time_whatever_they_or_their_drop_ins_say() {
+fn exclusive_units_are_killed_in_time_whatever_they_or_their_drop_ins_say(
+    operator: &Workstation,
+    machines: [&Machine; 3],
+) {
     let stubborn = "ExecStart=/bin/sh -c \"trap '' TERM ABRT; exec /bin/sleep 9999\"";
     let units = [
-        ("db", "Type=notify\nNotifyAccess=all\nExecStart=/bin/sh /run/extender", ""),
+        ("extending", "Type=notify\nNotifyAccess=all\nExecStart=/bin/sh /run/extender", ""),
         ("aborting", stubborn, "TimeoutStopFailureMode=abort\nTimeoutAbortSec=1h"),
         ("surviving", stubborn, "KillMode=none"),
         ("refusing", stubborn, "Restart=always\nTimeoutStopSec=1h\n[Unit]\nRefuseManualStop=yes"),
         ("contained", "ExecStart=docker run --rm --name db db", "ExecStopPost=\nTimeoutStopSec=1h"),
     ];
-    let network = Network::new(23);
-    let machines = boot(&network, [1, 2, 3]);
-    let operator = Workstation::new(&machines);
     let write = |path: &str, text: &str| {
-        for machine in &machines {
+        for machine in machines {
             machine.run(&["sh", "-ec", r#"mkdir -p "${0%/*}"; echo "$1" >"$0""#, path, text]);
         }
     };
     write("/run/extender", EXTENDER);
     for (name, service, drop_in) in units {
-        let peer = if name == "db" { "" } else { "MachineOf=db.service" };
+        let peer = if name == "extending" { "" } else { "MachineOf=extending.service" };
         operator.write(
             &format!("{name}.service"),
             &format!("[Service]\n{service}\n[X-Fleet]\nExclusive=true\n{peer}"),
@@ -155,26 +181,23 @@ fn exclusive_units_are_killed_in_time_whatever_they_or_their_drop_ins_say() {
             &format!("[Service]\n{drop_in}"),
         );
     }
-    for machine in &machines {
-        import_busybox(machine, "db", &[SLEEPER]);
-    }
-    operator.run("fleetctl up --scheduler; fleetctl start *.service");
+    operator.run("fleetctl start *.service");
     let until_all_run = |machine| {
         eventually(TIMEOUT, "all units run", || {
             Some(processes(machine)).filter(|ids| ids.len() == units.len())
         })
     };
 
-    let cut_off = holder(&machines, "db");
+    let cut_off = holder(machines, "extending");
     until_all_run(cut_off);
-    for other in others(&machines, cut_off) {
+    for other in others(machines, cut_off) {
         cut_off.run(&["ip", "route", "add", "blackhole", &other.address]);
     }
-    let next = holder(others(&machines, cut_off), "db");
-    assert_eq!((processes(cut_off), main_pid(cut_off, "db")), (Vec::new(), None));
+    let next = holder(others(machines, cut_off), "extending");
+    assert_eq!((processes(cut_off), main_pid(cut_off, "extending")), (Vec::new(), None));
     // The machines are containers, so they share one monotonic clock.
     let time = |machine: &Machine, name| -> u64 {
-        machine.run(&["systemctl", "show", "--value", "--property", name, "db"]).parse().unwrap()
+        machine.run(&["systemctl", "show", "--value", "--property", name, "extending"]).parse().unwrap()
     };
     assert!(time(cut_off, "ExecMainExitTimestampMonotonic") < time(next, "ExecMainStartTimestampMonotonic"));
 

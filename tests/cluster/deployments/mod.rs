@@ -33,13 +33,13 @@ fn boot<const COUNT: usize>(network: &Network, numbers: [u8; COUNT]) -> [Machine
 }
 
 /// An operator's home directory, with an SSH key and an alias for each machine.
-struct Workstation {
+pub(crate) struct Workstation {
     home: tempfile::TempDir,
     machines: String,
 }
 
 impl Workstation {
-    fn new(machines: &[Machine]) -> Self {
+    pub(crate) fn new(machines: &[Machine]) -> Self {
         let names: Vec<&str> = machines.iter().map(|machine| machine.name.as_str()).collect();
         let this = Self { home: tempfile::tempdir().unwrap(), machines: names.join(",") };
         std::fs::create_dir(this.home.path().join(".ssh")).unwrap();
@@ -89,7 +89,7 @@ impl Workstation {
     }
 
     #[track_caller]
-    fn run(&self, script: &str) -> String {
+    pub(crate) fn run(&self, script: &str) -> String {
         self.expect(0, script)
     }
 }
@@ -114,6 +114,6 @@ fn holder<'a>(machines: impl IntoIterator<Item = &'a Machine> + Clone, unit: &st
     })
 }
 
-fn others<'a>(machines: &'a [Machine], but: &Machine) -> Vec<&'a Machine> {
-    machines.iter().filter(|machine| machine.name != but.name).collect()
+fn others<'a>(machines: impl IntoIterator<Item = &'a Machine>, but: &Machine) -> Vec<&'a Machine> {
+    machines.into_iter().filter(|machine| machine.name != but.name).collect()
 }

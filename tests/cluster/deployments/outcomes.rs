@@ -23,7 +23,6 @@ fn commands_report_what_systemd_and_docker_have_done() {
     failures_show_their_cause(&operator, machine);
     units_start_other_units(&operator, machine);
     updates_keep_the_old_container_until_the_image_exists(&operator, machine);
-    idle_units_are_still_watched(&operator, machine);
 }
 
 fn failures_show_their_cause(operator: &Workstation, machine: &Machine) {
@@ -115,9 +114,14 @@ fn updates_keep_the_old_container_until_the_image_exists(operator: &Workstation,
     assert_ne!(main_pid(machine, "web"), pid);
 }
 
-fn idle_units_are_still_watched(operator: &Workstation, machine: &Machine) {
+#[test]
+fn idle_units_are_still_watched() {
+    let network = Network::new(42);
+    let machines = boot(&network, [1]);
+    let ([machine], operator) = (&machines, Workstation::new(&machines));
+    operator.run("fleetctl up --secure --scheduler");
     operator.write_unit("idle@", "");
-    operator.run("fleetctl start --wait 10m idle@{1..104}");
+    operator.run("fleetctl start --wait 10m idle@{1..105}");
     // The fields are the CPU times of a process and its finished children, in hundredths of a second.
     let script =
         "ticks() { awk '{ sum += $14 + $15 + $16 + $17 } END { print sum }' /proc/1/stat /proc/$0/stat; }

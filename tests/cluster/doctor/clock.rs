@@ -23,8 +23,8 @@ int adjtimex(struct timex *state) {
 int ntp_adjtime(struct timex *state) { return adjtimex(state); }
 "#;
 
-/// Runs `doctor` with a clock that is 90 seconds ahead or behind. This uses the test build, because
-/// `LD_PRELOAD` has no effect on the statically linked release binary.
+/// Runs `doctor` with a clock that is 90 seconds ahead or behind. This uses the dynamic binary, because
+/// `LD_PRELOAD` has no effect on the static one.
 pub(super) fn skewed(machine: &Machine) {
     let root = tempfile::tempdir().unwrap();
     let program = fs::read(env!("CARGO_BIN_EXE_corediscover")).unwrap();

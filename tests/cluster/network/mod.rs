@@ -17,6 +17,7 @@ use self::workload::Workload;
 use crate::host::Host;
 use crate::machines::{Machine, Network};
 use crate::operator::Operator;
+use crate::scope::Scope;
 use crate::wait::print_panics_at_once;
 
 /// The network that always exists.
@@ -27,10 +28,18 @@ const UNIT: &str = "corediscover-network.service";
 const API: &str = "http://127.0.0.1:8500/v1";
 
 #[test]
+fn containers_stay_encrypted_and_isolated_through_a_reboot() {
+    scenario(&Network::new(24), Scope::Core);
+}
+
+#[test]
 fn containers_communicate_encrypted_and_isolated_through_outages() {
+    scenario(&Network::new(29), Scope::Full);
+}
+
+fn scenario(network: &Network, scope: Scope) {
     print_panics_at_once();
-    let network = Network::new(24);
-    let machines = [1, 2, 3].map(|number| Machine::blank(&network, number));
+    let machines = [1, 2, 3].map(|number| Machine::blank(network, number));
     setup::boot(&machines);
     let all = machines.each_ref();
     let [one, two, three] = all;
@@ -53,11 +62,15 @@ fn containers_communicate_encrypted_and_isolated_through_outages() {
     access::callers_without_a_token_are_refused(one);
 
     outages::survives_a_reboot(&workload, two);
+    outages::drops_traffic_that_would_bypass_the_tunnel(&workload);
+    if scope == Scope::Core {
+        return;
+    }
+
     outages::survives_a_restart_of_docker(&workload, two);
     outages::restores_flushed_rules(&workload, two);
     outages::survives_the_loss_of_all_agents(&workload, two);
     outages::survives_an_invalid_setting(&workload, two);
-    outages::drops_traffic_that_would_bypass_the_tunnel(&workload);
     outages::follows_a_lower_mtu(&workload);
     doctor::finds_each_fault(three);
 

@@ -7,6 +7,8 @@ mod registry;
 mod secrecy;
 mod web;
 
+use std::sync::{Mutex, PoisonError};
+
 use self::redis::{Counter, IMAGE, PASSWORD};
 use self::registry::Registry;
 use super::documented::code_lines;
@@ -14,16 +16,25 @@ use super::{Workstation, assert_has, boot, holder, main_pid, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::manual;
+use crate::scope::Scope;
 use crate::wait::eventually;
 
 const FILES: &str = "/run/corediscover-files";
 
 #[test]
 fn redis_keeps_its_password_secret_and_its_writes_through_moves_and_a_dead_machine() {
-    let network = Network::new(25);
-    let machines = boot(&network, [1, 2, 3, 4]);
+    scenario(&Network::new(25), Scope::Core);
+}
+
+#[test]
+fn units_are_placed_updated_and_inspected_while_redis_keeps_its_writes() {
+    scenario(&Network::new(30), Scope::Full);
+}
+
+fn scenario(network: &Network, scope: Scope) {
+    let machines = boot(network, [1, 2, 3, 4]);
     let [one, two, three, added] = &machines;
-    let registry = Registry::start(&network, &machines);
+    let registry = Registry::start(network, &machines);
     let mut operator = Workstation::new(&machines);
     operator.machines = "host-1,host-2,host-3".to_owned();
     operator.run("fleetctl up --secure --scheduler; fleetctl grace 10s");
@@ -31,11 +42,13 @@ fn redis_keeps_its_password_secret_and_its_writes_through_moves_and_a_dead_machi
     start_database(&operator, one);
     let counter = Counter::start(&machines);
     moves::survive_a_full_disk_and_a_killed_command(&operator, &counter, one, two);
-    reservations_limit_placement(&operator, two);
     web::start_with_a_login(&operator, &registry);
-    commands_run_in_the_container(&operator);
-    web::update_and_roll_back_without_an_outage(&operator, &machines);
-    web::logs_are_merged(&operator);
+    if scope == Scope::Full {
+        reservations_limit_placement(&operator, two);
+        commands_run_in_the_container(&operator);
+        web::update_and_roll_back_without_an_outage(&operator, &machines);
+        web::logs_are_merged(&operator);
+    }
 
     // The new machine gets the image from the others, and the files and the login from the cluster.
     operator.machines.push_str(",host-4");
@@ -73,6 +86,9 @@ fn redis_keeps_its_password_secret_and_its_writes_through_moves_and_a_dead_machi
 }
 
 fn start_database(operator: &Workstation, home: &Machine) {
+    // The image on the host has the same name in both tests.
+    static HOST_IMAGE: Mutex<()> = Mutex::new(());
+    let _image = HOST_IMAGE.lock().unwrap_or_else(PoisonError::into_inner);
     redis::build_image(operator);
     operator.write("db.service", &redis::unit());
     operator.write("db.env", &format!("REDISCLI_AUTH={PASSWORD}\n"));

@@ -7,9 +7,12 @@ use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::Value;
 
 use super::machine::{Machine, User};
-use crate::support::eventually;
 use crate::support::machine::TIMEOUT;
 use crate::support::netns::Network;
+use crate::support::{decode_output, eventually};
+
+/// The default is too short while other tests upload and sync their binaries.
+const SSH_TIMEOUT: &str = "1m";
 
 /// A network with machines.
 pub(super) struct Site {
@@ -46,7 +49,11 @@ impl Site {
         let names: Vec<String> =
             numbers.iter().map(|number| self.machines[*number].address.ip().to_string()).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        self.user.fleet(&[words, &names[..]].concat())
+        let mut command = self.user.command(&[words, &names[..]].concat());
+        if !words.contains(&"--timeout") {
+            command.env("FLEETCTL_SSH_TIMEOUT", SSH_TIMEOUT);
+        }
+        decode_output(&command.output().unwrap())
     }
 
     /// Gives the machines these names in the user's SSH configuration.
@@ -66,7 +73,7 @@ impl Site {
     /// Runs a shell command line locally. Returns the exit code, stdout and stderr.
     pub(super) fn run_shell(&self, line: &str) -> (i32, String, String) {
         let _inside = self.network.enter();
-        self.user.run_shell(line)
+        self.user.run_shell(&format!("export FLEETCTL_SSH_TIMEOUT={SSH_TIMEOUT}\n{line}"))
     }
 
     /// Runs a shell command line on a machine. Returns the exit code, stdout and stderr.
