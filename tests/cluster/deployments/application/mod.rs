@@ -36,7 +36,7 @@ fn scenario(network: &Network, scope: Scope) {
     let [one, two, three, added] = &machines;
     let registry = Registry::start(network, &machines);
     let mut operator = Workstation::new(&machines);
-    operator.machines = "host-1,host-2,host-3".to_owned();
+    "host-1,host-2,host-3".clone_into(&mut operator.machines);
     operator.run("fleetctl up --secure --scheduler; fleetctl grace 10s");
 
     start_database(&operator, one);
@@ -72,7 +72,7 @@ fn scenario(network: &Network, scope: Scope) {
     three.power_off();
     added.until(&web::GET, |page| page == "last");
     let survivors = others(&machines, three);
-    operator.machines = added.name.clone();
+    operator.machines.clone_from(&added.name);
     secrecy::assert_hidden(&operator, &survivors, added);
 
     restarts_without_a_quorum(&counter, &survivors, added);
