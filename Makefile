@@ -102,8 +102,8 @@ cargo-test = cargo test --locked --no-fail-fast $(if $(strip $(1)),--config "tar
 TEST := $(call cargo-test,$(ALLOW_TIMES))
 # Runs tests as root, against the static binary.
 PROGRAM_TEST = COREDISCOVER_PROGRAM=$(CURDIR)/$(TEST_PROGRAM) $(call cargo-test,$(ALLOW_TIMES) $(if $(SUDO),$(CURDIR)/tests/as-root))
-# A filter at the start of ARGS replaces the default selection, because a test runs if it matches any filter.
-FILTER := $(filter-out -%,$(firstword $(ARGS)))
+# A filter in ARGS replaces the default selection, because a test runs if it matches any filter.
+FILTER := $(filter-out -%,$(subst --skip ,--skip=,$(subst --test-threads ,--test-threads=,$(strip $(ARGS)))))
 select = $(if $(FILTER),,$(1)) $(TEST_OPTIONS)
 # The filters in a file of tests/slow, and the options that leave their tests out.
 slow = $(shell grep '^[a-z]' tests/slow/$(1).txt)
@@ -290,14 +290,17 @@ soak-storage: test-tools
 	$(SOAK) COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) \
 	  $(TEST) --release --lib -- --skip $(SIMULATIONS) $(ARGS)
 
-soak-processes: $(SLOW_IT_NEEDS) image test-package node-image
+soak-processes: $(SLOW_IT_NEEDS) image node-image
+	@$(MAKE) --no-print-directory test-package PROFILE=$(PROFILE)
 	$(SOAK) $(PROGRAM_TEST) --test it --test cluster -- --nocapture --test-threads=1 $(ARGS)
 
 soak-fuzz:
 	@$(MAKE) --no-print-directory fuzz SECONDS=$$(($(MINUTES) * 12))
 
+# The tests enable features that the shipped binary lacks, so the second command checks that it compiles without them.
 lint: build-tools
 	cargo clippy --locked --all-targets --all-features -- --deny warnings
+	cargo check --locked --package corediscover --bin corediscover
 
 # Private items are included, so that the links in their comments are checked too.
 doc: build-tools

@@ -27,7 +27,7 @@ pub(crate) fn vagrant_key() -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "in CI, `by_manual` and the fleet tests of tests/it cover this; `make test-matrix` runs it"]
+#[ignore = "takes minutes; `make test-matrix` runs it"]
 fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
     print_panics_at_once();
     let network = Network::new(2);
