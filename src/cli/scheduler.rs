@@ -9,7 +9,9 @@ use corediscover_host::console::EXIT_SUCCESS;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::{causes, fault};
 use corediscover_provision::model::in_force::VARIABLE;
+use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::operations::transport::{AgentTransport, Request, Transport as _};
+use corediscover_scheduler::{guard, installed_assignment};
 
 use super::arguments::path_or_nothing;
 use super::connection::{ConnectionArgs, explain};
@@ -44,6 +46,18 @@ enum Command {
     /// Execute the step of `fleet move` that standard input requests.
     #[command(hide = true)]
     Data,
+    /// Fail if a unit must not start on this machine's data. systemd runs this before the unit's main command.
+    #[command(hide = true)]
+    CheckData {
+        /// The unit's name.
+        unit: String,
+    },
+    /// Execute the request about recorded data that is on standard input.
+    #[command(hide = true)]
+    Guard,
+    /// Do nothing until killed. This is the process of the container that protects volumes.
+    #[command(hide = true)]
+    HoldVolumes,
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -67,6 +81,17 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             block_on(corediscover_scheduler::stop_exclusive_units()).map(|()| EXIT_SUCCESS)
         }
         Command::Data => corediscover_fleet::data::serve().map(|()| EXIT_SUCCESS),
+        Command::CheckData { unit } => {
+            let file = installed_assignment(&unit)?.unit;
+            guard::require(&unit, &GuardedStores::of(&unit, &file.text)).map(|()| EXIT_SUCCESS)
+        }
+        Command::Guard => {
+            let request = serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;
+            output.data(&serde_json::to_string(&guard::serve(&request)?)?).map(|()| EXIT_SUCCESS)
+        }
+        Command::HoldVolumes => loop {
+            std::thread::park();
+        },
         Command::Request(connection) => {
             let request: Request =
                 serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;

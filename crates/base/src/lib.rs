@@ -34,6 +34,7 @@ pub mod key_ring;
 pub mod lines;
 pub mod meta_limits;
 pub mod metadata;
+pub mod mount_table;
 pub mod names;
 pub mod pace;
 pub mod protection;

@@ -64,6 +64,22 @@ pub enum Mutant {
     PlannerStalled,
     /// An executor keeps exclusive units running after its lease has expired.
     LeaseIgnored,
+    /// A machine starts a pinned unit although its recorded data is missing.
+    MissingDataIgnored,
+    /// The copy that a move leaves behind counts as current.
+    OldCopyTrusted,
+    /// An executor starts a unit while the writer that it replaces still runs.
+    WriterNotAwaited,
+    /// A move without data changes the pin of one unit, and not those of the units that share its data.
+    GroupNotMoved,
+    /// Commands trust an application's record, although other versions run.
+    RecordTrusted,
+    /// A deployment chooses a machine for new data, although it cannot search all machines for existing data.
+    UnreachableMachineIgnored,
+    /// Nothing keeps `docker system prune` from deleting the volume of a stopped container.
+    VolumesNotHeld,
+    /// Another application may write to a path that is already in use.
+    SecondWriterAdmitted,
 }
 
 thread_local! {

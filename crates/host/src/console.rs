@@ -21,6 +21,11 @@ pub trait Console: Send {
     /// Like [`Console::note`], but never escapes. It is for the output of a command that the user chose to run.
     fn verbatim_note(&mut self, text: &str);
 
+    /// Asks a question that the user answers with yes or no. Returns `None` if there is no terminal.
+    fn confirm(&mut self, _question: &str) -> Option<bool> {
+        None
+    }
+
     /// Adds a progress bar for a transfer of about `total_bytes`. It is visible only on a terminal.
     fn progress_bar(&mut self, _label: &str, _total_bytes: u64) -> ProgressBar {
         Box::new(|_| {})

@@ -11,11 +11,16 @@ use super::handler;
 /// The kernel appends this to the path of a running binary that was replaced, for example by an upgrade.
 const REPLACED: &str = " (deleted)";
 
+/// The path of this binary, or of the one that has replaced it.
+pub fn own_binary() -> String {
+    let path =
+        std::env::current_exe().map_or_else(|_| "corediscover".to_owned(), |path| path.display().to_string());
+    path.strip_suffix(REPLACED).unwrap_or(&path).to_owned()
+}
+
 /// The path of this binary, for commands shown to users. Its directory is often not in the shell's `PATH`.
 pub fn own_path() -> String {
-    let path = std::env::current_exe().ok().map(|path| path.display().to_string());
-    let path = path.map(|path| quote(path.strip_suffix(REPLACED).unwrap_or(&path)));
-    path.unwrap_or_else(|| "corediscover".to_owned())
+    quote(&own_binary())
 }
 
 /// Runs a program and returns its output. After `deadline`, the program and its descendants are killed.

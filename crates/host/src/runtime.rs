@@ -35,6 +35,11 @@ pub fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::R
     result.context("the command did not run")?
 }
 
+/// Like [`block_on`], without worker threads. It is for a process that mostly waits, and of which a machine runs many.
+pub fn block_on_this_thread<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?.block_on(future)
+}
+
 /// The non-generic part of [`block_on`], so that the runtime's code is compiled once rather than for each
 /// command.
 fn run_to_its_end(future: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> anyhow::Result<()> {

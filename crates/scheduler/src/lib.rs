@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `model` | the pure decisions: the leader's `liveness` and `planner`, the steps of the `executor`, the `forecast` of a change, and the `alarms` |
 //! | `executor` | runs as root on each machine, and applies those decisions with systemd; its `trust` decides which units the machine accepts |
+//! | [`guard`] | checks and records the data of pinned units on their machine, and protects volumes from `docker system prune` |
+//! | [`run_files`], [`main_process`] | the files through which a unit's own processes report to the executor, and signals to a container without Docker |
 //! | [`operations`] | the operator's commands: deployments, rolling updates, rollbacks, drains, pins and moves |
 //! | [`signing`], [`signature`] | sign units with SSH keys, and verify the signatures |
 //! | [`fleetctl`] | the tables of the original fleetctl |
@@ -32,6 +34,8 @@
 //! - The digest of a unit's attachments is part of its text, so signatures, updates and rollbacks need no second mechanism.
 //! - Machines do not probe registries. Only a real pull uses the engine's mirrors and proxies, and a probe would need
 //!   the unit's login on every machine. The planner moves a new copy whose pull has failed instead.
+//! - The guard runs in the unit and not in the executor, because systemd also starts units by itself.
+//! - The records of the guard are on the machines and not in the log, so a snapshot restore cannot revive an old copy.
 //! - `StartFirst=` uses a second machine, because systemd cannot run two versions of one unit.
 //! - The operations reach the cluster through [`operations::transport::Transport`], so that this crate needs no SSH
 //!   client. The crate `fleet` implements the trait over SSH.
@@ -40,12 +44,28 @@
 //!
 //! A problem of a scheduled unit belongs in `model::alarms`, which `doctor`, `status` and the web interface all show.
 
+/// Whether a simulation has injected this fault, to check that it detects the fault. It is false in release builds.
+macro_rules! injected {
+    ($fault:ident) => {{
+        #[cfg(any(test, feature = "testing"))]
+        let is_injected = histories::mutants::is(histories::mutants::Mutant::$fault);
+        #[cfg(not(any(test, feature = "testing")))]
+        let is_injected = false;
+        is_injected
+    }};
+}
+
 mod executor;
 pub mod fleetctl;
+pub mod guard;
+pub mod main_process;
 pub mod model;
 pub mod operations;
+pub mod run_files;
 pub mod signature;
 pub mod signing;
 pub mod unmanaged;
 
-pub use self::executor::{remove_markers, remove_units, run, stop_exclusive_units, units_with_local_data};
+pub use self::executor::{
+    installed_assignment, remove_markers, remove_units, run, stop_exclusive_units, units_with_local_data,
+};

@@ -9,8 +9,9 @@ use corediscover_base::shell::{command_line, quote};
 use corediscover_base::unit_file::template_of;
 
 use super::Schedule;
-use super::application::UnitName;
+use super::application::{UnitName, accept_data_command};
 use super::attachments::{DIGEST_KEY, depends_on_instance};
+use super::detail::WAITS_FOR_DATA;
 use super::messages::Health;
 use super::overview::{Alarm, Overview, UnitView};
 use super::pins::PinView;
@@ -201,6 +202,19 @@ fn of_copies(overview: &Overview, name: &str, unit: &UnitView, alarms: &mut Vec<
             |cause: &str| alarm(format!("{name} is not ready on {node}"), cause, log_command(name, node));
         alarms.push(match (copy.state.health, presence) {
             _ if copy.state.has_finished() => continue,
+            (Health::Failed, _) if copy.state.waits_for_data() => alarm(
+                format!("{name} waits for its data on {node}"),
+                &format!(
+                    "{}. It starts by itself when the data is back. To start it with what {node} has now, run `{}` \
+                     on your workstation",
+                    detail.trim_start_matches(WAITS_FOR_DATA).trim_start_matches(": "),
+                    accept_data_command(name, node)
+                ),
+                format!("findmnt --real # on {node}; mount the missing disk, or restore the data"),
+            ),
+            (Health::Failed, _) if copy.state.is_unhealthy() => {
+                alarm(format!("{name} is unhealthy on {node}"), detail, log_command(name, node))
+            }
             (Health::Failed, _) => {
                 alarm(format!("{name} has failed on {node}"), detail, log_command(name, node))
             }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_base::shell::quote;
 use corediscover_base::unit_file::{resolve_specifiers, unit_options};
 
 use super::messages::Health;
@@ -19,6 +20,9 @@ pub const ANCHOR_PREFIX: &str = "app-data.";
 /// The prefixes of the instances that run a job, and a command of `app run`.
 pub const JOB_PREFIX: &str = "job-";
 pub const RUN_PREFIX: &str = "run-";
+
+/// The start of a unit's command that runs our binary. Every way of installing it uses one of these directories.
+pub const PROGRAM: &str = "/usr/bin/env PATH=/opt/bin:/usr/local/bin:/usr/bin:/bin corediscover";
 
 /// The parts of a unit name of the form `app.APPLICATION.SERVICE@INSTANCE.service`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +70,19 @@ impl<'a> UnitName<'a> {
     }
 }
 
+/// The command that lets a pinned unit start on whatever data a machine has.
+pub fn accept_data_command(unit: &str, node: &str) -> String {
+    let Some(name) = UnitName::parse(unit) else {
+        return format!("corediscover fleet move --without-data {} {}", quote(unit), quote(node));
+    };
+    let index = match name.replica() {
+        Some((_, number)) if number > 1 => format!(" --index {number}"),
+        _ => String::new(),
+    };
+    let [application, service, node] = [name.application, name.service, node].map(quote);
+    format!("corediscover app -p {application} move --without-data{index} {service} {node}")
+}
+
 /// The assignments in the section of one unit.
 #[derive(Debug, Clone, Default)]
 pub struct Declaration(Vec<(String, String)>);
@@ -76,6 +93,14 @@ impl Declaration {
     pub const WRITES: &'static str = "Writes";
     /// A volume or path that the container only reads.
     pub const READS: &'static str = "Reads";
+    /// Set if the container lasts as long as its version. The units of release 0.4 create one at each start.
+    pub const LASTING: &'static str = "Lasting";
+    /// Set if the container is restarted when it stays unhealthy.
+    pub const RESTARTS_UNHEALTHY: &'static str = "RestartsUnhealthy";
+    /// A route or a port that the service is meant to serve.
+    pub const EXPOSES: &'static str = "Exposes";
+    /// Another service of the application that may write to the same data at the same time.
+    pub const SHARES_DATA_WITH: &'static str = "SharesDataWith";
 
     /// Returns `None` for a unit that `deploy` has not generated.
     pub fn read(name: &str, text: &str) -> Option<Self> {

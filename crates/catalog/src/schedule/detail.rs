@@ -4,6 +4,7 @@
 
 use super::messages::{Health, Report, UnitState};
 use super::overview::Overview;
+use super::rows::Phase;
 
 // Commands compare a cause with these strings, and executors of all releases send them, so they must not change.
 /// The unit has not been active for long enough to rule out an early exit.
@@ -18,6 +19,16 @@ pub const NOT_REGISTERED: &str = "its service is not registered";
 pub const PULL_FAILED: &str = "the new image cannot be pulled, so the previous version was not stopped";
 /// The cause for a copy that has not started, because the machine can neither find nor pull its image.
 pub const NO_IMAGE: &str = "the machine cannot obtain its image";
+
+/// The start of the cause for a copy that the machine does not start on the data that it has. The reason follows.
+pub const WAITS_FOR_DATA: &str = "it waits for its data";
+pub const NOT_STARTED: &str = "it has not started yet";
+/// Docker has no result of the container's healthcheck yet.
+pub const CHECK_PENDING: &str = "its healthcheck has not passed yet";
+/// The start of the causes for a container that Docker considers unhealthy.
+pub const UNHEALTHY: &str = "its healthcheck fails";
+/// The machine requests a restart, which the leader grants to one replica of a service at a time.
+pub const RESTART_DUE: &str = "its healthcheck fails, so it is about to be restarted";
 
 const LOG_PREFIX: &str = "; last log lines: ";
 /// A detail is one line, because it appears in tables.
@@ -99,6 +110,19 @@ impl UnitState {
     /// still `Failed`, so that an update or a drain does not replace a working copy with it.
     pub fn has_finished(&self) -> bool {
         self.health == Health::Failed && cause(&self.detail) == FINISHED
+    }
+
+    /// Whether the unit has run to its end as intended, as a container does that exits with status 0.
+    pub fn has_completed(&self) -> bool {
+        self.health == Health::Ready && self.phase == Phase::Launched && self.active == "inactive"
+    }
+
+    pub fn waits_for_data(&self) -> bool {
+        self.detail.starts_with(WAITS_FOR_DATA)
+    }
+
+    pub fn is_unhealthy(&self) -> bool {
+        self.detail.starts_with(UNHEALTHY)
     }
 }
 

@@ -10,6 +10,8 @@ pub const ATTACHMENTS: &str = "attachments";
 pub const IMAGES: &str = "images";
 /// The ability of a machine to run the units of `corediscover deploy`.
 pub const APPLICATIONS: &str = "applications";
+/// The ability of a machine to keep a container between its runs, and to guard its data.
+pub const LASTING_CONTAINERS: &str = "lasting-containers";
 /// The number of images in a machine's report, and of pushed images in a cluster.
 pub const IMAGES_MAX: usize = 1024;
 

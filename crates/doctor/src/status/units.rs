@@ -5,13 +5,14 @@ use std::fmt::Write as _;
 use corediscover_base::count::counted;
 use corediscover_base::table::{indented, lay_out, visible};
 use corediscover_catalog::schedule::application::Tally;
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::detail::expanded;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_catalog::schedule::rows::{Drain, Move, Phase, Presence, Role};
 
 /// The node and the state of each copy, or one entry without a node.
-fn copies(overview: &Overview, unit: &UnitView) -> Vec<(String, String)> {
+fn copies(overview: &Overview, name: &str, unit: &UnitView) -> Vec<(String, String)> {
     if unit.copies.is_empty() {
         let state = if unit.desired == Phase::Inactive { "inactive" } else { "not placed" };
         return vec![("-".to_owned(), state.to_owned())];
@@ -24,7 +25,13 @@ fn copies(overview: &Overview, unit: &UnitView) -> Vec<(String, String)> {
             (Role::Released, _) => "stopping",
             (Role::Outgoing, _) => "moving away",
             (_, Health::Refused) => "refused",
-            _ if copy.state.has_finished() => "finished",
+            _ if copy.state.has_finished()
+                || (copy.state.has_completed() && UnitName::parse(name).is_some()) =>
+            {
+                "finished"
+            }
+            _ if copy.state.waits_for_data() => "waits for its data",
+            _ if copy.state.is_unhealthy() => "unhealthy",
             (_, Health::Failed) => "failed",
             (_, Health::Pending) => "not ready",
             (_, Health::Ready) if copy.held => "old version",
@@ -70,7 +77,7 @@ pub fn table(overview: &Overview) -> Result<String, std::fmt::Error> {
     for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired > Phase::Inactive) {
         let moved = unit.moves.last().map_or_else(|| "-".to_owned(), dated);
         rows.extend(
-            copies(overview, unit)
+            copies(overview, name, unit)
                 .into_iter()
                 .map(|(node, state)| [name.clone(), node, state, moved.clone()]),
         );
@@ -95,7 +102,7 @@ pub fn table(overview: &Overview) -> Result<String, std::fmt::Error> {
 pub fn details(overview: &Overview, name: &str, unit: &UnitView) -> String {
     let mut lines = vec![format!("Unit {name} (desired state: {})", unit.desired.word())];
     lines.extend(overview.pins.get(name).map(|pin| format!("  pinned to {}", pin.node)));
-    for ((node, state), copy) in copies(overview, unit).into_iter().zip(unit.copies.values()) {
+    for ((node, state), copy) in copies(overview, name, unit).into_iter().zip(unit.copies.values()) {
         let detail = if copy.state.detail.is_empty() {
             String::new()
         } else {

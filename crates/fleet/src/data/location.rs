@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use corediscover_base::mount_table;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_scheduler::model::unit_data::Store;
 
@@ -56,21 +57,18 @@ impl Location {
     }
 
     pub(super) fn among_mounts(path: PathBuf, mounts: &str, fstab: &str) -> Result<Self> {
-        if let Some((inner, _)) =
-            parse_mounts(mounts).find(|(point, _)| point.starts_with(&path) && *point != path)
-        {
+        let mut points = mount_table::parse(mounts).map(|mount| mount.point);
+        if let Some(inner) = points.find(|point| point.starts_with(&path) && *point != path) {
             return Err(fault(
                 format!("another file system is mounted inside {}, at {}", path.display(), inner.display()),
                 format!("unmount it, or {COPY_BY_HAND}"),
             ));
         }
-        let innermost = |table| {
-            parse_mounts(table)
-                .filter(|(point, _)| path.starts_with(point))
-                .max_by_key(|(point, _)| point.iter().count())
-        };
-        let (mount_point, kind) = innermost(mounts).unwrap_or(("/".into(), "rootfs"));
-        if let Some((point, _)) = innermost(fstab).filter(|(point, _)| !mount_point.starts_with(point)) {
+        let mount = mount_table::innermost(mounts, &path);
+        let (mount_point, kind) =
+            mount.map_or_else(|| ("/".into(), "rootfs".into()), |mount| (mount.point, mount.kind));
+        let listed = mount_table::innermost(fstab, &path).map(|mount| mount.point);
+        if let Some(point) = listed.filter(|point| !mount_point.starts_with(point)) {
             return Err(fault(
                 format!("{} is listed in /etc/fstab, but is not mounted", point.display()),
                 "mount it first, because mounting it later would hide the data",
@@ -114,18 +112,4 @@ fn resolve(path: &Path) -> Result<PathBuf> {
         }
         (result, _) => result.with_context(|| format!("cannot resolve {}", path.display())),
     }
-}
-
-/// The mount points and types in a table of the format fstab(5).
-fn parse_mounts(table: &str) -> impl Iterator<Item = (PathBuf, &str)> {
-    table.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
-        let mut fields = line.split_ascii_whitespace().skip(1);
-        let point = fields
-            .next()?
-            .replace(r"\040", " ")
-            .replace(r"\011", "\t")
-            .replace(r"\012", "\n")
-            .replace(r"\134", r"\");
-        Some((point.into(), fields.next()?))
-    })
 }

@@ -14,6 +14,7 @@ mod checks;
 mod copy;
 mod engine;
 mod facts;
+mod guard;
 mod location;
 mod remote;
 mod request;
@@ -22,6 +23,7 @@ mod staging;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod upload;
 mod users;
 
 pub(crate) use self::copy::DataCopy;

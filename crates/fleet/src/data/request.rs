@@ -48,6 +48,16 @@ pub(super) enum Request {
     Discard {
         stores: Vec<Store>,
     },
+    /// Prepares for an archive from the workstation, which `Receive` then extracts.
+    BeginUpload {
+        id: String,
+        store: Store,
+        is_directory: bool,
+    },
+    FinishUpload {
+        id: String,
+        store: Store,
+    },
 }
 
 impl Request {

@@ -4,15 +4,20 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use corediscover_catalog::schedule::STATE_DIRECTORY;
 use corediscover_host::hint::WithHint as _;
+use corediscover_scheduler::guard;
+use corediscover_scheduler::model::guard::Request as GuardRequest;
 use corediscover_scheduler::model::unit_data::Store;
 use serde_json::{Value, json};
 
 use super::location::{Location, describe};
 use super::request::Request;
 use super::staging::{self, Staging};
+use super::upload;
 use super::{activation, archive, engine, facts, tree, users};
 
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
@@ -95,7 +100,13 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
             let locations = locate(&stores)?;
             users::check_unused(&locations)?;
             response = json!(activation::activate(&locations, &id)?);
+            // A machine without the scheduler has no records.
+            if Path::new(STATE_DIRECTORY).exists() {
+                guard::serve(&GuardRequest::Accept { stores })?;
+            }
         }
+        Request::BeginUpload { id, store, is_directory } => upload::begin(&store, &id, is_directory)?,
+        Request::FinishUpload { id, store } => upload::finish(&store, &id)?,
         Request::Discard { stores } => {
             // One store's error must not leave the copies of the others on the disk.
             let results: Vec<_> =

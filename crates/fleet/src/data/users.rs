@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use corediscover_host::hint::fault;
+use corediscover_scheduler::guard::HOLDER;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use rustix::io::Errno;
 
@@ -37,7 +38,9 @@ fn mounting(locations: &[Location]) -> Result<Vec<Container>> {
     let mut found = Vec::new();
     for engine in ENGINES {
         for container in engine::running_containers(engine)? {
-            if container.mounts.iter().flatten().any(is_use) {
+            // The holder of volumes only protects them from a prune.
+            let is_holder = container.name.trim_start_matches('/').starts_with(HOLDER);
+            if !is_holder && container.mounts.iter().flatten().any(is_use) {
                 found
                     .push(Container { name: container.name.trim_start_matches('/').to_owned(), ..container });
             }

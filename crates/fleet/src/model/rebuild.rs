@@ -8,6 +8,7 @@ use corediscover_catalog::acl::{ANONYMOUS, Enforcement, SecurityMode};
 use corediscover_catalog::acme::Acme;
 use corediscover_catalog::backups::Backups;
 use corediscover_catalog::network::{self, ContainerNetwork};
+use corediscover_catalog::schedule::application::accept_data_command;
 use corediscover_catalog::schedule::application::{JOB_PREFIX, RUN_PREFIX, UnitName};
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::images::named_references;
@@ -171,8 +172,8 @@ pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<Str
             steps.push(format!(
                     "{label} waits for its data, which was on {}. Restore the data on one machine, and then run `{}`",
                     pin.node,
-                    move_command(name)
-                ));
+                    accept_data_command(name, "HOST")
+));
         }
         let references =
             saved.units.get(name).map(|unit| named_references(name, &unit.signed.text)).unwrap_or_default();
@@ -197,18 +198,6 @@ pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<Str
     }));
     steps.extend(others);
     steps
-}
-
-fn move_command(unit: &str) -> String {
-    let Some(name) = UnitName::parse(unit) else {
-        return format!("corediscover fleet move --without-data {} HOST", quote(unit));
-    };
-    let index = name
-        .replica()
-        .filter(|(_, number)| *number > 1)
-        .map(|(_, number)| format!(" --index {number}"))
-        .unwrap_or_default();
-    format!("corediscover app -p {} move --without-data{index} {} HOST", name.application, name.service)
 }
 
 #[cfg(test)]

@@ -13,6 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{BUSY_INTERVAL, systemd, unit_files};
 use crate::model::executor::Observed;
+use crate::model::run_status::MainProcess;
+use crate::run_files;
 
 /// Shorter than the watchdog's period, so that a hanging engine does not take the executor down.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,6 +23,10 @@ pub(super) async fn now(units: &[Arc<SignedUnit>]) {
     let in_engine = |engine| units.iter().flat_map(|unit| container_names(unit, engine)).collect();
     // The processes end first, so that none of them starts its container again.
     run("systemctl", units.iter().map(|unit| unit.name.clone()).collect()).await;
+    for unit in units {
+        let process = run_files::read_status(&unit.name).and_then(|status| status.run?.process);
+        process.iter().for_each(MainProcess::kill);
+    }
     tokio::join!(run("docker", in_engine("docker")), run("podman", in_engine("podman")));
 }
 

@@ -55,6 +55,7 @@ impl Logs {
             .iter()
             .filter(|(_, state)| {
                 state.health == Health::Failed
+                    && !state.waits_for_data()
                     && ![NO_IMAGE, PULL_FAILED, ATTACHMENTS_FAILED].contains(&detail::cause(&state.detail))
             })
             .map(|(unit, state)| Failure {

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
-use corediscover_catalog::schedule::inventory::{APPLICATIONS, ATTACHMENTS, IMAGES, Inventory};
-use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
+use corediscover_catalog::schedule::inventory::{
+    APPLICATIONS, ATTACHMENTS, IMAGES, Inventory, LASTING_CONTAINERS,
+};
+use corediscover_catalog::schedule::messages::{Assignment, Health, Plan, Report};
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
 use corediscover_client::Client;
@@ -28,9 +30,11 @@ use super::logs::Logs;
 use super::observer::Observer;
 use super::trust::{Trust, read_signers};
 use super::unit_files::{self, UnitFiles};
+use super::upkeep::{LocalUnit, LocalUnits};
 use super::{ErrorLog, kill, local_services, logins, markers, memory, systemd};
 use crate::model::attach::seal::attachment_digest;
 use crate::model::executor::{Availability, Executor, Fence, ImageRequest, Inputs, Installed, Observed};
+use crate::run_files;
 
 /// Every heartbeat contains the metadata.
 const METADATA_BYTES_MAX: usize = 8 << 10;
@@ -77,7 +81,7 @@ impl<'a> Machine<'a> {
         let saved = unit_files::read_records()?;
         let machine_id = machine_id::read(Path::new(machine_id::MACHINE_ID_FILE))?.to_string();
         let inventory = Inventory {
-            abilities: [APPLICATIONS, ATTACHMENTS, IMAGES].map(str::to_owned).into(),
+            abilities: [APPLICATIONS, ATTACHMENTS, IMAGES, LASTING_CONTAINERS].map(str::to_owned).into(),
             memory: memory::read(),
             ..Inventory::default()
         };
@@ -109,6 +113,24 @@ impl<'a> Machine<'a> {
         let is_checking =
             self.executor.preparations(self.began.elapsed()).iter().any(|request| !request.must_pull);
         (self.executor.is_busy() || self.fetcher.is_busy || is_checking) && self.report.problem.is_none()
+    }
+
+    /// Returns `None` until the machine has a plan.
+    pub(super) fn local_units(&self) -> Option<LocalUnits> {
+        let assigned = self.checked.as_ref()?.assignments.values();
+        // An installed version takes precedence, because only its signature is known to be valid.
+        let assigned = assigned.map(|one| (one, None));
+        let installed =
+            self.saved.iter().map(|one| (&one.assignment, self.report.units.get(&one.assignment.unit.name)));
+        let units = assigned.chain(installed).map(|(Assignment { unit, .. }, state)| {
+            let local = LocalUnit {
+                file: unit.clone(),
+                is_active: state.is_some_and(|state| state.active == "active"),
+                is_ready: state.is_some_and(|state| state.health == Health::Ready),
+            };
+            (unit.name.clone(), local)
+        });
+        Some(units.collect())
     }
 
     pub(super) fn set_images(&mut self, images: &BTreeSet<String>) {
@@ -238,6 +260,9 @@ impl<'a> Machine<'a> {
             if names.is_empty() { Ok(Vec::new()) } else { local_services::read(self.client).await };
         let services = self.read_errors.check("cannot read the agent's services", services);
         let observed = self.observe(&names, read_lease_end()).await?;
+        // A unit writes its status before it exits, so the statuses are read after systemd's states.
+        let statuses = names.iter().filter_map(|name| Some((name.clone(), run_files::read_status(name)?)));
+        self.executor.set_run_statuses(&statuses.collect(), jiff::Timestamp::now().as_second());
         let lease_end = read_lease_end();
         let inputs = Inputs {
             systemd: &observed,

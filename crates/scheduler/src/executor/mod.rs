@@ -23,6 +23,7 @@ mod systemd;
 mod tests;
 mod trust;
 mod unit_files;
+mod upkeep;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::schedule::attachments::DIRECTORY;
+use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{HEARTBEAT_INTERVAL, SIGNERS_FILE};
@@ -45,6 +47,7 @@ use self::image_list::ImageList;
 use self::machine::Machine;
 use self::unit_files::UnitFiles;
 use crate::model::volumes;
+use crate::{guard, run_files};
 
 /// The delay between steps while a unit is changing.
 const BUSY_INTERVAL: Duration = Duration::from_millis(256);
@@ -70,6 +73,7 @@ pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<In
     let (contact, mut contacts) = watch::channel(Contact::default());
     let (found, mut images) = watch::channel(BTreeSet::new());
     let inventory = inventory::follow(&image_list, contacts.clone(), found);
+    let local_units = watch::Sender::new(None);
     let steps = async {
         let mut log = ErrorLog::default();
         loop {
@@ -77,6 +81,8 @@ pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<In
             machine.set_images(&images.borrow_and_update());
             let report = machine.step(&contact, &contacts).await;
             log.record("this machine accepts no units", report.problem.clone());
+            let units = machine.local_units();
+            local_units.send_if_modified(|last| std::mem::replace(last, units.clone()) != units);
             reports.send_if_modified(|last| last.replace(report.clone()) != Some(report));
             let interval = if machine.is_busy() { BUSY_INTERVAL } else { HEARTBEAT_INTERVAL };
             // Only a new plan or a change of the machine's images ends the delay early.
@@ -90,6 +96,7 @@ pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<In
     Ok(tokio::select! {
         never = steps => never,
         never = inventory => never,
+        never = upkeep::run(local_units.subscribe()) => never,
         never = heartbeats::send(client, reports.subscribe(), contact) => never,
         never = feed_watchdog(deadline.subscribe()) => never,
     })
@@ -134,7 +141,24 @@ pub async fn remove_units() -> anyhow::Result<Vec<String>> {
     files.sync(&[]).await?;
     unit_files::save_records(&[])?;
     file_store::remove_all(Path::new(DIRECTORY)).await?;
+    upkeep::remove_needrestart_file()?;
+    // Docker may be stopped or gone, which must not prevent the rest of an uninstallation.
+    for name in run_files::units_with_containers() {
+        drop(upkeep::remove_container(&name).await);
+    }
+    drop(guard::release_all());
     Ok(names)
+}
+
+/// The assignment with which a unit is installed on this machine.
+///
+/// # Errors
+/// If the records cannot be read, or the unit is not in them.
+pub fn installed_assignment(unit: &str) -> anyhow::Result<Assignment> {
+    let mut assignments = unit_files::read_records()?.into_iter().map(|record| record.assignment);
+    assignments
+        .find(|one| one.unit.name == unit)
+        .with_context(|| format!("the scheduler has not installed {unit} here"))
 }
 
 /// Removes the markers, after which pins treat this machine as another one.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use corediscover_base::unit_file::{hash, unit_options};
 use corediscover_catalog::schedule::STOP_TIMEOUT;
+use corediscover_catalog::schedule::application::{Declaration, PROGRAM};
 use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::SignedUnit;
@@ -21,6 +22,8 @@ use corediscover_provision::model::scheduler::SCHEDULER;
 use super::{create_directory, logins, systemd};
 use crate::model::attach::usage::can_read_logins;
 use crate::model::executor::Installed;
+use crate::model::guard::GuardedStores;
+use crate::run_files;
 use crate::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
 const DIRECTORY: &str = "/run/systemd/system";
@@ -88,6 +91,7 @@ impl UnitFiles {
             self.needs_reload = true;
             remove(&Path::new(DIRECTORY).join(&name))?;
             remove(&drop_ins(&name).join(LAST_DROP_IN))?;
+            run_files::remove_status(&name)?;
             remove(&drop_ins(&name).join(DROP_IN))?;
             // This fails if the directory has other drop-ins, which are kept.
             drop(std::fs::remove_dir(drop_ins(&name)));
@@ -96,6 +100,11 @@ impl UnitFiles {
         }
         for (name, assignment) in wanted {
             let written = self.written.entry(name.clone()).or_default();
+            if let Some(old) = written.as_mut().filter(|old| old.restarts != assignment.restarts) {
+                // The operator may have restarted the unit because its data is back.
+                run_files::update_status(name, |status| status.obstacle = None)?;
+                old.restarts = assignment.restarts;
+            }
             if written
                 .as_ref()
                 .is_none_or(|old| old.token != assignment.token || old.unit.text != assignment.unit.text)
@@ -116,12 +125,14 @@ impl UnitFiles {
 fn install(assignment: &Assignment) -> anyhow::Result<()> {
     let SignedUnit { name, text, version, .. } = &*assignment.unit;
     create_directory(&drop_ins(name))?;
-    let settings = drop_in(assignment) + &login_settings(&assignment.unit);
+    let settings =
+        drop_in(assignment) + &login_settings(&assignment.unit) + &guard_settings(&assignment.unit);
     write_atomic(&drop_ins(name).join(DROP_IN), settings.as_bytes(), MODE_PUBLIC)?;
     write_atomic(&drop_ins(name).join(LAST_DROP_IN), b"[Unit]\nRefuseManualStop=no\n", MODE_PUBLIC)?;
     let path = Path::new(DIRECTORY).join(name);
     // A restart of the executor must not change the result of `installed_at`.
     if read_if_there(&path)?.as_deref() != Some(text.as_bytes()) {
+        run_files::remove_status(name)?;
         write_atomic(&path, text.as_bytes(), MODE_PUBLIC)?;
     }
     tracing::info!(version, "installed {name}");
@@ -153,6 +164,15 @@ fn login_settings(unit: &SignedUnit) -> String {
         return String::new();
     }
     format!("\n[Service]\nEnvironment={}\n", variables.join("\nEnvironment="))
+}
+
+/// The check comes after the unit's own commands, which may mount its disk. `+` runs it as root and without the unit's
+/// sandbox; systemd before 231 ignores the line. The units of applications call the guard themselves.
+fn guard_settings(SignedUnit { name, text, .. }: &SignedUnit) -> String {
+    if Declaration::read(name, text).is_some() || GuardedStores::of(name, text).is_empty() {
+        return String::new();
+    }
+    format!("\n[Service]\nExecStartPre=+{PROGRAM} scheduler check-data %n\n")
 }
 
 fn drop_in(Assignment { unit, token, .. }: &Assignment) -> String {

@@ -12,6 +12,7 @@ use corediscover_catalog::schedule::{Decision, Schedule};
 
 use super::liveness::Assessment;
 use super::pull_failures::{self, PullFailures};
+use super::unhealthy::copies_to_restart;
 use super::volumes::{is_decided, local_data};
 
 /// The number of moves that are kept for each unit.
@@ -146,6 +147,12 @@ impl<'a> Planner<'a> {
             }
             if self.touched.is_empty() {
                 break;
+            }
+        }
+        for copy in copies_to_restart(table) {
+            let slot = self.placement_mut(copy.unit).slots.get_mut(copy.node);
+            if let Some(slot) = slot.filter(|slot| slot.role == Role::Current) {
+                slot.token = table.epoch + 1;
             }
         }
         self.placements

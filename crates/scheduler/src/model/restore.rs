@@ -4,11 +4,15 @@
 //! earlier copy may still run, so an exclusive unit cannot start twice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use corediscover_catalog::schedule::Schedule;
+use corediscover_catalog::schedule::application::ANCHOR_PREFIX;
 use corediscover_catalog::schedule::change::{Change, Submission};
+use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::rows::{Drain, Phase, Placement, Presence, Role, Unit};
 
+use super::writers::Writer;
 use crate::model::liveness::Assessment;
 use crate::model::planner::decide;
 use crate::model::volumes::unprotected;
@@ -151,6 +155,7 @@ fn submission(current: &Schedule, saved: &Schedule, unit: &Unit) -> Result<Submi
         .node(Role::Outgoing)
         .or(placement.node(Role::Current))
         .filter(|_| !unit.parsed.rules.global);
+    check_data(current, saved, unit, home.or(saved.pin_of(name).map(|pin| &pin.node)))?;
     if let Some(node) = home {
         check_machine(current, saved, node)?;
     } else if !unit.parsed.rules.global && *placement != Placement::default() {
@@ -166,6 +171,45 @@ fn submission(current: &Schedule, saved: &Schedule, unit: &Unit) -> Result<Submi
         parsed: unit.parsed.clone(),
         ..Submission::default()
     })
+}
+
+/// Fails if the unit would start on an old copy of its data, or next to the writer that has replaced it.
+fn check_data(
+    current: &Schedule,
+    saved: &Schedule,
+    unit: &Unit,
+    node: Option<&String>,
+) -> Result<(), String> {
+    let (SignedUnit { name, text, .. }, Some(node)) = (&*unit.signed, node) else { return Ok(()) };
+    let writer = Writer::of(name, text);
+    // The pin of an anchor outlives its application, and even its data.
+    let anchors = saved.units.iter().filter(|(other, _)| other.starts_with(ANCHOR_PREFIX));
+    for (other, anchor) in anchors.filter(|_| !injected!(OldCopyTrusted)) {
+        let was_here = saved.pin_of(other).is_some_and(|pin| pin.node == *node);
+        let Some(pin) = current.pin_of(other).filter(|_| was_here) else { continue };
+        if !writer.overlaps(&Writer::of(other, &anchor.signed.text)) {
+            continue;
+        }
+        if !current.units.contains_key(other) {
+            return Err("its application was removed with --volumes; run `corediscover deploy`".to_owned());
+        }
+        if pin.node != *node {
+            return Err(format!("its data has moved to {}; `corediscover deploy` starts it there", pin.node));
+        }
+    }
+    let is_successor = |(other, theirs): &(&String, &Arc<Unit>)| {
+        let is_here = current.pin_of(other).is_some_and(|pin| pin.node == *node);
+        let ran_together =
+            saved.units.get(*other).is_some_and(|old| writer.overlaps(&Writer::of(other, &old.signed.text)));
+        is_here
+            && theirs.desired == Phase::Launched
+            && !ran_together
+            && writer.overlaps(&Writer::of(other, &theirs.signed.text))
+    };
+    match current.units.iter().find(is_successor).filter(|_| unit.desired == Phase::Launched) {
+        Some((other, _)) if !injected!(WriterNotAwaited) => Err(format!("{other} now writes to its data")),
+        _ => Ok(()),
+    }
 }
 
 fn check_machine(current: &Schedule, saved: &Schedule, node: &str) -> Result<(), String> {

@@ -71,6 +71,12 @@ impl Store {
         is_valid.then(|| Self::Path(format!("/{}", parts.join("/"))))
     }
 
+    /// The name of the volume, or the path.
+    pub fn source(&self) -> &str {
+        let (Self::Volume { name: source, .. } | Self::Path(source)) = self;
+        source
+    }
+
     /// Whether the path belongs to the machine, and not to a unit.
     pub fn is_system(&self) -> bool {
         let Self::Path(path) = self else { return false };

@@ -1,20 +1,21 @@
 //! `fleet unpin`, which removes a unit's pin or moves it to another machine.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corediscover_base::shell::{command_line, quote};
-use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Phase;
-use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_host::hint::fault;
 
 use super::cluster::{Cluster, find_node};
 use super::pins::{all_files, has_rule, with_followers};
-use super::progress::finish;
 use super::relocation::unfinished;
 use crate::model::forecast::Forecast;
+use crate::model::relocation::Layout;
 use crate::model::relocation::transfer_of;
+use crate::model::unit_data::Store;
 use crate::model::volumes::unprotected;
 
 pub struct Options {
@@ -26,22 +27,23 @@ pub struct Options {
     pub wait: Option<Duration>,
 }
 
-pub fn run(
-    cluster: &Cluster<'_>,
-    name: &str,
-    options: &Options,
-    output: &mut dyn Console,
-) -> anyhow::Result<u8> {
-    change_pin(cluster, &cluster.overview()?, name, options, output)
+/// A change of pins that has passed the checks.
+pub(super) struct PinChange {
+    pub(super) from: String,
+    pub(super) to: Option<String>,
+    pub(super) may_move: bool,
+    /// The unit, followed by the pinned units that share its data.
+    pub(super) units: Vec<String>,
+    pub(super) stores: Vec<Store>,
+    pub(super) warnings: Vec<String>,
 }
 
-pub(super) fn change_pin(
+pub(super) fn check(
     cluster: &Cluster<'_>,
     overview: &Overview,
     name: &str,
     options: &Options,
-    output: &mut dyn Console,
-) -> anyhow::Result<u8> {
+) -> anyhow::Result<PinChange> {
     // The target may have only a part of the data.
     if let Some((_, transfer)) = transfer_of(overview, name) {
         return Err(unfinished(name, &transfer.to));
@@ -71,39 +73,33 @@ pub(super) fn change_pin(
              not copy any data; `corediscover fleet move UNIT HOST` does all of that for you",
         ));
     }
-    let warnings = if may_move {
-        check_move(cluster, overview, name, to.as_deref(), options.force)?
-    } else {
-        Vec::new()
-    };
-    cluster.change(vec![Change::Unpin { name: name.to_owned(), to: to.clone() }])?;
-    output.data(
-        &to.map_or_else(|| format!("Unpinned {name}\n"), |node| format!("Pinned {name} to {node}\n")),
-    )?;
+    let files = all_files(cluster, overview)?;
+    let shared = Layout::new(overview.clone(), files.clone()).shared_data(name);
+    // Without a target, the planner would place each unit by itself, so the others keep their pins.
+    let units = if to.is_some() && !injected!(GroupNotMoved) { shared.units } else { names.into() };
+    let mut warnings = Vec::new();
     if may_move {
-        output.note(&format!("note: no data was copied from {}", pin.node));
+        let mut assumed = overview.clone();
+        for unit in &units[1..] {
+            assumed.pins.entry(unit.clone()).or_default().node = to.clone().unwrap_or_default();
+            assumed.units.entry(unit.clone()).and_modify(|view| view.copies.clear());
+        }
+        warnings = check_move(&assumed, &files, name, to.as_deref(), options.force)?;
     }
-    for warning in warnings {
-        output.note(&format!("WARNING: {warning}"));
-    }
-    if overview.units.contains_key(name) {
-        finish(cluster, &names, "unpin", options.wait, output)
-    } else {
-        Ok(EXIT_SUCCESS)
-    }
+    Ok(PinChange { from: pin.node.clone(), to, may_move, units, stores: shared.stores, warnings })
 }
 
 /// Fails if the move would leave the unit without a machine, or start another unit without its data. Otherwise
 /// it returns warnings about the other units that are affected.
 fn check_move(
-    cluster: &Cluster<'_>,
     overview: &Overview,
+    files: &BTreeMap<String, SignedUnit>,
     name: &str,
     to: Option<&str>,
     force: bool,
 ) -> anyhow::Result<Vec<String>> {
-    let (files, pin) = (all_files(cluster, overview)?, &overview.pins[name]);
-    let mut forecast = Forecast::of_unpinning(overview, &files, name, to)?;
+    let pin = &overview.pins[name];
+    let mut forecast = Forecast::of_unpinning(overview, files, name, to)?;
     // If the old machine or its disk is lost, the unit is already down, and a new pin cannot make that worse.
     if let Some(reasons) = forecast.unplaced.remove(name).filter(|_| pin.problem.is_none()) {
         return Err(fault(
@@ -116,7 +112,7 @@ fn check_move(
     let names = [name.to_owned()];
     let mut warnings = Vec::new();
     // The forecast omits the followers that have no machine now, but their data is on the old machine too.
-    for follower in with_followers(&files, &names).into_keys().filter(|follower| *follower != name) {
+    for follower in with_followers(files, &names).into_keys().filter(|follower| *follower != name) {
         let volumes = unprotected(follower, &files[follower].text).join(", ");
         match overview.pins.get(follower) {
             Some(own) if Some(own.node.as_str()) != to => {

@@ -9,7 +9,9 @@ use corediscover_base::size;
 use super::Board;
 use crate::schedule::application::{Declaration, PREFIX};
 use crate::schedule::images::named_references;
-use crate::schedule::inventory::{APPLICATIONS, ATTACHMENTS, IMAGES, Inventory, normalize_reference};
+use crate::schedule::inventory::{
+    APPLICATIONS, ATTACHMENTS, IMAGES, Inventory, LASTING_CONTAINERS, normalize_reference,
+};
 use crate::schedule::rows::Role;
 
 /// A pinned unit returns to a machine that has lost up to one part in this many of its memory, as with a new kernel.
@@ -63,6 +65,13 @@ impl Board<'_> {
             && Declaration::read(name, &self.table.units[name].signed.text).is_some()
         {
             return Some(Shortage::OldRelease("applications"));
+        }
+        if name.starts_with(PREFIX)
+            && !inventory.abilities.contains(LASTING_CONTAINERS)
+            && Declaration::read(name, &self.table.units[name].signed.text)
+                .is_some_and(|declared| declared.get(Declaration::LASTING).is_some())
+        {
+            return Some(Shortage::OldRelease("this version of the application"));
         }
         if self.table.pushed.is_empty() {
             return None;

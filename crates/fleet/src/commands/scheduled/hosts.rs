@@ -18,6 +18,7 @@ use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::signer::parse_file;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::relocation::MovePlan;
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::relocation::Hosts;
@@ -186,6 +187,10 @@ impl Hosts for SshHosts<'_> {
 
     fn activate(&self, plan: &MovePlan, id: &str) -> anyhow::Result<Vec<String>> {
         self.copy(plan, id)?.activate()
+    }
+
+    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>> {
+        self.machine(node)?.guard(request)
     }
 
     fn discard(&self, plan: &MovePlan) -> anyhow::Result<()> {

@@ -100,5 +100,7 @@ pub fn unpin(
     options: &unpin::Options,
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    unpin::run(&Backend::open(machines, output)?.cluster()?, &whole_name(unit), options, output)
+    with_mover(machines, options.wait.unwrap_or_default(), output, |mover| {
+        mover.unpin(&whole_name(unit), options)
+    })
 }

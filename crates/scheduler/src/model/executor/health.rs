@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::detail::{
-    FINISHED, NO_IMAGE, NOT_REGISTERED, NOT_RUNNING, PULL_FAILED, PULLING, STARTING, STOPPING, with_log,
+    FINISHED, NO_IMAGE, NOT_REGISTERED, NOT_RUNNING, NOT_STARTED, PULL_FAILED, PULLING, STARTING, STOPPING,
+    with_log,
 };
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::rows::Phase;
@@ -17,7 +18,7 @@ use corediscover_catalog::schedule::services::LocalService;
 use super::{Entry, Executor, Inputs, Observed};
 
 const EXITED: &str = "it has exited, and systemd restarts it";
-const ENDED_AT_ONCE: &str = "it has ended at once, so its service is not available";
+pub(super) const ENDED_AT_ONCE: &str = "it has ended at once, so its service is not available";
 /// The causes for a service that has exited with status 0. Commands compare with these strings, so they must not change.
 pub const CLEAN_EXITS: [&str; 3] = [EXITED, ENDED_AT_ONCE, NOT_RUNNING];
 const DETACHED: &str =
@@ -44,10 +45,17 @@ impl Entry {
             (self.installed.started, self.start_error) =
                 (false, Some((format!("it requires {other}, which has failed"), now)));
         }
+        // Without `Restart=`, systemd would not try again when the data is back.
+        if let Some(cause) = self.data_obstacle().filter(|_| self.installed.started && observed.is_down()) {
+            (self.installed.started, self.start_error) = (false, Some((cause, now)));
+        }
         self.track_runs(observed, now);
     }
 
     pub(super) fn exit_cause(&self, observed: &Observed) -> String {
+        if let Some(cause) = self.data_obstacle().or_else(|| self.container_exit_cause()) {
+            return cause;
+        }
         let is_service = self.installed.assignment.unit.name.rsplit('.').next() == Some("service");
         let cause = match (observed.active.as_str(), observed.result.as_str()) {
             _ if self.detaches => DETACHED,
@@ -84,10 +92,16 @@ impl Entry {
         if let Some((error, _)) = &self.start_error {
             return (Health::Failed, error.clone());
         }
+        let is_launched = self.installed.assignment.desired == Phase::Launched;
+        if self.installed.started && !self.is_changing {
+            let waiting = self.data_obstacle().map(|cause| (Health::Failed, cause));
+            if let Some(health) = waiting.or_else(|| self.container_health(observed)) {
+                return health;
+            }
+        }
         if let Some(failure) = &self.runs.failure {
             return (Health::Failed, failure.cause.clone());
         }
-        let is_launched = self.installed.assignment.desired == Phase::Launched;
         if let Some(preparation) = &self.preparation {
             if let Some(failure) = &preparation.failure {
                 return (Health::Failed, with_log(NO_IMAGE, &failure.error));
@@ -100,7 +114,7 @@ impl Entry {
             return pending(&format!("it waits for {other}"));
         }
         if self.is_changing || (is_launched && !self.installed.started) {
-            return pending("it has not started yet");
+            return pending(NOT_STARTED);
         }
         if observed.load != "loaded" {
             return (Health::Failed, format!("systemd cannot load it ({})", observed.load));

@@ -4,6 +4,7 @@
 //! stopped, and its services are deregistered. The last stage keeps the old version's check results from counting
 //! for the new one.
 
+mod containers;
 mod fence;
 mod health;
 mod preparation;
@@ -29,6 +30,7 @@ use corediscover_catalog::schedule::validation::{check_name, is_yes};
 use histories::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
+use self::containers::{Lasting, Reading};
 pub use self::fence::Fence;
 pub use self::health::CLEAN_EXITS;
 pub(crate) use self::preparation::Availability;
@@ -38,6 +40,7 @@ use self::pulls::Pull;
 use self::runs::Runs;
 use self::supplies::Dependencies;
 pub(crate) use self::supplies::{ATTACHMENTS_FAILED, FETCHING, Shortage};
+use super::writers::Writer;
 
 /// The time for proxies to notice a withdrawn service and to finish short requests.
 const WITHDRAWAL: Duration = Duration::from_secs(2);
@@ -138,7 +141,10 @@ struct Entry {
     /// The result with which that check has ended.
     availability: Option<Availability>,
     dependencies: Dependencies,
-    /// A dependency that lacks its attachments or images.
+    lasting: Option<Lasting>,
+    reading: Reading,
+    writer: Writer,
+    /// A dependency that lacks its attachments or images, or the unit that still writes to this one's data.
     waits_for: Option<String>,
     start_error: Option<(String, Duration)>,
     /// Whether the last step changed the unit, so that the observed state is outdated.
@@ -168,6 +174,9 @@ impl Entry {
             preparation: None,
             availability: installed.started.then_some(Availability::Unknown),
             dependencies: Dependencies::of(name, &options),
+            lasting: Lasting::of(name, text),
+            reading: Reading::default(),
+            writer: Writer::of(name, text),
             waits_for: None,
             start_error: None,
             is_changing: true,
@@ -182,7 +191,7 @@ impl Entry {
         current.unit.text != next.unit.text
             || current.restarts != next.restarts
             || current.desired > next.desired
-            || (self.rules.exclusive && current.token != next.token)
+            || ((self.rules.exclusive || self.is_restart_due()) && current.token != next.token)
     }
 
     /// Advances the stages of stopping. Returns whether the last one is over.
@@ -355,7 +364,11 @@ impl Executor {
 
     /// A unit starts at least one step after its installation, so that it is on record before it runs.
     fn start_units(&mut self, inputs: &Inputs<'_>, actions: &mut Actions) {
-        let held_back = self.hold_back();
+        let mut held_back = self.hold_back();
+        for (name, other) in self.blocked_writers() {
+            self.entries.entry(name.clone()).and_modify(|entry| entry.waits_for = Some(other));
+            held_back.insert(name);
+        }
         let stopping: Vec<_> = self.entries.iter().filter(|(_, entry)| entry.stage.is_some()).collect();
         let may_start = |(name, entry): &(&String, &Entry)| {
             let blocks = |(other, theirs): &(&String, &Entry)| {

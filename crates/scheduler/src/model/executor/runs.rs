@@ -63,8 +63,9 @@ impl Entry {
             let cause = self.exit_cause(observed);
             self.runs.fail(cause, observed, now);
         }
+        let awaits_container = self.awaits_container(observed);
         let runs = &mut self.runs;
-        if is_new {
+        if is_new || awaits_container {
             (runs.activation, runs.since) = (activation, now);
         }
         let needed = runs.failure.as_ref().map_or(STABLE_AFTER, |failure| failure.probation);

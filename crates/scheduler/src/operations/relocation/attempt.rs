@@ -22,6 +22,8 @@ pub(super) struct Attempt<'a, 'b> {
     plan: &'a MovePlan,
     id: String,
     is_interrupted: &'a (dyn Fn() -> bool + Sync),
+    /// Whether the target may have a complete copy in place, which becomes outdated if the move is cancelled.
+    may_be_activated: bool,
 }
 
 impl<'a, 'b> Attempt<'a, 'b> {
@@ -34,19 +36,27 @@ impl<'a, 'b> Attempt<'a, 'b> {
     ) -> anyhow::Result<()> {
         let overview = mover.cluster.overview()?;
         let bytes = bytes.map_or_else(|| mover.hosts.check(plan, &overview, mover.output), Ok)?;
-        let mut attempt = Self { id: mover.hosts.new_id()?, mover, plan, is_interrupted };
+        let mut attempt = Self {
+            id: mover.hosts.new_id()?,
+            mover,
+            plan,
+            is_interrupted,
+            may_be_activated: plan.continues.is_some(),
+        };
         attempt.check_interruption().context(UNCHANGED)?;
         attempt.announce(&overview);
         let copied = attempt.copy(bytes);
         let is_copied = copied.is_ok();
-        let Self { mover, id, .. } = attempt;
+        let Self { mover, id, may_be_activated, .. } = attempt;
         let commit = Change::Transfer(TransferChange::Commit { id: id.clone() });
         if let Err(error) = copied.and_then(|()| mover.cluster.change(vec![commit])) {
             // A commit may have been applied although its response was lost. After a cancellation, the pin is final.
             let ended = mover.end_transfer(plan, &id);
             let is_on_target = |found: &Overview| home(found, &plan.name) == Some(&plan.transfer.to);
             if !(is_copied && ended.as_ref().is_ok_and(is_on_target)) {
-                if let Err(second) = ended.and_then(|found| mover.return_to_source(plan, &found)) {
+                if let Err(second) =
+                    ended.and_then(|found| mover.return_to_source(plan, &found, may_be_activated))
+                {
                     report_failure(&plan.name, &error, mover.output);
                     return Err(second);
                 }
@@ -56,6 +66,7 @@ impl<'a, 'b> Attempt<'a, 'b> {
                 )));
             }
         }
+        mover.retire_copy(&overview, &plan.transfer.from, &plan.stores, &plan.transfer.to);
         mover.start_on_target(plan)
     }
 
@@ -107,6 +118,7 @@ impl<'a, 'b> Attempt<'a, 'b> {
         let now = layout(cluster, cluster.poll_unless(self.is_interrupted, self.mover.wait, |_| true)?)?;
         self.check_ours(&now.overview)?;
         now.check_source(plan).and_then(|()| now.check_target(plan)).map_err(refused)?;
+        self.may_be_activated = true;
         for path in self.mover.hosts.activate(plan, &self.id)? {
             self.mover
                 .output
@@ -178,7 +190,12 @@ impl Mover<'_> {
     }
 
     /// Cleans up after a cancellation, and waits for the units.
-    pub(super) fn return_to_source(&mut self, plan: &MovePlan, overview: &Overview) -> anyhow::Result<()> {
+    pub(super) fn return_to_source(
+        &mut self,
+        plan: &MovePlan,
+        overview: &Overview,
+        may_be_activated: bool,
+    ) -> anyhow::Result<()> {
         let (name, Transfer { from, to, .. }) = (&plan.name, &plan.transfer);
         // The staged data then belongs to the other attempt.
         if let Some((other, (_, transfer))) =
@@ -199,6 +216,9 @@ impl Mover<'_> {
                 "WARNING: a partial copy may remain on {to} until the next move there: {}",
                 causes(&error)
             ));
+        }
+        if may_be_activated {
+            self.retire_copy(overview, to, &plan.stores, from);
         }
         let advice = if is_drained(overview, from) {
             format!("repeat the move, or let the units start there with `corediscover fleet undrain {from}`")

@@ -2,6 +2,7 @@
 
 mod attempt;
 mod departure;
+mod repin;
 #[cfg(test)]
 mod tests;
 
@@ -10,11 +11,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_base::shell::command_line;
 use corediscover_catalog::schedule::change::Change;
-use corediscover_catalog::schedule::images::named_references;
+
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
+use corediscover_host::hint::{causes, fault};
 
 use self::attempt::Attempt;
 pub(super) use self::departure::{check_no_transfer, offer_move};
@@ -22,7 +23,10 @@ use super::cluster::{Cluster, find_node};
 use super::interruption::Interruption;
 use super::pins::all_files;
 use super::report::report_failure;
-use super::unpin;
+use crate::fleetctl::scheduled::is_online;
+use crate::model::guard::{self, CopyReport};
+use crate::model::unit_data::Store;
+
 use crate::model::relocation::{Layout, MovePlan, NamedData, Refusal, home, transfer_of};
 
 const MARKERS_WAIT: Duration = Duration::from_secs(10);
@@ -44,8 +48,12 @@ pub trait Hosts {
         progress: &(dyn Fn(u64) + Sync),
         is_interrupted: &(dyn Fn() -> bool + Sync),
     ) -> anyhow::Result<()>;
-    /// Puts the staged data in place. Returns the paths at which the target's earlier data was set aside.
+    /// Puts the staged data in place as its next generation. Returns the paths at which the target's earlier data was set
+    /// aside.
     fn activate(&self, plan: &MovePlan, id: &str) -> anyhow::Result<Vec<String>>;
+    /// Sends a request to the guard of a connected machine. Returns `None` if its release has no guard.
+    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>>;
+
     /// Removes the staged data of all attempts.
     fn discard(&self, plan: &MovePlan) -> anyhow::Result<()>;
     /// The shell commands that delete the old copy.
@@ -140,34 +148,23 @@ impl Mover<'_> {
             return Ok(EXIT_SUCCESS);
         };
         let overview = self.end_transfer(&plan, id)?;
-        self.return_to_source(&plan, &overview)?;
+        self.return_to_source(&plan, &overview, true)?;
         Ok(EXIT_SUCCESS)
     }
 
-    /// Only pins the unit to another machine.
-    pub fn move_without_data(&mut self, name: &str, host: &str) -> anyhow::Result<u8> {
-        let overview = self.cluster.overview()?;
-        find_node(self.cluster, &overview, host)?;
-        let plan =
-            layout(self.cluster, overview.clone())?.plan(name, &NamedData::default()).map_err(refused)?;
-        let mut overview = with_markers(self.cluster, overview)?;
-        // The same checks apply to a unit that has no pin yet.
-        overview.pins.entry(name.to_owned()).or_default().node = plan.transfer.from;
-        let files = self.cluster.files(&[name.to_owned()])?;
-        let lacks_image = files
-            .values()
-            .flat_map(|file| named_references(name, &file.text))
-            .any(|image| overview.is_image_lost(&image));
-        if lacks_image {
-            self.output
-                .note(&format!("note: {name} starts once `deploy` or `fleet push` has sent its image again"));
+    /// Marks a machine's copy as outdated. The pins keep units away from that copy in any case, so a failure is only a
+    /// warning.
+    fn retire_copy(&mut self, overview: &Overview, node: &str, stores: &[Store], current_node: &str) {
+        if stores.is_empty() || !is_online(overview, node) {
+            return;
         }
-        let options = unpin::Options {
-            to: Some(host.to_owned()),
-            force: true,
-            wait: (!lacks_image).then_some(self.wait),
-        };
-        unpin::change_pin(self.cluster, &overview, name, &options, self.output)
+        let request =
+            guard::Request::Retire { stores: stores.to_vec(), current_node: current_node.to_owned() };
+        let connected = self.hosts.connect(overview, node, self.output);
+        if let Err(error) = connected.and_then(|()| self.hosts.guard(node, &request)) {
+            self.output
+                .note(&format!("WARNING: cannot mark the copy on {node} as outdated: {}", causes(&error)));
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use corediscover_catalog::state::{Catalog, Command, TableCommand};
 use corediscover_host::hint::report;
 
 use super::*;
+use crate::model::guard::{self, CopyReport};
 use crate::model::liveness::Assessment;
 use crate::model::planner::decide;
 use crate::operations::transport::{Request, Transport};
@@ -261,6 +262,9 @@ impl Hosts for &World {
     }
     fn discard(&self, _: &MovePlan) -> Result<()> {
         self.step(|| Ok(self.is_staged.take())).map(drop)
+    }
+    fn guard(&self, _: &str, _: &guard::Request) -> Result<Option<Vec<CopyReport>>> {
+        Ok(None)
     }
     fn removal_commands(&self, _: &MovePlan) -> Vec<String> {
         Vec::new()

@@ -1,0 +1,177 @@
+//! Finds the directory of a store, and reads and writes its stamp.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+use corediscover_base::mount_table;
+use rustix::fs::XattrFlags;
+use rustix::io::Errno;
+use serde::Deserialize;
+
+use crate::model::guard::{Disk, Found, Stamp};
+use crate::model::unit_data::Store;
+
+/// Only processes with `CAP_SYS_ADMIN` see attributes in this namespace. The value is `ID GENERATION`.
+const ATTRIBUTE: &str = "trusted.corediscover.data";
+const STAMP_BYTES_MAX: usize = 128;
+
+#[derive(Clone)]
+enum Location {
+    Directory {
+        path: PathBuf,
+        is_prunable: bool,
+    },
+    MissingVolume,
+    /// The volume is mounted only while a container runs, and that mount fails if its source is missing.
+    Elsewhere,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Volume {
+    driver: String,
+    mountpoint: PathBuf,
+    options: Option<BTreeMap<String, String>>,
+}
+
+/// It caches the locations of volumes, so each check needs a new value.
+#[derive(Default)]
+pub(super) struct MachineDisk(RefCell<BTreeMap<Store, Location>>);
+
+impl MachineDisk {
+    fn locate(&self, store: &Store) -> anyhow::Result<Location> {
+        let Store::Volume { engine, name } = store else {
+            return Ok(Location::Directory { path: store.source().into(), is_prunable: false });
+        };
+        if let Some(location) = self.0.borrow().get(store) {
+            return Ok(location.clone());
+        }
+        let location = locate_volume(engine, name)?;
+        self.0.borrow_mut().insert(store.clone(), location.clone());
+        Ok(location)
+    }
+}
+
+/// Runs Docker or Podman, and returns its output.
+pub(super) fn run(engine: &str, arguments: &[&str], input: Stdio) -> anyhow::Result<String> {
+    ensure!(["docker", "podman"].contains(&engine), "{engine:?} is neither docker nor podman");
+    let output = Command::new(engine).args(arguments).stdin(input).output();
+    let output = output.with_context(|| format!("cannot run {engine}"))?;
+    let (verb, errors) = (arguments.first().unwrap_or(&""), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "`{engine} {verb}` has failed: {}", errors.trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn locate_volume(engine: &str, name: &str) -> anyhow::Result<Location> {
+    let json = match run(engine, &["volume", "inspect", "--", name], Stdio::null()) {
+        Ok(json) => json,
+        Err(error) => {
+            let volumes = run(engine, &["volume", "ls", "--quiet"], Stdio::null())?;
+            return if volumes.lines().any(|line| line == name) {
+                Err(error)
+            } else {
+                Ok(Location::MissingVolume)
+            };
+        }
+    };
+    let [volume]: [Volume; 1] = serde_json::from_str(&json)
+        .with_context(|| format!("cannot parse the description of the volume {name}"))?;
+    let options = volume.options.unwrap_or_default();
+    let is_bind =
+        options.get("o").is_some_and(|flags| flags.split(',').any(|flag| ["bind", "rbind"].contains(&flag)));
+    Ok(match options.get("device") {
+        _ if volume.driver != "local" => Location::Elsewhere,
+        Some(device) if is_bind => Location::Directory { path: device.into(), is_prunable: false },
+        Some(_) => Location::Elsewhere,
+        None => Location::Directory {
+            path: volume.mountpoint,
+            is_prunable: engine == "docker" && options.is_empty(),
+        },
+    })
+}
+
+/// The path without symbolic links, as far as it exists.
+fn resolve(path: &Path) -> PathBuf {
+    let resolved = |known: &Path| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?));
+    path.ancestors().find_map(resolved).unwrap_or_else(|| path.to_owned())
+}
+
+fn mount_point(path: &Path) -> anyhow::Result<PathBuf> {
+    let mounts = fs::read("/proc/self/mounts").context("cannot read /proc/self/mounts")?;
+    let mount = mount_table::innermost(&String::from_utf8_lossy(&mounts), path);
+    Ok(mount.map_or_else(|| "/".into(), |mount| mount.point))
+}
+
+/// The mount point in `/etc/fstab` that belongs above the path, if nothing is mounted there.
+pub fn unmounted_disk(path: &Path) -> anyhow::Result<Option<String>> {
+    let (path, fstab) = (resolve(path), fs::read_to_string("/etc/fstab").unwrap_or_default());
+    let Some(listed) = mount_table::innermost(&fstab, &path) else { return Ok(None) };
+    let is_missing = !mount_point(&path)?.starts_with(&listed.point) && !listed.has_option("noauto");
+    Ok(is_missing.then(|| listed.point.display().to_string()))
+}
+
+fn read_stamp(path: &Path) -> anyhow::Result<Option<Stamp>> {
+    let mut value = [0_u8; STAMP_BYTES_MAX];
+    let length = match rustix::fs::getxattr(path, ATTRIBUTE, &mut value[..]) {
+        Err(Errno::NODATA | Errno::NOTSUP | Errno::RANGE) => return Ok(None),
+        result => result.with_context(|| format!("cannot read the attributes of {}", path.display()))?,
+    };
+    let parse = |text: &str| {
+        let (id, generation) = text.split_once(' ')?;
+        Some(Stamp { id: id.to_owned(), generation: generation.parse().ok()? })
+    };
+    Ok(parse(&String::from_utf8_lossy(&value[..length])))
+}
+
+impl Disk for MachineDisk {
+    fn find(&self, store: &Store) -> anyhow::Result<Option<Found>> {
+        let (path, is_prunable) = match self.locate(store)? {
+            Location::Directory { path, is_prunable } => (path, is_prunable),
+            Location::MissingVolume => return Ok(Some(Found::default())),
+            Location::Elsewhere => return Ok(None),
+        };
+        let unreadable = || format!("cannot read {}", path.display());
+        let mut found = Found { is_prunable, ..Found::default() };
+        match fs::metadata(&path) {
+            Ok(metadata) if metadata.is_dir() => {
+                let mut entries = fs::read_dir(&path).with_context(unreadable)?.flatten();
+                found.has_content = entries.any(|entry| entry.file_name() != "lost+found");
+                (found.exists, found.stamp) = (true, read_stamp(&path)?);
+            }
+            Ok(metadata) => (found.exists, found.has_content) = (true, metadata.len() > 0),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error).with_context(unreadable),
+        }
+        // This comes last, because the access above triggers an automount.
+        found.mount_point = mount_point(&resolve(&path))?.display().to_string();
+        found.unmounted = unmounted_disk(&path)?;
+        Ok(Some(found))
+    }
+
+    fn stamp(&mut self, store: &Store, stamp: &Stamp) -> anyhow::Result<bool> {
+        let Location::Directory { path, .. } = self.locate(store)? else { return Ok(false) };
+        if !path.is_dir() {
+            return Ok(false);
+        }
+        let failure = || format!("cannot mark {} as the current data", path.display());
+        let directory = File::open(&path).with_context(failure)?;
+        let value = format!("{} {}", stamp.id, stamp.generation);
+        match rustix::fs::fsetxattr(&directory, ATTRIBUTE, value.as_bytes(), XattrFlags::empty()) {
+            Err(Errno::NOTSUP | Errno::PERM | Errno::ACCESS | Errno::ROFS) => return Ok(false),
+            result => result.with_context(failure)?,
+        }
+        // After a power failure, the record must not name a stamp that the disk has lost.
+        directory.sync_all().with_context(failure)?;
+        // Some network file systems accept an attribute, and do not return it.
+        Ok(read_stamp(&path)?.as_ref() == Some(stamp))
+    }
+
+    fn new_id(&mut self) -> String {
+        format!("{:032x}", rand::random::<u128>())
+    }
+}

@@ -1,0 +1,38 @@
+//! Signals the first process of a container without Docker. With `live-restore`, it keeps running while Docker is down.
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::model::run_status::MainProcess;
+
+/// The position of `starttime` among the fields of `/proc/ID/stat` that follow the program's name.
+const START_TIME_FIELD: usize = 19;
+
+/// The start time of a process that has not exited.
+pub fn start_ticks(id: i32) -> Option<u64> {
+    let stat = std::fs::read(format!("/proc/{id}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    fields.get(START_TIME_FIELD).filter(|_| fields[0] != "Z")?.parse().ok()
+}
+
+impl MainProcess {
+    pub fn is_alive(&self) -> bool {
+        start_ticks(self.id) == Some(self.start_ticks)
+    }
+
+    /// Sends the container's stop signal, or SIGTERM if that is a real-time signal.
+    pub fn terminate(&self) {
+        self.signal(Signal::from_named_raw(self.stop_signal).unwrap_or(Signal::TERM));
+    }
+
+    pub fn kill(&self) {
+        self.signal(Signal::KILL);
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(id) = Pid::from_raw(self.id).filter(|_| self.is_alive()) {
+            // For root, this fails only if the process has just exited.
+            kill_process(id, signal).unwrap_or_default();
+        }
+    }
+}
