@@ -189,6 +189,16 @@ impl Console for Output {
         Output::verbatim_note(self, text);
     }
 
+    fn confirm(&mut self, question: &str) -> Option<bool> {
+        if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+            return None;
+        }
+        drop(write!(std::io::stderr(), "{} [y/N] ", escape_controls(question)));
+        let mut line = String::new();
+        let is_read = std::io::stdin().read_line(&mut line).is_ok();
+        Some(is_read && ["y", "yes"].contains(&line.trim().to_ascii_lowercase().as_str()))
+    }
+
     fn progress_bar(&mut self, label: &str, total_bytes: u64) -> ProgressBar {
         if !std::io::stderr().is_terminal() {
             return Box::new(|_| {});

@@ -5,7 +5,7 @@
 //! | [`model`] | the pure parts: the table of Compose keys, the translation into units, the plan and the rollout |
 //! | [`workstation`] | runs Compose, and reads the files that travel with an application |
 //! | [`operations`] | `deploy` and the subcommands of `app`, which work over SSH |
-//! | [`container`] | creates a unit's container on its machine, through Docker's API |
+//! | [`container`] | creates, follows and removes a unit's container on its machine, through Docker's API |
 //! | [`relay`] | forwards the requests of the operations to a machine's agent |
 //!
 //! # A deployment
@@ -20,7 +20,8 @@
 //! |---|---|
 //! | a version of a service | the inactive unit `app.APP.SERVICE@VERSION.service`, which keeps its attachments for a rollback |
 //! | a replica | a copy of that unit, named `…@VERSION-NUMBER.service`, or `…@NUMBER.service` if it is updated in place |
-//! | the machine of a volume | the pin of the inactive unit `app-data.APP@DIGEST.service`, which outlives the services |
+//! | the machine of a volume | the pin of the inactive unit `app-data.APP@DIGEST.service`, which outlives the services; the pin even outlives `app rm --volumes` |
+//! | the identity and generation of a volume | the scheduler's guard on that machine |
 //! | revisions, finished jobs and the lease | the KV entry `corediscover/apps/APP`, which has no secrets |
 //!
 //! # Design decisions
@@ -28,6 +29,7 @@
 //! - The version is part of a stateless replica's name, so its successor can start on the same machine.
 //! - The KV entry changes many times in a deployment, so it is not signed. It can only select among signed versions.
 //!   Images, mounts and the volumes to delete always come from units whose signatures were verified.
+//! - The units are the truth. If the KV entry disagrees with them, a command first records what runs (`model/running.rs`).
 //! - The lease uses compare-and-swap instead of a session, which would end with the machine that relays the requests.
 //! - Containers are created through the API, because neither a command line nor an environment file can hold every value.
 //!
@@ -42,6 +44,17 @@
 //!
 //! Add a row to `model/keys.rs`, translate the key in `model/translate`, add it to `tests/fixtures/apps-1/keys.yaml`,
 //! and run `make regenerate`.
+
+/// Whether the model test has injected this fault, to check that it detects the fault. It is false in other builds.
+macro_rules! injected {
+    ($fault:ident) => {{
+        #[cfg(test)]
+        let is_injected = histories::mutants::is(histories::mutants::Mutant::$fault);
+        #[cfg(not(test))]
+        let is_injected = false;
+        is_injected
+    }};
+}
 
 pub mod container;
 pub mod model;

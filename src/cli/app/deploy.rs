@@ -32,6 +32,15 @@ pub(crate) struct Args {
     /// Treat this writable bind mount as data, which starts empty on the machine; may be repeated.
     #[arg(long, value_name = "PATH")]
     data: Vec<PathBuf>,
+    /// Treat this writable bind mount as data, and copy its content once to the machine; may be repeated.
+    #[arg(long, value_name = "PATH")]
+    upload: Vec<PathBuf>,
+    /// Let this service start with whatever its machine has, even if its data is missing; may be repeated.
+    #[arg(long, value_name = "SERVICE")]
+    without_data: Vec<String>,
+    /// Do not ask before replacing all services, or before leaving data behind.
+    #[arg(long, short)]
+    yes: bool,
     /// Send the content of this writable bind mount with the service; may be repeated.
     #[arg(long, value_name = "PATH")]
     files: Vec<PathBuf>,
@@ -42,14 +51,35 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let Args { project, dry_run, json, pull, no_build, with_registry_auth, data, files, wait, cluster } =
-        args;
+    let Args {
+        project,
+        dry_run,
+        json,
+        pull,
+        no_build,
+        with_registry_auth,
+        data,
+        upload,
+        without_data,
+        yes,
+        files,
+        wait,
+        cluster,
+    } = args;
     let choices = data
         .into_iter()
         .map(|path| (path, Choice::Data))
+        .chain(upload.into_iter().map(|path| (path, Choice::Upload)))
         .chain(files.into_iter().map(|path| (path, Choice::Files)));
     let images = ImageOptions { pull, no_build, with_registry_auth };
-    let options = Options { dry_run, images, choices: choices.collect(), timeout: wait.duration()? };
+    let options = Options {
+        dry_run,
+        images,
+        yes,
+        without_data: without_data.into_iter().collect(),
+        choices: choices.collect(),
+        timeout: wait.duration()?,
+    };
     deploy::run(
         &cluster.into_access()?,
         &project.into_options(),

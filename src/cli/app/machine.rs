@@ -1,6 +1,7 @@
 //! The hidden subcommands of `app`, which run on the machines.
 
 use corediscover_apps::{container, relay};
+use corediscover_host::runtime::block_on_this_thread;
 
 use crate::cli::connection::{ConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on, source};
@@ -16,6 +17,21 @@ pub(super) enum Command {
         /// The unit's name.
         unit: String,
     },
+    /// Start the container of a unit, and follow it until it exits.
+    #[command(hide = true)]
+    RunContainer {
+        /// The unit's name.
+        unit: String,
+    },
+    /// Stop the container of a unit.
+    #[command(hide = true)]
+    StopContainer {
+        /// The unit's name.
+        unit: String,
+    },
+    /// Execute the request about this machine's containers that is on standard input.
+    #[command(hide = true)]
+    Containers,
     /// Stop and remove the container of a unit.
     #[command(hide = true)]
     RemoveContainer {
@@ -35,6 +51,11 @@ pub(super) fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
     match command {
         Command::CreateContainer { one_off, unit } => {
             block_on(container::create(&unit, one_off.then(read_input).transpose()?))?;
+        }
+        Command::RunContainer { unit } => return block_on_this_thread(container::run(&unit, output)),
+        Command::StopContainer { unit } => block_on(container::stop(&unit))?,
+        Command::Containers => {
+            output.data(&serde_json::to_string(&block_on(container::serve(read_input()?))?)?)?
         }
         Command::RemoveContainer { unit } => block_on(container::remove(&unit))?,
         Command::Request(connection) => {

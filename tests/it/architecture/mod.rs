@@ -91,7 +91,7 @@ const PLACES: &[(&str, &[&str])] = &[
     (
         "bollard",
         &[
-            "crates/apps/src/container.rs",
+            "crates/apps/src/container/",
             "crates/registrator/src/docker/",
             "crates/local/src/checks/docker.rs",
             "crates/network/src/docker.rs",

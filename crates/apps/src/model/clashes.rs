@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use corediscover_catalog::network::Topology;
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::rows::Phase;
 use corediscover_registration::application::is_marked;
+use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::model::unit_data::Store;
 
 use super::Problem;
@@ -127,14 +129,14 @@ pub fn with_applications(target: &Target, snapshot: &Snapshot) -> Vec<Problem> {
                 ));
             }
             if other.application != own.application
-                && let Some(store) = common_store(description, theirs)
+                && let Some(store) = common_volume(description, theirs)
             {
                 let reason = format!("{owner} already writes to {store}");
                 problems.push(Problem::in_service(
                     service,
                     "volumes",
                     reason,
-                    "use another name or path. To share a volume, declare it `external`",
+                    "use another name. To share a volume, declare it `external`",
                 ));
             }
             for (network, is_shared) in
@@ -156,16 +158,81 @@ pub fn with_applications(target: &Target, snapshot: &Snapshot) -> Vec<Problem> {
     problems
 }
 
-/// Data that two applications have in common by accident, as when one file is deployed under two names.
-fn common_store(own: &Description, theirs: &Description) -> Option<Store> {
+/// A volume that two applications have in common by accident, as when one file is deployed under two names.
+fn common_volume(own: &Description, theirs: &Description) -> Option<Store> {
     let is_accident = |store: &Store| match store {
         Store::Volume { name, .. } => !own.external.contains(name) && !theirs.external.contains(name),
-        Store::Path(_) => {
-            own.image.source == theirs.image.source && own.rules.metadata == theirs.rules.metadata
-        }
+        Store::Path(_) => false,
     };
-    let written = own.stores("1").filter(|mount| mount.1 && theirs.stores("1").any(|other| other == *mount));
-    written.map(|(store, _)| store).find(is_accident).filter(|_| own.rules.pinned)
+    let mut written = own.written("1").filter(|store| theirs.written("1").any(|other| other == *store));
+    written.find(is_accident).filter(|_| own.rules.pinned)
+}
+
+/// The paths for which the plan would start a second writer on one machine, besides a unit of another application.
+pub fn with_other_writers(target: &Target, plan: &Plan, snapshot: &Snapshot) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let is_written = |store: &Store| {
+        snapshot
+            .replicas(&target.application)
+            .any(|(name, running)| running.written(name.instance).any(|other| other == *store))
+    };
+    for (service, part) in plan.services.iter().filter(|_| !injected!(SecondWriterAdmitted)) {
+        let Some(own) = target.services.get(service).map(|service| &service.description) else { continue };
+        let starts_on = |node: &String| {
+            let mut starting = part.replicas.iter().filter(|wanted| !wanted.is_stored);
+            starting.any(|wanted| {
+                wanted.home.as_ref() == Some(node)
+                    || (own.rules.global && snapshot.meets_constraints(own, node))
+            })
+        };
+        let paths =
+            own.written("1").filter(|store| matches!(store, Store::Path(path) if !own.shared.contains(path)));
+        for store in paths.filter(|store| !is_written(store)) {
+            if let Some((unit, node)) =
+                foreign_writers(&target.application, &store, snapshot).find(|(_, node)| starts_on(node))
+            {
+                let owner = UnitName::parse(unit).map_or_else(
+                    || unit.clone(),
+                    |name| format!("the service {} of {}", name.service, name.application),
+                );
+                let fix = format!(
+                    "use another path. If both programs can share its files, add `x-shared: [{store}]` to the service"
+                );
+                problems.push(Problem::in_service(
+                    service,
+                    "volumes",
+                    format!("{owner} already writes to {store} on {node}"),
+                    fix,
+                ));
+            }
+        }
+    }
+    problems
+}
+
+/// The launched units outside the application that write to a path without sharing it, each with one of its machines.
+fn foreign_writers<'a>(
+    application: &'a str,
+    store: &'a Store,
+    snapshot: &'a Snapshot,
+) -> impl Iterator<Item = (&'a String, &'a String)> {
+    let writes = move |unit: &String| match (snapshot.descriptions.get(unit), UnitName::parse(unit)) {
+        (Some(theirs), Some(name)) => {
+            name.application != application
+                && !theirs.shared.contains(store.source())
+                && theirs.written(name.instance).any(|other| other == *store)
+        }
+        _ => snapshot
+            .files
+            .get(unit)
+            .is_some_and(|file| GuardedStores::of(unit, &file.text).owned.contains(store)),
+    };
+    let overview = &snapshot.overview;
+    let writers =
+        overview.units.iter().filter(move |(unit, view)| view.desired == Phase::Launched && writes(unit));
+    writers.flat_map(|(unit, view)| {
+        view.copies.keys().chain(overview.pins.get(unit).map(|pin| &pin.node)).map(move |node| (unit, node))
+    })
 }
 
 /// The clashes with everything else that runs in the cluster.

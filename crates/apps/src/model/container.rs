@@ -7,14 +7,15 @@ use corediscover_registration::application::{LABEL, Registration};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::compose::texts;
+use super::compose::{items, text_map, texts};
 
 /// The name of the file among the unit's attachments.
 pub const FILE: &str = "container.json";
 /// The number of the file's format.
 pub const FORMAT: u64 = 1;
 
-/// The sources of mounts may contain systemd's specifiers `%n` and `%i`. Nothing else is expanded.
+/// The sources of mounts may contain systemd's specifiers `%n` and `%i`, and the host name may contain `%i`. Nothing else
+/// is expanded.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerFile {
@@ -58,7 +59,65 @@ pub struct OneOff {
     pub has_terminal: bool,
 }
 
+/// One entry of Docker's `Binds`.
+#[derive(Debug, Clone, Copy)]
+pub struct Bind<'a> {
+    pub source: &'a str,
+    pub target: &'a str,
+    pub is_writable: bool,
+}
+
+/// The settings of a volume that Docker cannot change. The options may contain a password.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct VolumeSettings {
+    pub driver: String,
+    pub options: BTreeMap<String, String>,
+}
+
+impl std::fmt::Debug for VolumeSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("VolumeSettings").field("driver", &self.driver).finish_non_exhaustive()
+    }
+}
+
+impl VolumeSettings {
+    /// Reads the body of `POST /volumes/create`.
+    pub fn of_request(request: &Value) -> Self {
+        Self {
+            driver: request["Driver"].as_str().unwrap_or_default().to_owned(),
+            options: text_map(&request["DriverOpts"]),
+        }
+    }
+
+    /// Whether an existing volume would not behave as this one. Docker adds a tag to the name of a plugin.
+    pub fn conflicts_with(&self, existing: &Self) -> bool {
+        self.driver.trim_end_matches(":latest") != existing.driver.trim_end_matches(":latest")
+            // A plugin does not report the options of a volume that another machine has created.
+            || (self.options != existing.options && (self.driver == "local" || !existing.options.is_empty()))
+    }
+}
+
 impl ContainerFile {
+    pub fn binds(&self) -> impl Iterator<Item = Bind<'_>> {
+        items(&self.create["HostConfig"]["Binds"]).filter_map(|bind| {
+            let mut parts = bind.as_str()?.splitn(3, ':');
+            let (source, target) = (parts.next()?, parts.next()?);
+            let is_writable = parts.next().unwrap_or_default().split(',').all(|option| option != "ro");
+            Some(Bind { source, target, is_writable })
+        })
+    }
+
+    /// Gives the mount at `target` another source.
+    pub fn replace_source(&mut self, target: &str, source: &str) {
+        for bind in self.create["HostConfig"]["Binds"].as_array_mut().into_iter().flatten() {
+            if let Some((_, rest)) = bind.as_str().and_then(|text| text.split_once(':'))
+                && rest.split(':').next() == Some(target)
+            {
+                *bind = format!("{source}:{rest}").into();
+            }
+        }
+    }
+
     /// Replaces the specifiers.
     pub fn resolve(&mut self, name: &UnitName<'_>) {
         let resolve = |path: &str| path.replacen("/%n/", &format!("/{}/", name.unit()), 1);
@@ -70,6 +129,9 @@ impl ContainerFile {
         if let Some(binds) = self.create["HostConfig"].get_mut("Binds") {
             *binds = texts(binds).iter().map(bind).collect();
         }
+        if let Some(Value::String(host)) = self.create.get_mut("Hostname") {
+            *host = host.replace("%i", name.instance);
+        }
         for path in &mut self.directories {
             *path = resolve(path);
         }
@@ -79,6 +141,9 @@ impl ContainerFile {
     pub fn make_one_off(&mut self, name: &UnitName<'_>, one_off: OneOff) {
         let OneOff { command, entrypoint, environment, user, workdir, has_terminal } = one_off;
         let create = &mut self.create;
+        if create["Hostname"].as_str().is_some_and(|host| host.contains("%i")) {
+            create["Hostname"] = Value::Null;
+        }
         if !command.is_empty() || entrypoint.is_some() {
             create["Cmd"] = json!(command);
         }

@@ -11,8 +11,16 @@ use super::Problem;
 use super::snapshot::Snapshot;
 use super::unit::{Description, application_of};
 
-/// The machines that have a store, each with a running container of no application that uses it.
-pub type Findings = BTreeMap<Store, BTreeMap<String, Option<String>>>;
+/// The copies of each store, by node name.
+pub type Findings = BTreeMap<Store, BTreeMap<String, FoundCopy>>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FoundCopy {
+    /// A running container of no application that uses the copy.
+    pub user: Option<String>,
+    /// Whether a move has left the copy behind.
+    pub is_outdated: bool,
+}
 
 /// Pinned units that need the same machine.
 #[derive(Debug, Clone, Default)]
@@ -64,7 +72,7 @@ impl Group {
         name_of(&self.members[0].0)
     }
 
-    fn problem(&self, reason: impl std::fmt::Display, fix: impl std::fmt::Display) -> Problem {
+    pub fn problem(&self, reason: impl std::fmt::Display, fix: impl std::fmt::Display) -> Problem {
         Problem::in_service(self.first().service, "volumes", reason, fix)
     }
 
@@ -73,11 +81,12 @@ impl Group {
         self.members.iter().any(|(_, description)| description.external.contains(name))
     }
 
-    fn meets_constraints(&self, snapshot: &Snapshot, node: &str) -> bool {
+    pub fn meets_constraints(&self, snapshot: &Snapshot, node: &str) -> bool {
         self.members.iter().all(|(_, description)| snapshot.meets_constraints(description, node))
     }
 
-    /// The units whose pins show where a store is. An operator can change the pin of a replica, so it comes first.
+    /// The units whose pins show where a store is. An operator can change the pin of a replica, so it comes first, unless
+    /// the replica waits for its data.
     fn witnesses<'a>(&self, snapshot: &'a Snapshot, store: &Store) -> Vec<&'a String> {
         let mut found: BTreeMap<(bool, bool), Vec<&String>> = BTreeMap::new();
         for (name, description) in &snapshot.descriptions {
@@ -88,6 +97,7 @@ impl Group {
             };
             let is_foreign = application_of(name) != Some(self.first().application);
             if description.stores(instance).any(holds)
+                && !snapshot.waits_for_data(name)
                 && (!is_foreign || self.meets_constraints(snapshot, &pin.node))
             {
                 found.entry((is_foreign, name.starts_with(ANCHOR_PREFIX))).or_default().push(name);
@@ -147,17 +157,20 @@ impl Group {
     ) -> Result<Option<String>, Problem> {
         for store in self.unrecorded(snapshot) {
             let mut holders = findings.get(store).cloned().unwrap_or_default();
+            holders.retain(|_, copy| !copy.is_outdated);
+            // Another machine may use the same path for other data, so a constraint settles the matter for a path.
+            let is_unique = matches!(store, Store::Volume { .. })
+                || holders.keys().any(|node| self.meets_constraints(snapshot, node));
             let elsewhere = holders.keys().map(String::as_str).collect::<Vec<_>>().join(" and ");
             holders.retain(|node, _| {
                 self.meets_constraints(snapshot, node) && home.as_ref().is_none_or(|home| home == node)
             });
             match Vec::from_iter(holders).as_slice() {
-                [] if !elsewhere.is_empty() && matches!(store, Store::Volume { .. }) => {
-                    let reason = format!("the {store} is on {elsewhere}, where the service cannot run");
-                    return Err(self.problem(
-                        reason,
-                        "copy the volume to the service's machine, or delete it, or rename it",
-                    ));
+                [] if !elsewhere.is_empty() && is_unique => {
+                    let reason = format!("{store} is on {elsewhere}, where the service cannot run");
+                    let fix = "copy it to the machine with the service's other data, or delete it, or use another name. \
+                               If it is unrelated, select the machine with `deploy.placement.constraints`";
+                    return Err(self.problem(reason, fix));
                 }
                 [] if self.is_external(store) => {
                     let reason = format!("no machine has the external {store}");
@@ -167,7 +180,7 @@ impl Group {
                     ));
                 }
                 [] => {}
-                [(node, Some(container))] if !self.is_external(store) => {
+                [(node, FoundCopy { user: Some(container), .. })] if !self.is_external(store) => {
                     let reason = format!("the container {container} on {node} uses the {store}");
                     return Err(self.problem(reason, "stop it first, for example with `docker compose down`"));
                 }
@@ -187,12 +200,45 @@ impl Group {
         self.found_home(snapshot, findings, self.recorded_home(snapshot)?)
     }
 
+    fn outdated_copy<'a>(&'a self, findings: &Findings, node: &str) -> Option<&'a Store> {
+        let is_outdated = |store: &&Store| {
+            findings.get(*store).and_then(|copies| copies.get(node)).is_some_and(|copy| copy.is_outdated)
+        };
+        self.stores.iter().find(is_outdated)
+    }
+
+    /// Fails if one of these machines has an outdated copy of the group's data.
+    pub fn refuse_outdated<'a>(
+        &self,
+        findings: &Findings,
+        mut nodes: impl Iterator<Item = &'a String>,
+    ) -> Result<(), Problem> {
+        let Some((node, store)) = nodes.find_map(|node| Some((node, self.outdated_copy(findings, node)?)))
+        else {
+            return Ok(());
+        };
+        let fix = format!(
+            "delete it there. To start with that copy, pass `--without-data {}`",
+            self.first().service
+        );
+        Err(self.problem(
+            format!("{node} has only the outdated copy of {store} that a move has left behind"),
+            fix,
+        ))
+    }
+
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        self.members.iter().map(|(unit, _)| name_of(unit).service)
+    }
+
     /// A machine on which the whole group fits. It prefers those that have the inputs, and then the least loaded one.
     pub fn new_home(&self, snapshot: &Snapshot, findings: &Findings, trial: &Trial<'_>) -> Option<String> {
         let lacks = |store: &Store, node: &String| {
             findings.get(store).is_none_or(|holders| !holders.contains_key(node))
         };
-        let mut nodes: Vec<&String> = snapshot.overview.machines.keys().collect();
+        let machines = snapshot.overview.machines.keys();
+        let mut nodes: Vec<&String> =
+            machines.filter(|node| self.outdated_copy(findings, node).is_none()).collect();
         nodes.sort_by_cached_key(|node| {
             (self.inputs.iter().filter(|store| lacks(store, node)).count(), trial.load(node))
         });

@@ -10,6 +10,8 @@ use super::short_digest;
 
 /// The registry of the images that `deploy` pushes. RFC 2606 reserves the name, so no stranger can serve them.
 const PUSHED_PREFIX: &str = "app.invalid/";
+/// The repository of the tags that mark the images that were pulled for applications. A pushed image has no such path.
+pub const PULLED: &str = "app.invalid/pulled/image";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
@@ -40,7 +42,12 @@ impl Image {
         Self { reference, volumes: volumes(inspection), ..Self::unresolved(source) }
     }
 
-    /// An image of a machine. It has a digest if it has come from a registry.
+    /// An image that only machines have.
+    pub fn without_registry(source: &str, inspection: &Value) -> Self {
+        Self { volumes: volumes(inspection), content: Some(content(inspection)), ..Self::unresolved(source) }
+    }
+
+    /// An image of a machine, with the digest that Docker lists for it. See [`has_local_digest`].
     pub fn on_machine(source: &str, inspection: &Value) -> Self {
         let image = Self { volumes: volumes(inspection), ..Self::unresolved(source) };
         let own = repository(source);
@@ -51,7 +58,7 @@ impl Image {
         match exact.or_else(shortened).cloned() {
             _ if source.contains('@') => image,
             Some(reference) => Self { reference, ..image },
-            None => Self { content: Some(content(inspection)), ..image },
+            None => Self::without_registry(source, inspection),
         }
     }
 
@@ -62,6 +69,20 @@ impl Image {
     pub fn has_digest(&self) -> bool {
         self.reference.contains('@')
     }
+}
+
+/// Whether Docker has computed the image's digest itself. containerd's image store does that for every image, so the
+/// digest does not show that a registry has it.
+pub fn has_local_digest(inspection: &Value) -> bool {
+    let id = inspection["Id"].as_str().unwrap_or("no id");
+    inspection["Descriptor"].is_object()
+        || texts(&inspection["RepoDigests"]).iter().any(|digest| digest.ends_with(id))
+}
+
+/// Whether Docker lists the reference `written` as `listed`, which omits its default registry and namespace.
+pub fn is_same_name(written: &str, listed: &str) -> bool {
+    let written = normalize_reference(written);
+    written == listed || written.ends_with(&format!("/{listed}"))
 }
 
 /// Whether `deploy` has pushed the image.
@@ -85,7 +106,7 @@ pub fn registry(reference: &str) -> Option<&str> {
     (first.contains(['.', ':']) || first == "localhost").then_some(first)
 }
 
-fn repository(reference: &str) -> &str {
+pub fn repository(reference: &str) -> &str {
     let name = reference.split('@').next().unwrap_or_default();
     name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository)
 }

@@ -33,13 +33,18 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
     ("image pull_policy", Used("The tag is resolved to a digest, which all replicas run.")),
     ("build", Used("The image is built on your computer, and sent to the machines over SSH.")),
     ("platform", Used("It applies to the build and to the first pull.")),
-    ("healthcheck", Used("It is also the service's check in the catalog.")),
+    (
+        "healthcheck",
+        Used(
+            "It is also the service's check in the catalog. A replica without data is restarted if it stays unhealthy.",
+        ),
+    ),
     ("container_name links networks.*.aliases", Used("These are further names of the service in DNS.")),
     ("dns", Used("If the application has several services, the cluster's resolver is asked first.")),
     ("depends_on", Used("The order holds during a deployment. A dependent service is not restarted.")),
     (
         "restart deploy.restart_policy.condition deploy.restart_policy.delay",
-        Used("The default is to restart always."),
+        Used("By default, a container is restarted unless it ends by itself with status 0."),
     ),
     (
         "ports.target ports.published ports.protocol ports.host_ip ports.mode ports.name ports.app_protocol",
@@ -74,7 +79,8 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
         "deploy.update_config.order deploy.update_config.parallelism",
         Used("By default, one new replica starts before an old one stops."),
     ),
-    ("x-routes x-job x-pinned", Used("These are corediscover's extensions.")),
+    ("deploy.update_config.monitor", Used("An update is undone if a new replica fails within this time.")),
+    ("x-routes x-job x-pinned x-restart-unhealthy x-shared", Used("These are corediscover's extensions.")),
     ("attach develop", Ignored("it is for development with `docker compose up`")),
     (
         "deploy.labels deploy.endpoint_mode deploy.placement.preferences deploy.resources.reservations.cpus",
@@ -82,7 +88,7 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
     ),
     (
         "deploy.rollback_config deploy.update_config.delay deploy.update_config.failure_action \
-         deploy.update_config.monitor deploy.update_config.max_failure_ratio",
+         deploy.update_config.max_failure_ratio",
         Ignored("an update waits for each replica's health, and is undone at the first failure"),
     ),
     (
@@ -131,7 +137,10 @@ const OTHER_KEYS: &[(&str, Support)] = &[
     ),
     (
         "volumes.*.name volumes.*.external volumes.*.driver volumes.*.driver_opts volumes.*.labels",
-        Used("A volume on NFS or CIFS, or of another driver than `local`, does not pin its service."),
+        Used(
+            "A volume on NFS or CIFS, or of another driver than `local`, does not pin its service. The driver and the \
+             options of an existing volume cannot change.",
+        ),
     ),
     (
         "secrets.*.name secrets.*.file secrets.*.environment configs.*.name configs.*.file configs.*.environment \

@@ -3,13 +3,16 @@
 pub mod clashes;
 pub mod compose;
 pub mod container;
+pub mod data;
 pub mod exposure;
 pub mod homes;
 pub mod image;
 pub mod keys;
+pub mod machine_request;
 pub mod plan;
 pub mod record;
 pub mod rollout;
+pub mod running;
 pub mod snapshot;
 pub mod summary;
 pub mod target;

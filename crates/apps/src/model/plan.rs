@@ -14,7 +14,7 @@ use super::homes::{self, Findings, Group};
 use super::record::Revision;
 use super::snapshot::Snapshot;
 use super::target::{Service, Target};
-use super::unit::{self, Description};
+use super::unit::{self, Description, ReplicaRules};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -51,6 +51,8 @@ pub struct Plan {
     pub services: BTreeMap<String, ServicePlan>,
     /// The versions and anchors that the table lacks. They never run.
     pub inactive: Vec<Wanted>,
+    /// The groups of pinned units, each with its machine.
+    pub homes: Vec<(String, Group)>,
 }
 
 fn unsigned(name: String, text: String) -> SignedUnit {
@@ -72,7 +74,11 @@ impl Plan {
                 plan.inactive
                     .push(Wanted { unit: unsigned(holder, service.text.clone()), ..Wanted::default() });
             }
-            let text = unit::with_conflicts(&service.text, &conflicts(target, name, snapshot));
+            let rules = ReplicaRules {
+                conflicts: conflicts(target, name, snapshot),
+                shares_data_with: co_writers(target, name),
+            };
+            let text = rules.append_to(&service.text);
             let replicas = instances(name, service, revision).into_iter().map(|instance| {
                 let name = target.unit(name, &instance).unit();
                 let is_launched = snapshot.overview.units.get(&name).is_some_and(|unit| {
@@ -133,7 +139,7 @@ impl Plan {
                 .all(|service| service.action == Action::Keep && service.obsolete.is_empty())
     }
 
-    fn groups(&self, target: &Target) -> Vec<Group> {
+    pub fn groups(&self, target: &Target) -> Vec<Group> {
         let described = self
             .services
             .iter()
@@ -178,12 +184,15 @@ impl Plan {
                 homes.insert(unit.name.clone(), home.clone());
             }
             let Some(home) = home else {
+                group.refuse_outdated(findings, snapshot.overview.machines.keys())?;
                 let names: Vec<&str> = group.members.iter().map(|(unit, _)| unit.name.as_str()).collect();
                 let together =
                     || (names[0], "no machine has room for all services that share its data".to_owned());
                 return Err(misfit(trial.misfit(&names).unwrap_or_else(together)));
             };
+            group.refuse_outdated(findings, std::iter::once(&home))?;
             self.add_anchors(&target.application, &group, &home, snapshot);
+            self.homes.push((home, group));
         }
         for part in self.services.values_mut() {
             for wanted in &mut part.replicas {
@@ -255,6 +264,18 @@ fn conflicts(target: &Target, service: &str, snapshot: &Snapshot) -> BTreeSet<St
         .filter(collides)
         .map(|(name, _)| UnitName { instance: "[0-9]*", ..name }.unit())
         .collect()
+}
+
+/// The other services that write to a service's data. The machine starts no other writer of the application.
+fn co_writers(target: &Target, service: &str) -> BTreeSet<String> {
+    let own = &target.services[service].description;
+    let others = target.services.iter().filter(|(name, other)| {
+        *name != service
+            && own
+                .written("1")
+                .any(|store| other.description.written("1").any(|theirs| store.overlaps(&theirs)))
+    });
+    others.map(|(name, _)| name.clone()).collect()
 }
 
 fn action(target: &Target, name: &str, part: &ServicePlan, snapshot: &Snapshot) -> Action {

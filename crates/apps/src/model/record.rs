@@ -79,11 +79,19 @@ pub struct ServiceState {
     pub replicas: u32,
     /// The number of replicas to update at a time; 0 for all.
     pub parallelism: u32,
+    /// How long a new replica must keep running before the update succeeds.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub monitor_seconds: u64,
     pub depends_on: BTreeMap<String, Condition>,
     /// The remaining fields are for displays, whose tokens may not read units.
     pub image: String,
     pub is_job: bool,
     pub endpoints: Vec<String>,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The state that a dependency must reach.
@@ -111,10 +119,11 @@ impl Record {
     /// repeated command continues with the same target instead.
     pub fn rollback_target(&self, number: Option<u64>) -> Option<&Revision> {
         let latest = self.revisions.last()?;
-        let interrupted = || match latest.outcome {
-            Outcome::Unfinished => latest.action.strip_prefix(ROLLBACK)?.trim().parse().ok(),
-            _ => None,
-        };
+        // A command that has not released its lease has not reported its success either.
+        let is_interrupted = latest.outcome == Outcome::Unfinished
+            || (latest.outcome == Outcome::Succeeded && self.lease.is_some());
+        let interrupted =
+            || latest.action.strip_prefix(ROLLBACK).filter(|_| is_interrupted)?.trim().parse().ok();
         match number.or_else(interrupted) {
             Some(number) => self.successes().find(|revision| revision.number == number),
             None => self.successes().find(|revision| revision.number < latest.number),

@@ -66,6 +66,13 @@ impl Snapshot {
         self.descriptions.iter().filter(move |(name, _)| is_own(name))
     }
 
+    pub fn waits_for_data(&self, unit: &str) -> bool {
+        self.overview
+            .units
+            .get(unit)
+            .is_some_and(|view| view.current().any(|(_, copy)| copy.state.waits_for_data()))
+    }
+
     pub fn meets_constraints(&self, description: &Description, node: &str) -> bool {
         let metadata = self.overview.machines.get(node).map(|machine| &machine.metadata);
         description.rules.metadata.iter().all(|(key, values)| {
@@ -79,6 +86,17 @@ impl Snapshot {
             .get(unit)
             .filter(|_| !self.untrusted.contains(unit))
             .map(|file| without_replica_rules(&file.text))
+    }
+
+    /// The trusted text of a version, from the unit that stores it or else from a replica.
+    pub fn version_text<'a>(&'a self, application: &'a str, service: &str, version: &str) -> Option<&'a str> {
+        let of_replica = || {
+            let mut names = self.replicas(application).map(|(name, _)| name);
+            let name = names
+                .find(|name| name.service == service && self.version_of(name).as_deref() == Some(version))?;
+            self.trusted_text(&name.unit())
+        };
+        self.trusted_text(&UnitName { application, service, instance: version }.unit()).or_else(of_replica)
     }
 
     /// The version of a service that a unit has.

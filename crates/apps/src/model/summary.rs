@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 
 use corediscover_base::table::lay_out;
-use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
-use corediscover_catalog::schedule::detail;
+use corediscover_base::table::visible;
+use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName, accept_data_command};
+use corediscover_catalog::schedule::detail::{self, WAITS_FOR_DATA};
 use corediscover_catalog::schedule::overview::Overview;
+use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::progress::{Progress, progress};
 use serde::Serialize;
 
+use super::machine_request::ContainerReport;
 use super::plan::{Action, Plan};
 use super::record::{Outcome, Record, Revision};
 use super::snapshot::Snapshot;
@@ -104,9 +107,38 @@ pub struct ReplicaRow {
     pub reason: String,
     pub image: String,
     pub endpoints: Vec<String>,
+    /// Only `app ps` requests these facts from the machines.
+    #[serde(flatten)]
+    pub container: Option<ContainerReport>,
 }
 
 impl ReplicaRow {
+    pub fn is_well(&self) -> bool {
+        ["healthy", "finished"].contains(&self.state)
+    }
+
+    /// The problem of a replica that is not well, and the next command.
+    pub fn trouble(&self, application: &str) -> Option<String> {
+        if self.is_well() || self.state == "stopped" {
+            return None;
+        }
+        let Self { service, unit, reason, .. } = self;
+        let advice = match &self.machine {
+            Some(node) if reason.starts_with(WAITS_FOR_DATA) => format!(
+                "it starts by itself when the data is back on {node}. To start it with what is there now, run `{}`",
+                accept_data_command(unit, node)
+            ),
+            Some(_) => {
+                format!("`corediscover app -p {application} logs --tail 50 {service}` shows its output")
+            }
+            None => "`corediscover fleet status` shows the state of the machines".to_owned(),
+        };
+        let output = self.container.as_ref().and_then(|container| container.check_output.as_deref());
+        let output: String =
+            output.unwrap_or_default().lines().map(|line| format!("\n  | {}", visible(line))).collect();
+        Some(format!("WARNING: {}: {}{output}\nhint: {advice}", label(unit), visible(reason)))
+    }
+
     pub fn all(application: &str, snapshot: &Snapshot) -> Vec<Self> {
         let mut rows = Vec::new();
         for (name, description) in snapshot.units(application) {
@@ -128,6 +160,7 @@ impl ReplicaRow {
                     state: if is_job && state == "healthy" { "finished" } else { state },
                     reason,
                     image: description.image.source.clone(),
+                    container: None,
                     endpoints: description.exposures.iter().map(ToString::to_string).collect(),
                 });
             }
@@ -143,15 +176,29 @@ impl ReplicaRow {
             } else {
                 format!("{}: {}", row.state, row.reason)
             };
+            let container = row.container.clone().unwrap_or_default();
             [
                 label(&row.unit) + if row.outdated { " (old)" } else { "" },
                 row.image.clone(),
                 row.machine.clone().unwrap_or_default(),
                 row.endpoints.join(", "),
+                container.uptime_seconds.map(uptime).unwrap_or_default(),
+                container.restarts.map(|count| count.to_string()).unwrap_or_default(),
+                container.last_exit.unwrap_or_default(),
                 state,
             ]
         });
-        table(["REPLICA", "IMAGE", "MACHINE", "PUBLIC", "STATE"], cells)
+        table(["REPLICA", "IMAGE", "MACHINE", "PUBLIC", "UP", "RESTARTS", "LAST EXIT", "STATE"], cells)
+    }
+}
+
+/// A duration in its largest unit.
+fn uptime(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7200 => format!("{}m", seconds / 60),
+        7200..172_800 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
     }
 }
 
@@ -161,9 +208,17 @@ fn state(overview: &Overview, unit: &str, node: Option<&str>) -> (&'static str, 
         let cause = detail::cause(reason);
         node.and_then(|node| cause.strip_prefix(node)?.strip_prefix(": ")).unwrap_or(cause).to_owned()
     };
+    let copy = node.and_then(|node| overview.units.get(unit)?.copies.get(node));
     match progress(overview, unit, node, true) {
         _ if !is_launched => ("stopped", String::new()),
+        Progress::Done if node.is_some_and(|node| !is_online(overview, node)) => {
+            ("waiting", "the machine sends no heartbeats".to_owned())
+        }
+        Progress::Done if copy.is_some_and(|copy| copy.state.has_completed()) => ("finished", String::new()),
         Progress::Done => ("healthy", String::new()),
+        Progress::Failed(reason) if copy.is_some_and(|copy| copy.state.waits_for_data()) => {
+            ("waiting", short(&reason))
+        }
         Progress::Waiting(reason) => ("waiting", short(&reason)),
         Progress::Failed(reason) => ("failed", short(&reason)),
     }

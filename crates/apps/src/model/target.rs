@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_scheduler::model::unit_data::Store;
 
 use super::record::{Revision, ServiceState};
 use super::snapshot::Snapshot;
@@ -21,17 +20,18 @@ pub struct Service {
 
 impl Service {
     pub fn new(translated: &Translated, sealed: String) -> Self {
-        let Translated { replicas, parallelism, depends_on, .. } = translated;
+        let Translated { replicas, parallelism, monitor_seconds, depends_on, .. } = translated;
         let state = ServiceState {
             replicas: *replicas,
             parallelism: *parallelism,
+            monitor_seconds: *monitor_seconds,
             depends_on: depends_on.clone(),
             ..Default::default()
         };
         Self::with_text(&state, sealed)
     }
 
-    fn with_text(state: &ServiceState, text: String) -> Self {
+    pub(super) fn with_text(state: &ServiceState, text: String) -> Self {
         let description = Description::parse(&text);
         let state = ServiceState {
             version: version_of(&text),
@@ -43,7 +43,7 @@ impl Service {
         Self { state, text, description }
     }
 
-    fn shares_data_with(&self, other: &Self) -> bool {
+    pub(super) fn shares_data_with(&self, other: &Self) -> bool {
         self.description
             .stores("1")
             .any(|(own, _)| other.description.stores("1").any(|(theirs, _)| own.overlaps(&theirs)))
@@ -62,7 +62,7 @@ impl Target {
         let mut services = BTreeMap::new();
         for (service, state) in &revision.services {
             let unit = UnitName { application, service, instance: &state.version }.unit();
-            let text = snapshot.trusted_text(&unit).ok_or_else(|| {
+            let text = snapshot.version_text(application, service, &state.version).ok_or_else(|| {
                 let reason = format!("{unit} is gone, or is not signed by an allowed key");
                 Problem::new(format!("revision {}", revision.number), reason, "deploy the Compose file again")
             })?;
@@ -110,21 +110,6 @@ impl Target {
             fallback.services.insert(name.clone(), service.clone());
         }
         fallback
-    }
-
-    /// The data that the running services use, and this target does not.
-    pub fn abandoned(&self, snapshot: &Snapshot) -> BTreeSet<Store> {
-        let is_used = |store: &Store| {
-            self.services
-                .values()
-                .any(|service| service.description.stores("1").any(|(other, _)| other.contains(store)))
-        };
-        let stores =
-            snapshot.replicas(&self.application).flat_map(|(_, description)| description.stores("1"));
-        stores
-            .filter(|(store, is_writable)| *is_writable && !is_used(store))
-            .map(|(store, _)| store)
-            .collect()
     }
 
     pub fn states(&self) -> BTreeMap<String, ServiceState> {

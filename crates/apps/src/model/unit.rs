@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::STOP_TIMEOUT;
-use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, Declaration, PREFIX, SECTION, UnitName};
+use corediscover_catalog::schedule::application::{
+    ANCHOR_PREFIX, Declaration, PREFIX, PROGRAM, SECTION, UnitName,
+};
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_scheduler::model::unit_data::Store;
 
@@ -14,8 +16,6 @@ use super::exposure::Exposure;
 use super::image::Image;
 use super::short_digest;
 
-/// Every way of installing corediscover uses one of these directories.
-const PATH: &str = "PATH=/opt/bin:/usr/local/bin:/usr/bin:/bin";
 /// The time for Docker to kill and remove a container after its grace period.
 const STOP_MARGIN_SECONDS: u64 = 20;
 /// Begins the rules that differ between the replicas of one version.
@@ -49,6 +49,13 @@ pub struct Description {
     /// The service whose network namespace the container joins.
     pub follows: Option<String>,
     pub rules: Requirements,
+    /// Whether the container lasts as long as its version. Release 0.4 creates one at each start.
+    pub is_lasting: bool,
+    /// Whether a container that ends by itself with status 0 has finished.
+    pub may_finish: bool,
+    pub restarts_unhealthy: bool,
+    /// The paths to which other applications may write too.
+    pub shared: BTreeSet<String>,
 }
 
 /// The settings for systemd.
@@ -62,12 +69,14 @@ pub struct Supervision {
 
 impl Description {
     pub fn render(&self, application: &str, service: &str, supervision: &Supervision) -> String {
-        let container = format!("{PREFIX}{application}.{service}.%i");
         let mut lines = vec![
-            "# Written by `corediscover deploy`, which replaces it. Change the Compose file instead.".to_owned(),
+            "# Written by `corediscover deploy`, which replaces it. Change the Compose file instead."
+                .to_owned(),
             format!("[Unit]\nDescription=Service {service} of the application {application}"),
-            "Wants=docker.service\nAfter=docker.service corediscover-network.service\nStartLimitIntervalSec=0".to_owned(),
         ];
+        // With this dependency, every restart of the unit would start a Docker that the operator has stopped.
+        lines.extend((!self.is_lasting).then(|| "Wants=docker.service".to_owned()));
+        lines.push("After=docker.service corediscover-network.service\nStartLimitIntervalSec=0".to_owned());
         let leader =
             self.follows.as_deref().map(|service| UnitName { application, service, instance: "1" }.unit());
         // `BindsTo=` would stop this unit for good when the other one crashes, instead of restarting both.
@@ -82,22 +91,31 @@ impl Description {
         });
         let timeout =
             if self.rules.exclusive { STOP_TIMEOUT.as_secs() } else { stop_seconds + STOP_MARGIN_SECONDS };
-        lines.push(format!(
-            "TimeoutStopSec={timeout}\nSyslogIdentifier={service}\n\
-             ExecStartPre=/usr/bin/env {PATH} corediscover app create-container %n\n\
-             ExecStart=/usr/bin/env docker start --attach {container}\n\
-             ExecStopPost=-/usr/bin/env {PATH} corediscover app remove-container %n"
-        ));
-        // Without this command, systemd would signal only Docker's client, which does not know the stop signal.
-        if !self.is_job {
-            lines.push(format!("ExecStop=-/usr/bin/env {PATH} corediscover app remove-container %n"));
-        }
+        lines.push(format!("TimeoutStopSec={timeout}\nSyslogIdentifier={service}"));
+        lines.extend(self.commands(application, service));
         lines.push(format!("\n[{SECTION}]"));
         lines.extend(self.declarations().into_iter().map(|(key, value)| format!("{key}={value}")));
         lines.push("\n[X-Fleet]".to_owned());
         lines.extend(leader.map(|unit| format!("MachineOf={unit}")));
         lines.extend(self.placement());
         lines.join("\n") + "\n"
+    }
+
+    fn commands(&self, application: &str, service: &str) -> Vec<String> {
+        if self.is_lasting {
+            return vec![
+                format!("ExecStart={PROGRAM} app run-container %n"),
+                format!("ExecStopPost=-{PROGRAM} app stop-container %n"),
+            ];
+        }
+        let mut commands = vec![
+            format!("ExecStartPre={PROGRAM} app create-container %n"),
+            format!("ExecStart=/usr/bin/env docker start --attach {PREFIX}{application}.{service}.%i"),
+            format!("ExecStopPost=-{PROGRAM} app remove-container %n"),
+        ];
+        // Without this command, systemd would signal only Docker's client, which does not know the stop signal.
+        commands.extend((!self.is_job).then(|| format!("ExecStop=-{PROGRAM} app remove-container %n")));
+        commands
     }
 
     fn declarations(&self) -> Vec<(&'static str, String)> {
@@ -114,10 +132,17 @@ impl Description {
         for (network, is_shared) in &self.networks {
             pairs.push((if *is_shared { "SharedNetwork" } else { "Network" }, network.clone()));
         }
-        pairs.extend(self.exposures.iter().map(|exposure| ("Exposes", exposure.encode())));
+        pairs.extend(self.exposures.iter().map(|exposure| (Declaration::EXPOSES, exposure.encode())));
         pairs.extend(self.follows.iter().map(|service| ("Follows", service.clone())));
-        let flags =
-            [("Job", self.is_job), ("InPlace", self.is_in_place), ("OnePerMachine", self.is_one_per_machine)];
+        pairs.extend(self.shared.iter().map(|path| ("Shared", path.clone())));
+        let flags = [
+            ("Job", self.is_job),
+            ("InPlace", self.is_in_place),
+            ("OnePerMachine", self.is_one_per_machine),
+            (Declaration::LASTING, self.is_lasting),
+            ("MayFinish", self.may_finish),
+            (Declaration::RESTARTS_UNHEALTHY, self.restarts_unhealthy),
+        ];
         pairs
             .extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| (key, "true".to_owned())));
         pairs
@@ -167,10 +192,14 @@ impl Description {
                 .map(|name| (name, false))
                 .chain(all("SharedNetwork").map(|name| (name, true)))
                 .collect(),
-            exposures: all("Exposes").filter_map(|text| Exposure::decode(&text)).collect(),
+            exposures: all(Declaration::EXPOSES).filter_map(|text| Exposure::decode(&text)).collect(),
             is_in_place: last("InPlace").is_some(),
             is_one_per_machine: last("OnePerMachine").is_some(),
             follows: last("Follows"),
+            is_lasting: last(Declaration::LASTING).is_some(),
+            may_finish: last("MayFinish").is_some(),
+            restarts_unhealthy: last(Declaration::RESTARTS_UNHEALTHY).is_some(),
+            shared: all("Shared").collect(),
             rules: Requirements::read("app.service", text).unwrap_or_default(),
         }
     }
@@ -188,6 +217,11 @@ impl Description {
             || self.mounts.iter().any(|mount| mount.is_writable && !mount.source.contains("%i"))
     }
 
+    /// The data to which one instance writes.
+    pub fn written<'a>(&'a self, instance: &'a str) -> impl Iterator<Item = Store> + 'a {
+        self.stores(instance).filter_map(|(store, is_writable)| is_writable.then_some(store))
+    }
+
     /// The data of one instance, each with whether the instance writes it.
     pub fn stores<'a>(&'a self, instance: &'a str) -> impl Iterator<Item = (Store, bool)> + 'a {
         self.mounts.iter().filter_map(move |Mount { source, is_writable }| {
@@ -201,12 +235,29 @@ pub fn version_of(text: &str) -> String {
     format!("v{}", short_digest(without_replica_rules(text), 10))
 }
 
-pub fn with_conflicts(text: &str, patterns: &BTreeSet<String>) -> String {
-    if patterns.is_empty() {
-        return text.to_owned();
+/// The rules that depend on other services. They are no part of a version, so a new service restarts no other.
+#[derive(Debug, Clone, Default)]
+pub struct ReplicaRules {
+    /// The patterns of the units that cannot be on the same machine.
+    pub conflicts: BTreeSet<String>,
+    /// The services that write to the same data.
+    pub shares_data_with: BTreeSet<String>,
+}
+
+impl ReplicaRules {
+    pub fn append_to(&self, text: &str) -> String {
+        let Self { conflicts, shares_data_with } = self;
+        if conflicts.is_empty() && shares_data_with.is_empty() {
+            return text.to_owned();
+        }
+        let mut lines: Vec<String> =
+            conflicts.iter().map(|pattern| format!("Conflicts={pattern}\n")).collect();
+        lines.extend((!shares_data_with.is_empty()).then(|| format!("[{SECTION}]\n")));
+        lines.extend(
+            shares_data_with.iter().map(|service| format!("{}={service}\n", Declaration::SHARES_DATA_WITH)),
+        );
+        format!("{text}{REPLICA_RULES}{}", lines.concat())
     }
-    let lines: String = patterns.iter().map(|pattern| format!("Conflicts={pattern}\n")).collect();
-    format!("{text}{REPLICA_RULES}{lines}")
 }
 
 pub fn without_replica_rules(text: &str) -> &str {
@@ -215,7 +266,7 @@ pub fn without_replica_rules(text: &str) -> &str {
 
 /// The name and the text of the unit whose pin records the machine of a store.
 pub fn anchor(application: &str, store: &Store, is_external: bool) -> (String, String) {
-    let (Store::Volume { name: source, .. } | Store::Path(source)) = store;
+    let source = store.source();
     let external = if is_external { format!("External={source}\n") } else { String::new() };
     let text = format!(
         "# Written by `corediscover deploy`. This unit never runs. Its pin records where the data is.\n\

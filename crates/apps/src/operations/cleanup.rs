@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use corediscover_catalog::schedule::application::{JOB_PREFIX, RUN_PREFIX, UnitName};
 use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::images::named_references;
+use corediscover_catalog::schedule::inventory::normalize_reference;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::console::Console;
 use corediscover_host::hint::causes;
@@ -13,6 +15,7 @@ use corediscover_scheduler::signing::check_signers;
 
 use super::remote::Remote;
 use super::submission::{self, Signed};
+use crate::model::machine_request::{self, PulledImage};
 use crate::model::plan::Wanted;
 use crate::model::record::Record;
 use crate::model::snapshot::Snapshot;
@@ -57,7 +60,7 @@ pub(super) fn prune(
     remove_versions(remote, &snapshot, &unused, console)
 }
 
-/// Destroys units that do not run, with the pushed images and the private networks that no other unit has.
+/// Destroys units that do not run, with the images and the private networks that no other unit has.
 pub(super) fn remove_versions(
     remote: &Remote<'_>,
     snapshot: &Snapshot,
@@ -94,6 +97,29 @@ pub(super) fn remove_versions(
                 .collect(),
         )?;
         remote.connection.remove_images(&snapshot.overview, &Vec::from_iter(images))?;
+    }
+    let named: BTreeSet<String> = snapshot
+        .files
+        .values()
+        .filter(|file| !units.contains(&file.name))
+        .flat_map(|file| named_references(&file.name, &file.text))
+        .map(|reference| normalize_reference(&reference))
+        .collect();
+    let pulled = removed().map(|description| &description.image).filter(|image| {
+        image.has_digest()
+            && !named.contains(&image.reference)
+            && !named.contains(&normalize_reference(&image.source))
+    });
+    let pulled: BTreeSet<PulledImage> = pulled
+        .map(|image| PulledImage { reference: image.reference.clone(), source: image.source.clone() })
+        .collect();
+    if !pulled.is_empty() {
+        let request = machine_request::Request::RemoveImages { images: pulled.into_iter().collect() };
+        for (node, host) in remote.nodes(&snapshot.overview) {
+            if let Err(error) = host.containers(&request) {
+                console.note(&format!("WARNING: unused images stay on {node}: {}", causes(&error)));
+            }
+        }
     }
     for network in networks {
         let reason =

@@ -1,11 +1,13 @@
 //! The traits through which the operations reach a cluster. They are implemented over SSH, and in memory for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
+use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::signers::KeyFiles;
@@ -13,7 +15,9 @@ use serde_json::Value;
 
 use super::process::Process;
 use crate::model::clashes::MachineFacts;
+use crate::model::container::VolumeSettings;
 use crate::model::homes::Findings;
+use crate::model::machine_request::{self, Reports};
 use crate::relay::Request;
 
 /// One command's connection to the machines of a cluster.
@@ -78,7 +82,7 @@ pub(super) trait Host {
     /// The output of `docker image inspect`. A missing image is an error.
     fn inspect_image(&self, reference: &str) -> anyhow::Result<Value>;
 
-    /// Pulls an image. `config` is a `config.json` for Docker with the operator's login.
+    /// Pulls an image, and marks it as ours if it is new. `config` is a `config.json` for Docker with the operator's login.
     fn pull(
         &self,
         reference: &str,
@@ -94,6 +98,18 @@ pub(super) trait Host {
 
     /// The end of a unit's log from the last `seconds`, in journalctl's format `short`.
     fn journal(&self, unit: &str, seconds: i64) -> anyhow::Result<String>;
+
+    /// Sends a request to the guard of the machine's data. Returns `None` if its release has no guard.
+    fn guard(&self, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>>;
+
+    /// Sends a request about the machine's containers. A machine with release 0.4 ignores it.
+    fn containers(&self, request: &machine_request::Request) -> anyhow::Result<Reports>;
+
+    /// The settings of those of these volumes that exist.
+    fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>>;
+
+    /// Copies a path of the workstation to a store without data.
+    fn upload(&self, source: &Path, store: &Store) -> anyhow::Result<()>;
 
     /// Deletes a volume or path if it exists. The deletion of a volume fails while a container uses it.
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion>;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_fleet::commands::scheduled::{MoveRequest, move_unit};
-use corediscover_host::console::EXIT_SUCCESS;
+use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::interruption::Interruption;
 use corediscover_scheduler::operations::sealing::Sealer;
@@ -19,8 +19,10 @@ use super::ssh::connect;
 use super::submission::{Signed, update_anchors};
 use super::{Access, Reporter, UNCHANGED, diagnosis, refusal};
 use crate::model::REPLICAS_MAX;
+use crate::model::data::DataOptions;
 use crate::model::record::{Outcome, ROLLBACK, Record};
 use crate::model::rollout::Rollout;
+use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
 
@@ -56,31 +58,10 @@ impl Control<'_> {
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<u8> {
         let session = connect(self.access, reporter.console)?;
-        let remote = Remote::new(&session)?;
-        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
-        let snapshot = remote.existing(self.application, &[service.to_owned()])?;
-        let found = snapshot.replicas(self.application).find(|(name, description)| {
-            name.service == service
-                && description.rules.pinned
-                && name.replica().is_some_and(|(_, number)| number == index)
-        });
-        let (name, description) = found.ok_or_else(|| {
-            let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
-            fault(format!("{service} has no pinned replica with the number {index}"), advice)
-        })?;
-        let code = move_unit(&self.access.machines, &name.unit(), request, self.timeout, reporter.console)?;
-        update_anchors(&remote, self.application, &remote.snapshot(self.application)?)?;
-        if code != EXIT_SUCCESS || snapshot.overview.is_image_lost(&description.image.reference) {
-            return Ok(code);
-        }
-        let (mut rollout, begin) =
-            (Rollout::wait_for(&name.unit(), self.timeout), remote.process.timestamp().as_second());
-        let mut driver =
-            Driver { remote: &remote, ledger: &mut ledger, interruption: &Interruption::default(), reporter };
-        if let Some(failure) = driver.run(&mut rollout, &Signed::default())? {
-            return Err(diagnosis::explain(&remote, &failure, begin));
-        }
-        Ok(EXIT_SUCCESS)
+        let move_data = |unit: &str, console: &mut dyn Console| {
+            move_unit(&self.access.machines, unit, request, self.timeout, console)
+        };
+        self.through(&session).move_service(service, index, move_data, reporter)
     }
 }
 
@@ -102,15 +83,20 @@ impl Controller<'_> {
         let remote = Remote::new(self.connection)?;
         let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, services)?;
+        ledger.reconcile(&remote, &snapshot, reporter.console);
         let (action, target) = choose(&ledger.record, &snapshot).context(UNCHANGED)?;
         let only = (!services.is_empty()).then(|| services.iter().cloned().collect());
-        let request = Request { action, target, runs_jobs: false, only, timeout: self.timeout };
-        request.check(&remote, &ledger, snapshot, reporter).context(UNCHANGED)?.apply(
-            &remote,
-            &mut ledger,
-            &Sealer::default(),
-            reporter,
-        )
+        let request = Request {
+            action,
+            target,
+            runs_jobs: false,
+            only,
+            data: DataOptions::default(),
+            timeout: self.timeout,
+        };
+        let checked = request.check(&remote, &ledger, snapshot, reporter).context(UNCHANGED)?;
+        checked.warn(&remote, reporter);
+        checked.apply(&remote, &mut ledger, &Sealer::default(), reporter)
     }
 
     pub(super) fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
@@ -126,12 +112,16 @@ impl Controller<'_> {
                     "first run `corediscover deploy` or `corediscover app rollback`",
                 ));
             }
-            let never = || fault("no deployment has succeeded yet", "run `corediscover deploy`");
-            let current = record.current().ok_or_else(never)?;
-            let mut target = Target::of_revision(self.application, current, snapshot)
-                .map_err(refusal)?
-                .with_pinned_as_they_run(snapshot);
+            if record.current().is_none() {
+                return Err(fault("no deployment has succeeded yet", "run `corediscover deploy`"));
+            }
+            let running = Running::of(self.application, snapshot);
+            let mut target = running.target(self.application, record, snapshot);
             for (name, count) in counts {
+                if running.has_several_versions(name) {
+                    let advice = "first run `corediscover deploy` or `corediscover app rollback`";
+                    return Err(fault(format!("{name} runs in several versions"), advice));
+                }
                 set_replicas(&mut target, name, *count)?;
             }
             if target.services.values().map(|service| u64::from(service.state.replicas)).sum::<u64>()
@@ -162,6 +152,43 @@ impl Controller<'_> {
                 Target::of_revision(self.application, revision, snapshot).map_err(refusal)?,
             ))
         })
+    }
+
+    /// `move_data` runs `fleet move` for a unit.
+    pub(super) fn move_service(
+        &self,
+        service: &str,
+        index: u32,
+        move_data: impl FnOnce(&str, &mut dyn Console) -> anyhow::Result<u8>,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        let remote = Remote::new(self.connection)?;
+        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
+        let snapshot = remote.existing(self.application, &[service.to_owned()])?;
+        let found = snapshot.replicas(self.application).find(|(name, description)| {
+            name.service == service
+                && description.rules.pinned
+                && name.replica().is_some_and(|(_, number)| number == index)
+        });
+        let (name, description) = found.ok_or_else(|| {
+            let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
+            fault(format!("{service} has no pinned replica with the number {index}"), advice)
+        })?;
+        // An anchor moves with the replica only if both are pinned to the same machine.
+        update_anchors(&remote, self.application, &snapshot)?;
+        let code = move_data(&name.unit(), reporter.console)?;
+        update_anchors(&remote, self.application, &remote.snapshot(self.application)?)?;
+        if code != EXIT_SUCCESS || snapshot.overview.is_image_lost(&description.image.reference) {
+            return Ok(code);
+        }
+        let (mut rollout, begin) =
+            (Rollout::wait_for(&name.unit(), self.timeout), remote.process.timestamp().as_second());
+        let mut driver =
+            Driver { remote: &remote, ledger: &mut ledger, interruption: &Interruption::default(), reporter };
+        if let Some(failure) = driver.run(&mut rollout, &Signed::default())? {
+            return Err(diagnosis::explain(&remote, &failure, begin));
+        }
+        Ok(EXIT_SUCCESS)
     }
 
     pub(super) fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
@@ -195,10 +222,9 @@ impl Controller<'_> {
 fn set_replicas(target: &mut Target, name: &str, count: u32) -> anyhow::Result<()> {
     let is_followed =
         target.services.values().any(|other| other.description.follows.as_deref() == Some(name));
-    let service = target
-        .services
-        .get_mut(name)
-        .with_context(|| format!("the current revision has no service {name}"))?;
+    let service = target.services.get_mut(name).ok_or_else(|| {
+        fault(format!("the current revision has no service {name}"), "run `corediscover deploy`")
+    })?;
     let description = &service.description;
     let (reason, advice) = if description.is_job {
         ("it is a job", "`corediscover app run` runs it")

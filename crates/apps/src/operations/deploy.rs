@@ -1,13 +1,13 @@
 //! `corediscover deploy`: turns a Compose project into a revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_fleet::commands::session::Session;
-use corediscover_host::console::{EXIT_SUCCESS, Usage};
+use corediscover_host::console::{Console, EXIT_SUCCESS, Usage};
 use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::sealing::{Sealer, warn_if_open};
 use serde_json::json;
@@ -17,12 +17,13 @@ pub use super::images::ImageOptions;
 use super::images::{Builder, Images};
 use super::ledger::Ledger;
 use super::process::{Process, ThisProcess};
-use super::remote::{Remote, check_abilities};
+use super::remote::{Remote, UPGRADE, check_abilities, machines_with_release_0_4};
 use super::revision::{Checked, Request};
 use super::ssh::connect;
-use super::{Access, Reporter, UNCHANGED, refusal, submission};
+use super::{Access, Reporter, UNCHANGED, containers, refusal, spares, submission};
 use crate::model::clashes;
 use crate::model::compose::Project;
+use crate::model::data::{Claim, DataOptions, LeftBehind, Replacement, upgraded_services};
 use crate::model::plan::Plan;
 use crate::model::record::Revision;
 use crate::model::snapshot::Snapshot;
@@ -35,7 +36,10 @@ use crate::workstation::{Compose, ProjectOptions, read_local};
 pub struct Options {
     pub dry_run: bool,
     pub images: ImageOptions,
-    /// The paths of `--data` and `--files`.
+    /// Whether questions count as confirmed.
+    pub yes: bool,
+    pub without_data: BTreeSet<String>,
+    /// The paths of `--data`, `--upload` and `--files`.
     pub choices: Vec<(PathBuf, Choice)>,
     pub timeout: Duration,
 }
@@ -45,11 +49,12 @@ struct Translator<'a> {
     inputs: Inputs,
     sealer: Sealer,
     notes: Vec<String>,
+    data: DataOptions,
 }
 
 impl<'a> Translator<'a> {
     fn new(project: &'a Project, inputs: Inputs) -> Self {
-        Self { project, inputs, sealer: Sealer::default(), notes: Vec::new() }
+        Self { project, inputs, sealer: Sealer::default(), notes: Vec::new(), data: DataOptions::default() }
     }
 
     fn target(
@@ -64,6 +69,7 @@ impl<'a> Translator<'a> {
             Err(problems) => return reporter.refuse(problems).map(|()| Target::default()),
         };
         self.notes = translation.notes;
+        (self.data.volumes, self.data.first_contents) = (translation.volumes, translation.first_contents);
         let mut target = Target { application: self.project.name().to_owned(), services: BTreeMap::new() };
         for (name, mut translated) in translation.services {
             translated.attachments.logins.extend(images.login(&name)?);
@@ -77,6 +83,59 @@ impl<'a> Translator<'a> {
             target.services.insert(name, Service::new(&translated, sealed));
         }
         Ok(target)
+    }
+
+    fn request(
+        &mut self,
+        remote: &Remote<'_>,
+        images: &mut Images<'_>,
+        options: &Options,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<Request> {
+        let target = self.target(remote.process, images, reporter)?;
+        let data = DataOptions { without_data: options.without_data.clone(), ..self.data.clone() };
+        Ok(Request {
+            action: "deploy".to_owned(),
+            target,
+            runs_jobs: true,
+            only: None,
+            data,
+            timeout: options.timeout,
+        })
+    }
+
+    /// Sets the inputs that depend on the cluster.
+    fn read_cluster(
+        &mut self,
+        remote: &Remote<'_>,
+        snapshot: &Snapshot,
+        console: &mut dyn Console,
+    ) -> anyhow::Result<()> {
+        let application = self.project.name();
+        self.inputs.domain = remote.connection.domain();
+        let versions = snapshot.versions(application).into_iter().map(|(_, version)| version);
+        let anchors = snapshot.anchors(application).filter(|(name, _)| !snapshot.untrusted.contains(*name));
+        self.inputs.earlier = versions.chain(anchors.map(|(_, anchor)| anchor)).cloned().collect();
+        self.sealer = Sealer::new(
+            &remote.cluster,
+            snapshot.units(application).map(|(name, _)| &snapshot.files[&name.unit()]),
+        )?;
+        if self.project.local_mounts().any(|(_, mount)| mount["read_only"] != true) {
+            self.inputs.changed_files = containers::changed_files(remote, application, snapshot)?;
+        }
+        // An application that already has lasting containers keeps them, and they avoid the outdated machines.
+        let outdated = machines_with_release_0_4(&snapshot.overview);
+        if snapshot.overview.extended
+            && !outdated.is_empty()
+            && !self.inputs.earlier.iter().any(|version| version.is_lasting)
+        {
+            self.inputs.is_for_release_0_4 = true;
+            console.note(&format!(
+                "WARNING: as with release 0.4, each start creates a new container, because of the release on {}; {UPGRADE}",
+                outdated.join(", ")
+            ));
+        }
+        Ok(())
     }
 
     fn print_notes(&self, reporter: &mut Reporter<'_>) {
@@ -102,9 +161,16 @@ fn read_inputs(compose: &Compose<'_>, project: &Project, options: &Options) -> a
                 format!("no service mounts {}", path.display()),
                 "write the path as it is in the Compose file",
             );
-            error.context(Usage("invalid value of --data or --files"))
+            error.context(Usage("invalid value of --data, --upload or --files"))
         })?;
         choices.insert(project.relative(known), *choice);
+    }
+    if let Some(name) =
+        options.without_data.iter().find(|name| project.services().all(|(other, _)| other != *name))
+    {
+        let error =
+            fault(format!("the project has no service {name}"), "name the service whose data is missing");
+        return Err(error.context(Usage("invalid value of --without-data")));
     }
     Ok(Inputs {
         domain: "consul".to_owned(),
@@ -144,15 +210,59 @@ pub(super) fn deploy(
     let prepared = prepare(connection, builder, &mut translator, options, reporter);
     translator.print_notes(reporter);
     let (mut ledger, checked) = prepared.context(UNCHANGED)?;
-    checked.warnings.iter().for_each(|warning| reporter.console.note(warning));
+    let remote = Remote::new(connection)?;
+    let upgraded = Vec::from_iter(upgraded_services(&checked.request.target, &checked.snapshot)).join(", ");
+    if !upgraded.is_empty() {
+        reporter.console.note(&format!(
+            "note: this deployment restarts the services of release 0.4 ({upgraded}). From now on, each replica keeps its \
+             container through crashes and reboots, and without `restart:` it has finished when it exits with status 0"
+        ));
+    }
+    checked.warn(&remote, reporter);
     if options.dry_run {
         return print_plan(&checked.plan, &checked.request.target, reporter);
     }
-    let remote = Remote::new(connection)?;
+    if !options.yes {
+        confirm(&checked, builder, reporter).context(UNCHANGED)?;
+    }
     if !checked.plan.changes_nothing() {
         warn_if_open(&remote.cluster, reporter.console);
     }
     checked.apply(&remote, &mut ledger, &translator.sealer, reporter)
+}
+
+/// Asks before a deployment that is probably a mistake.
+fn confirm(checked: &Checked, builder: &dyn Builder, reporter: &mut Reporter<'_>) -> anyhow::Result<()> {
+    let (target, application) = (&checked.request.target, checked.application());
+    let replacement = Replacement::of(&checked.before, target);
+    if replacement != Replacement::Partial && builder.is_named_after_directory()? {
+        let services = checked.before.services.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let doubt = format!(
+            "this project is named {application} after its directory, and would replace an application with that name and \
+             other services ({services})"
+        );
+        let answer = reporter
+            .console
+            .confirm(&format!("WARNING: {doubt}. It would get that application's volumes. Continue?"));
+        if !answer.unwrap_or(replacement != Replacement::All) {
+            return Err(fault(
+                doubt,
+                "if it is another application, give it its own `name:`. Otherwise pass --yes",
+            ));
+        }
+    }
+    let starts_empty =
+        checked.claims.iter().find(|claim| !claim.has_content && claim.first_content.is_none());
+    if let Some(Claim { store, .. }) = starts_empty
+        && !LeftBehind::all(&checked.before, target, &checked.snapshot).is_empty()
+        && reporter.console.confirm(&format!("The new {store} starts empty. Continue?")) == Some(false)
+    {
+        return Err(fault(
+            "the deployment was cancelled",
+            "the warning above shows how to keep using the data",
+        ));
+    }
+    Ok(())
 }
 
 /// Does everything that precedes the first change to the application.
@@ -164,7 +274,7 @@ fn prepare(
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<(Ledger, Checked)> {
     let (application, remote) = (translator.project.name(), Remote::new(connection)?);
-    let ledger = if options.dry_run {
+    let mut ledger = if options.dry_run {
         Ledger::read(&remote, application)
     } else {
         Ledger::read_idle(&remote, application, reporter.console)
@@ -176,24 +286,11 @@ fn prepare(
         enable(&remote)?;
         snapshot = remote.snapshot(application)?;
     }
-    translator.inputs.domain = connection.domain();
-    let versions = snapshot.versions(application).into_iter().map(|(_, version)| version);
-    let anchors = snapshot.anchors(application).filter(|(name, _)| !snapshot.untrusted.contains(*name));
-    translator.inputs.earlier = versions.chain(anchors.map(|(_, anchor)| anchor)).cloned().collect();
-    translator.sealer = Sealer::new(
-        &remote.cluster,
-        snapshot.units(application).map(|(name, _)| &snapshot.files[&name.unit()]),
-    )?;
+    ledger.reconcile(&remote, &snapshot, reporter.console);
+    translator.read_cluster(&remote, &snapshot, reporter.console)?;
     let mut images = Images::new(translator.project, &snapshot, options.images);
-    let request = |target| Request {
-        action: "deploy".to_owned(),
-        target,
-        runs_jobs: true,
-        only: None,
-        timeout: options.timeout,
-    };
     // This plan finds most problems before a build or a pull takes its time.
-    let first = request(translator.target(remote.process, &mut images, reporter)?);
+    let first = translator.request(&remote, &mut images, options, reporter)?;
     if options.dry_run && !is_prepared {
         translator.notes.push("placement is checked only after the cluster's first deployment".to_owned());
         return Ok((ledger, first.unchecked(snapshot)?));
@@ -223,15 +320,19 @@ fn prepare(
         && images.chosen == translator.inputs.images
         && checked.plan.changes_nothing()
     {
+        spares::pull(
+            &Remote::new(connection)?,
+            &checked.request.target,
+            &checked.snapshot,
+            &mut images,
+            reporter,
+        );
         return Ok((ledger, checked));
     }
     let remote = Remote::new(connection)?;
-    let checked = request(translator.target(remote.process, &mut images, reporter)?).check(
-        &remote,
-        &ledger,
-        remote.snapshot(application)?,
-        reporter,
-    )?;
+    let request = translator.request(&remote, &mut images, options, reporter)?;
+    let checked = request.check(&remote, &ledger, remote.snapshot(application)?, reporter)?;
+    spares::pull(&remote, &checked.request.target, &checked.snapshot, &mut images, reporter);
     Ok((ledger, checked))
 }
 

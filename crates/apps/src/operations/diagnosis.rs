@@ -1,7 +1,7 @@
 //! Asks a unit's machine why the unit is not healthy.
 
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED};
+use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED, WAITS_FOR_DATA};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::hint::fault;
@@ -25,7 +25,7 @@ fn troubled_machine<'a>(remote: &Remote<'a>, overview: &Overview, unit: &str) ->
     remote.nodes(overview).into_iter().find(|(name, _)| name == node).map(|(_, machine)| machine)
 }
 
-/// The scheduler waits for a failing check without a limit. Docker knows when the `retries` are used up.
+/// Finds a replica whose healthcheck has used up its `retries`, and gets the check's output from Docker.
 pub(super) fn find_unhealthy<'a>(
     remote: &Remote<'_>,
     overview: &Overview,
@@ -81,12 +81,20 @@ pub(super) fn explain(
     let name = UnitName::parse(unit).unwrap_or(UnitName { application: "", service: "", instance: "" });
     let advice = if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
         "for a private registry, run `docker login`, and deploy with --with-registry-auth".to_owned()
+    } else if reason.contains(WAITS_FOR_DATA) {
+        format!(
+            "bring the data back. To start with what the machine has, run `corediscover deploy --without-data {}`",
+            name.service
+        )
     } else if reason.contains("pinned to this machine") {
         "bring its machine back, or see `corediscover app move --help`".to_owned()
     } else if reason.contains("no machine can run it") {
         "free memory, add a machine, or set `deploy.update_config.order: stop-first`".to_owned()
     } else if CLEAN_EXITS.iter().any(|cause| detail::cause(reason).contains(cause)) {
-        format!("if {} is meant to run once and exit, give it `x-job: true`", name.service)
+        format!(
+            "if {} is meant to run once and exit, remove its `restart` and its ports, or give it `x-job: true`",
+            name.service
+        )
     } else if *is_timeout {
         "check the service's healthcheck and the port of its route. If it needs more time, raise --wait-timeout".to_owned()
     } else {

@@ -58,7 +58,9 @@ impl Driver<'_, '_> {
             self.finish_jobs(&turn, &overview)?;
             self.show(&turn, &overview, &mut shown);
             if let Err(failure) = result {
-                return Ok(Some(failure));
+                let with_output =
+                    diagnosis::find_unhealthy(self.remote, &overview, std::iter::once(&failure.unit));
+                return Ok(Some(with_output.unwrap_or(failure)));
             }
             signed.send(self.remote, &overview, &turn.orders)?;
             if self.remote.process.since(inspected) >= INSPECTION_INTERVAL && !turn.waiting.is_empty() {
@@ -120,7 +122,12 @@ impl Driver<'_, '_> {
         };
         for unit in &turn.ready {
             if shown.awaited.remove(unit).is_some() || is_job(unit) {
-                let state = if is_job(unit) { "has finished" } else { "is healthy" };
+                let mut copies = overview.units.get(unit).into_iter().flat_map(UnitView::current);
+                let state = if is_job(unit) || copies.any(|(_, copy)| copy.state.has_completed()) {
+                    "has finished"
+                } else {
+                    "is healthy"
+                };
                 self.reporter.line(&format!("{} {state}{}", label(unit), place(unit)));
             }
         }

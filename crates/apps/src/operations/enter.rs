@@ -21,6 +21,7 @@ use super::{Access, refusal};
 use crate::model::container::OneOff;
 use crate::model::homes;
 use crate::model::plan::Wanted;
+use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
 
@@ -85,10 +86,11 @@ pub fn exec(
 /// The unit that gives a machine the service's files. It is loaded, but never started.
 fn one_off_unit(remote: &Remote<'_>, snapshot: &Snapshot, name: UnitName<'_>) -> anyhow::Result<Wanted> {
     let record = Ledger::read(remote, name.application)?.record;
-    let revision = record.current().or(record.revisions.last()).context("the application has no revision")?;
-    let target = Target::of_revision(name.application, revision, snapshot)
-        .map_err(refusal)?
-        .with_pinned_as_they_run(snapshot);
+    let mut target = Running::of(name.application, snapshot).target(name.application, &record, snapshot);
+    // After a failed first deployment, only its revision has the jobs.
+    if let Some(last) = record.revisions.last().filter(|_| !target.services.contains_key(name.service)) {
+        target = Target::of_revision(name.application, last, snapshot).map_err(refusal)?;
+    }
     let service = target
         .services
         .get(name.service)

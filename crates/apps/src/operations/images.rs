@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corediscover_catalog::schedule::attachments::Login;
+use corediscover_catalog::schedule::inventory::normalize_reference;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
@@ -18,7 +19,7 @@ use super::Reporter;
 use super::connection::{Completion, Connection, Host};
 use super::remote::Remote;
 use crate::model::compose::{Project, is_unset};
-use crate::model::image::{self, Image};
+use crate::model::image::{self, Image, has_local_digest};
 use crate::model::snapshot::Snapshot;
 use crate::model::translate::image_source;
 use crate::workstation::{Compose, inspect_image};
@@ -40,6 +41,9 @@ pub(super) trait Builder {
 
     /// The output of `docker image inspect`.
     fn inspect_image(&self, reference: &str) -> anyhow::Result<Value>;
+
+    /// See [`Compose::is_named_after_directory`].
+    fn is_named_after_directory(&self) -> anyhow::Result<bool>;
 }
 
 impl Builder for Compose<'_> {
@@ -50,12 +54,18 @@ impl Builder for Compose<'_> {
     fn inspect_image(&self, reference: &str) -> anyhow::Result<Value> {
         inspect_image(reference)
     }
+
+    fn is_named_after_directory(&self) -> anyhow::Result<bool> {
+        Compose::is_named_after_directory(self)
+    }
 }
 
 pub(super) struct Images<'a> {
     project: &'a Project,
     options: ImageOptions,
     workstation: Workstation,
+    /// The references that `fleet push` has sent.
+    pushed: BTreeSet<String>,
     /// By service.
     pub chosen: BTreeMap<String, Image>,
 }
@@ -70,7 +80,14 @@ impl<'a> Images<'a> {
             let (_, version) = same.clone().find(|(service, _)| *service == name).or_else(|| same.next())?;
             Some((name.to_owned(), version.image.clone()))
         });
-        Self { project, options, workstation: Workstation::from_environment(), chosen: earlier.collect() }
+        let pushed = snapshot.overview.pushed.keys().cloned().collect();
+        Self {
+            project,
+            options,
+            workstation: Workstation::from_environment(),
+            pushed,
+            chosen: earlier.collect(),
+        }
     }
 
     pub(super) fn built_services(&self) -> Vec<&'a str> {
@@ -90,6 +107,15 @@ impl<'a> Images<'a> {
             .login(&registry)
             .map(Some)
             .with_context(|| format!("{service} needs your login for {registry}"))
+    }
+
+    pub(super) fn platform(&self, service: &str) -> Option<&'a str> {
+        self.project.model["services"][service]["platform"].as_str()
+    }
+
+    /// A `config.json` for Docker with the operator's login for a registry.
+    pub(super) fn docker_config(&mut self, registry: Option<&str>) -> anyhow::Result<Option<String>> {
+        Ok(registry.map(|registry| self.workstation.login(registry)).transpose()?.map(docker_config))
     }
 
     pub(super) fn resolve(
@@ -149,40 +175,29 @@ impl<'a> Images<'a> {
         if self.options.with_registry_auth {
             login = self.known_registry(&source, machines, reporter.console);
         }
-        if let Some(image) = earlier.clone().filter(|image| image.has_digest() && !must_pull) {
+        // With containerd's image store, release 0.4 has taken the digest of a pushed image for a registry's.
+        let may_keep = !must_pull && !self.is_pushed(&source);
+        if let Some(image) = earlier.clone().filter(|image| image.has_digest() && may_keep) {
             return Ok(Image { login, ..image });
         }
         let local = builder.inspect_image(&source).ok();
-        let to_push =
-            local.as_ref().map(|inspection| Image::to_push(&source, self.project.name(), inspection));
-        let on = |machine: &dyn Host| {
-            Some(Image {
-                login: login.clone(),
-                ..Image::on_machine(&source, &machine.inspect_image(&source).ok()?)
-            })
-        };
-        // As in Compose, an image that was built here takes precedence over one with the same name in a registry.
-        let is_own = local.is_some_and(|inspection| !Image::on_machine(&source, &inspection).has_digest());
-        let pushed = earlier.filter(Image::is_pushed);
-        let present = || machines.iter().find_map(|(_, machine)| on(*machine));
-        if !must_pull
-            && let Some(image) =
-                to_push.clone().filter(|_| is_own || pushed.is_some()).or(pushed).or_else(present)
-        {
+        let wanted = Image { login: login.clone(), ..Image::unresolved(&source) };
+        if !must_pull && let Some(image) = self.existing(name, &wanted, earlier, local.as_ref(), machines)? {
             return Ok(image);
         }
+        let to_push =
+            local.as_ref().map(|inspection| Image::to_push(&source, self.project.name(), inspection));
+        let is_own = local.is_some_and(|inspection| !Image::on_machine(&source, &inspection).has_digest());
         let (node, machine) = machines.first().context("no machine is online")?;
         let mut error = "`pull_policy` is never".to_owned();
         if must_pull || policy != "never" {
             reporter.line(&format!("pulling {source} on {node}"));
-            let config = login
-                .as_ref()
-                .map(|registry| self.workstation.login(registry))
-                .transpose()?
-                .map(docker_config);
-            match machine.pull(&source, service["platform"].as_str(), config.as_deref())? {
+            let config = self.docker_config(login.as_deref())?;
+            match machine.pull(&source, self.platform(name), config.as_deref())? {
                 Completion::Succeeded => {
-                    return on(*machine).context("the image has disappeared after the pull");
+                    let inspection =
+                        machine.inspect_image(&source).context("the image has disappeared after the pull")?;
+                    return Ok(Image { login, ..Image::on_machine(&source, &inspection) });
                 }
                 Completion::Failed(cause) => error = cause.to_string(),
             }
@@ -195,6 +210,65 @@ impl<'a> Images<'a> {
             .console
             .note(&format!("note: {node} cannot pull {source}, so this computer's image is used: {error}"));
         Ok(image)
+    }
+
+    /// Whether a registry has the image that Docker has described. Only a pull shows that for a digest that Docker has
+    /// computed itself, and a pull by digest changes no tag.
+    fn is_from_registry(
+        &mut self,
+        name: &str,
+        image: &Image,
+        inspection: &Value,
+        machine: &dyn Host,
+    ) -> anyhow::Result<bool> {
+        if !image.has_digest() || !has_local_digest(inspection) || image.source.contains('@') {
+            return Ok(image.has_digest());
+        }
+        if self.is_pushed(&image.source) || self.project.model["services"][name]["pull_policy"] == "never" {
+            return Ok(false);
+        }
+        let config = self.docker_config(image.login.as_deref())?;
+        Ok(matches!(
+            machine.pull(&image.reference, self.platform(name), config.as_deref())?,
+            Completion::Succeeded
+        ))
+    }
+
+    fn is_pushed(&self, source: &str) -> bool {
+        self.pushed.contains(&normalize_reference(source))
+    }
+
+    /// The image that the workstation or a machine already has. `earlier` is the service's current image.
+    fn existing(
+        &mut self,
+        name: &str,
+        wanted: &Image,
+        earlier: Option<Image>,
+        local: Option<&Value>,
+        machines: &[(String, &dyn Host)],
+    ) -> anyhow::Result<Option<Image>> {
+        let (source, Some((_, first))) = (&wanted.source, machines.first()) else { return Ok(None) };
+        let described = |inspection: &Value| Image {
+            login: wanted.login.clone(),
+            ..Image::on_machine(source, inspection)
+        };
+        let to_push = local.map(|inspection| Image::to_push(source, self.project.name(), inspection));
+        if let Some(pushed) = earlier.clone().filter(Image::is_pushed) {
+            return Ok(to_push.or(Some(pushed)));
+        }
+        // As in Compose, an image that was built here takes precedence over one with the same name in a registry.
+        if let Some(inspection) = local
+            && !self.is_from_registry(name, &described(inspection), inspection, *first)?
+        {
+            return Ok(to_push);
+        }
+        let mut found =
+            machines.iter().filter_map(|(_, machine)| Some((*machine, machine.inspect_image(source).ok()?)));
+        let Some((machine, inspection)) = found.next() else { return Ok(None) };
+        let own = Image { login: wanted.login.clone(), ..Image::without_registry(source, &inspection) };
+        let is_own = earlier.is_some_and(|earlier| earlier.content == own.content)
+            || !self.is_from_registry(name, &described(&inspection), &inspection, machine)?;
+        Ok(Some(if is_own { own } else { described(&inspection) }))
     }
 
     /// The image's registry, if the operator has logged in to it.

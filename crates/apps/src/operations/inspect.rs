@@ -1,16 +1,17 @@
 //! `app list`, `ps`, `history` and `logs`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_fleet::commands::journal;
 use corediscover_host::console::EXIT_SUCCESS;
+use corediscover_host::hint::causes;
 use serde_json::json;
 
 use super::ledger::{self, Ledger};
 use super::remote::Remote;
 use super::ssh::connect;
-use super::{Access, Reporter, https, unknown_application};
+use super::{Access, Reporter, containers, https, unknown_application};
 use crate::model::summary::{HistoryRow, ReplicaRow, table};
 use crate::model::unit::application_of;
 
@@ -50,10 +51,32 @@ pub fn ps(
 ) -> anyhow::Result<u8> {
     let session = connect(access, reporter.console)?;
     let remote = Remote::new(&session)?;
-    let mut rows = ReplicaRow::all(application, &remote.existing(application, services)?);
+    let snapshot = remote.existing(application, services)?;
+    let mut rows = ReplicaRow::all(application, &snapshot);
     rows.retain(|row| services.is_empty() || services.contains(&row.service));
     https::correct_schemes(&remote, rows.iter_mut().flat_map(|row| &mut row.endpoints));
-    reporter.result(&rows, &ReplicaRow::table(&rows)).map(|()| EXIT_SUCCESS)
+    let (mut warnings, mut reports) = (Vec::new(), BTreeMap::new());
+    for (node, result) in containers::inspect(&remote, application, &snapshot) {
+        match result {
+            Ok(found) => {
+                let files = containers::changed_in(&node, &found);
+                warnings.extend(files.iter().map(|file| containers::changed_file_warning(application, file)));
+                reports.insert(node, found);
+            }
+            Err(error) => {
+                warnings.push(format!("WARNING: cannot inspect the containers on {node}: {}", causes(&error)))
+            }
+        }
+    }
+    for row in &mut rows {
+        let report = row.machine.as_ref().and_then(|node| reports.get(node)?.get(&row.unit));
+        row.container = Some(report.cloned().unwrap_or_default());
+    }
+    reporter.result(&rows, &ReplicaRow::table(&rows))?;
+    for warning in rows.iter().filter_map(|row| row.trouble(application)).chain(warnings) {
+        reporter.console.note(&warning);
+    }
+    Ok(EXIT_SUCCESS)
 }
 
 pub fn history(access: &Access, application: &str, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {

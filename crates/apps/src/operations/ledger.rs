@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::remote::Remote;
 use crate::model::record::{FORMAT, Lease, PREFIX, Record};
+use crate::model::snapshot::Snapshot;
 use crate::relay::Request;
 
 const RENEW_AFTER: Duration = Duration::from_secs(3);
@@ -60,6 +61,8 @@ pub(super) struct Ledger {
     index: u64,
     /// When the lease was last written.
     renewed: Option<Instant>,
+    /// Whether `record` has a correction that is not stored yet.
+    pub is_corrected: bool,
 }
 
 impl Ledger {
@@ -67,7 +70,7 @@ impl Ledger {
         let entry = remote.get::<Vec<Entry>>(&format!("/v1/kv/{PREFIX}{application}"), &[])?.pop();
         let record = entry.as_ref().map(Entry::record).transpose()?.unwrap_or_default();
         let index = entry.map_or(0, |entry| entry.modify_index);
-        Ok(Self { record, application: application.to_owned(), index, renewed: None })
+        Ok(Self { record, application: application.to_owned(), index, renewed: None, is_corrected: false })
     }
 
     /// Reads the record, and fails if another command is changing the application.
@@ -94,6 +97,17 @@ impl Ledger {
         }
     }
 
+    /// Makes the record describe what runs.
+    pub(super) fn reconcile(&mut self, remote: &Remote<'_>, snapshot: &Snapshot, console: &mut dyn Console) {
+        if self.record.reconcile(&self.application, snapshot, remote.process.timestamp().as_second()) {
+            self.is_corrected = true;
+            console.note(&format!(
+                "note: the history of {} does not match its units, so this command starts from what runs",
+                self.application
+            ));
+        }
+    }
+
     /// Runs `work` with the lease. It fails if the record has changed since it was read.
     pub(super) fn locked<T>(
         &mut self,
@@ -109,8 +123,9 @@ impl Ledger {
         self.save(remote).context(super::UNCHANGED)?;
         let result = work(self);
         self.record.lease = None;
-        let released = self.save(remote);
-        result.and_then(|value| released.map(|()| value))
+        // The work has recorded its result, and a lease that is not released expires.
+        drop(self.save(remote));
+        result
     }
 
     /// Confirms that this command still has the lease, if it has taken one.

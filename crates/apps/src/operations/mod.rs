@@ -2,7 +2,9 @@
 
 mod cleanup;
 mod connection;
+mod containers;
 pub mod control;
+mod data;
 pub mod deploy;
 mod diagnosis;
 mod driver;
@@ -15,10 +17,12 @@ mod process;
 mod remote;
 pub mod removal;
 mod revision;
+mod spares;
 mod ssh;
 mod submission;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 use corediscover_fleet::commands::machines::MachineOptions;
 use corediscover_host::console::Console;

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use anyhow::Context as _;
-use corediscover_catalog::schedule::inventory::APPLICATIONS;
+use corediscover_catalog::schedule::inventory::{APPLICATIONS, LASTING_CONTAINERS};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::hint::fault;
@@ -23,7 +23,8 @@ use crate::model::snapshot::Snapshot;
 use crate::model::unit::application_of;
 use crate::relay::{Request, Response};
 
-const UPGRADE: &str = "upgrade the machines with `corediscover fleet up --apps --binary FILE HOST...`";
+pub(super) const UPGRADE: &str =
+    "upgrade the machines with `corediscover fleet up --apps --binary FILE HOST...`";
 
 pub(super) struct Remote<'a> {
     pub connection: &'a dyn Connection,
@@ -136,6 +137,19 @@ impl<'a> Remote<'a> {
             topology: self.get("/v1/network/topology", &[])?,
         })
     }
+}
+
+/// The working machines that cannot run lasting containers.
+pub(super) fn machines_with_release_0_4(overview: &Overview) -> Vec<&str> {
+    let is_able = |node: &&String| {
+        overview.inventories.get(*node).is_some_and(|one| one.abilities.contains(LASTING_CONTAINERS))
+    };
+    overview
+        .machines
+        .keys()
+        .filter(|node| is_online(overview, node) && !is_able(node))
+        .map(String::as_str)
+        .collect()
 }
 
 /// Fails if a machine could be given a unit that it cannot run.

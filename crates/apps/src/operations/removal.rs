@@ -6,19 +6,22 @@ use std::time::Duration;
 
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::EXIT_SUCCESS;
-use corediscover_host::hint::fault;
+use corediscover_host::hint::{self, fault};
+use corediscover_scheduler::model::guard;
 use corediscover_scheduler::model::unit_data::Store;
 
 use super::connection::{Completion, Connection};
+use super::containers::{self, Placed};
 use super::driver::Driver;
 use super::ledger::Ledger;
 use super::remote::Remote;
 use super::ssh::connect;
 use super::submission::{self, Signed};
-use super::{Access, Reporter, UNCHANGED, cleanup, diagnosis, unknown_application};
+use super::{Access, Reporter, UNCHANGED, cleanup, data, diagnosis, unknown_application};
+use crate::model::machine_request;
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
-use crate::model::translate::DATA_DIRECTORY;
+use crate::model::translate::{DATA_DIRECTORY, sent_directory};
 use crate::model::unit::{Description, application_of};
 
 pub fn run(
@@ -52,15 +55,24 @@ pub(super) fn remove(
         let advice = format!("wait for the move, or run `corediscover fleet move {unit} --cancel`");
         return Err(fault(format!("{unit} is being moved"), advice).context(UNCHANGED));
     }
-    let (interruption, begin) = (&*remote.process.defer_signals()?, remote.process.timestamp().as_second());
-    ledger.locked(remote, |ledger| {
+    if !with_volumes {
+        containers::warn_about_changed_files(remote, application, &snapshot, |_| true, reporter.console);
+    }
+    let (signal, begin) = (remote.process.defer_signals()?, remote.process.timestamp().as_second());
+    let interruption = &*signal;
+    let result = ledger.locked(remote, |ledger| {
         submission::update_anchors(remote, application, &snapshot)?;
         let running = units.iter().filter(|unit| snapshot.overview.units[*unit].desired > Phase::Inactive);
-        let mut rollout = Rollout::stop(running.cloned(), ledger.record.revisions.last(), timeout);
+        let mut rollout = Rollout::stop(running.cloned(), ledger.record.revisions.last(), timeout)
+            .after_stopping(application, &snapshot.overview);
         if let Some(failure) =
             (Driver { remote, ledger, interruption, reporter }).run(&mut rollout, &Signed::default())?
         {
             return Err(diagnosis::explain(remote, &failure, begin));
+        }
+        // Stopped containers would keep their volumes and images.
+        for Placed { host, units, .. } in containers::placed(remote, application, &snapshot) {
+            host.containers(&machine_request::Request::Remove { units })?;
         }
         // A network can be deleted only when its services have left the catalog.
         remote.process.sleep(Duration::from_secs(1));
@@ -68,17 +80,44 @@ pub(super) fn remove(
         let versions = snapshot.units(application).map(|(name, _)| name.unit()).collect();
         cleanup::remove_versions(remote, &snapshot, &versions, reporter.console)?;
         ledger.record.revisions.clear();
+        ledger.save(remote)?;
+        data::release(remote, application, &snapshot, &BTreeSet::new())?;
         for (name, description) in snapshot.anchors(application) {
+            if interruption.is_pending() {
+                return Err(fault(
+                    "the command was interrupted",
+                    "the remaining data stays. Repeat the command to finish it",
+                ));
+            }
             ledger.renew(remote)?;
             settle_data(remote, &snapshot, (name, description), with_volumes, reporter)?;
         }
         Ok(())
-    })?;
+    });
+    if let Err(error) = &result
+        && signal.is_pending()
+    {
+        reporter.console.note(&hint::report(error));
+    }
+    signal.deliver()?;
+    result?;
     if with_volumes {
+        delete_sent_files(remote, application, &snapshot)?;
         note_leftovers(remote, application, &snapshot, reporter)?;
     }
     reporter.line(&format!("{application} is removed."));
     Ok(EXIT_SUCCESS)
+}
+
+/// Deletes the copies of the sent files that containers have changed.
+fn delete_sent_files(remote: &Remote<'_>, application: &str, snapshot: &Snapshot) -> anyhow::Result<()> {
+    let directory = Store::Path(sent_directory(application));
+    for (node, host) in remote.nodes(&snapshot.overview) {
+        if let Completion::Failed(error) = host.delete_store(&directory)? {
+            return Err(error.context(format!("cannot delete {directory} on {node}")));
+        }
+    }
+    Ok(())
 }
 
 /// Names the data without an anchor, such as that of a global service, or the old copy of a move.
@@ -98,8 +137,25 @@ fn note_leftovers(
     {
         let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
         reporter.console.note(&format!(
-            "WARNING: {store} still exists on {nodes}. Delete it there, or a new deployment will use it"
+            "WARNING: {store} still exists on {nodes}. Delete it there, or a new deployment will use it, unless a move has \
+             left it behind"
         ));
+    }
+    Ok(())
+}
+
+/// Marks the copies that release 0.4, or a move during an outage, has left behind without a mark.
+fn retire_other_copies(
+    remote: &Remote<'_>,
+    snapshot: &Snapshot,
+    store: &Store,
+    home: &str,
+) -> anyhow::Result<()> {
+    let overview = &snapshot.overview;
+    let copies = remote.find_stores(overview, "", &[store.clone()].into())?.into_values().flatten();
+    for (node, _) in copies.filter(|(node, copy)| node != home && copy.user.is_none()) {
+        let request = guard::Request::Retire { stores: vec![store.clone()], current_node: home.to_owned() };
+        remote.machine(overview, &node)?.guard(&request)?;
     }
     Ok(())
 }
@@ -140,9 +196,12 @@ fn settle_data(
         );
         return Err(fault(format!("cannot delete {place}, because {problem}"), advice));
     } else {
-        if let Completion::Failed(error) = remote.machine(overview, &pin.node)?.delete_store(&store)? {
+        retire_other_copies(remote, snapshot, &store, &pin.node)?;
+        let host = remote.machine(overview, &pin.node)?;
+        if let Completion::Failed(error) = host.delete_store(&store)? {
             return Err(error.context(format!("cannot delete {place}")));
         }
+        host.guard(&guard::Request::MarkDeleted { stores: vec![store] })?;
         reporter.line(&format!("deleted {place}"));
     }
     submission::destroy(remote, overview, [name.clone()])

@@ -1,28 +1,31 @@
-//! Checks and applies a revision, and returns to the previous one if it fails.
+//! Checks and applies a revision.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::network::Topology;
-use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
-use corediscover_catalog::schedule::detail::{self, PULL_FAILED};
+
+use corediscover_catalog::schedule::detail;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint;
 use corediscover_scheduler::operations::sealing::Sealer;
 use serde_json::json;
 
+use super::data::{self, DataCheck};
 use super::driver::Driver;
 use super::ledger::Ledger;
 use super::remote::Remote;
 use super::submission::{self, Signed};
-use super::{Reporter, UNCHANGED, cleanup, diagnosis, https, refusal};
+use super::{Reporter, UNCHANGED, cleanup, containers, diagnosis, https, refusal};
 use crate::model::clashes;
+use crate::model::data::{ChangedFile, Claim, DataOptions, FirstContent, LeftBehind};
 use crate::model::exposure::Exposure;
-use crate::model::plan::{Action, Plan, Wanted};
+use crate::model::plan::Plan;
 use crate::model::record::{Outcome, Revision};
 use crate::model::rollout::{Failure, Rollout};
+use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
 use crate::model::summary::{PlanRow, ReplicaRow, label};
 use crate::model::target::Target;
@@ -35,6 +38,7 @@ pub(super) struct Request {
     pub runs_jobs: bool,
     /// The services to change and to wait for; `None` for all.
     pub only: Option<BTreeSet<String>>,
+    pub data: DataOptions,
     pub timeout: Duration,
 }
 
@@ -43,19 +47,30 @@ pub(super) struct Checked {
     pub plan: Plan,
     /// The facts about data that the plan's table does not show.
     pub warnings: Vec<String>,
-    revision: Revision,
-    snapshot: Snapshot,
+    pub claims: Vec<Claim>,
+    /// The application as it runs.
+    pub before: Target,
+    pub revision: Revision,
+    pub snapshot: Snapshot,
 }
 
 impl Request {
-    fn plan(self, revision: Revision, snapshot: Snapshot) -> anyhow::Result<Checked> {
+    pub(super) fn plan(self, revision: Revision, snapshot: Snapshot) -> anyhow::Result<Checked> {
         let mut planned = revision.clone();
         if !self.runs_jobs || revision.outcome == Outcome::Succeeded {
             planned.finished_jobs = self.target.services.keys().cloned().collect();
         }
         let is_selected = |name: &str| self.only.as_ref().is_none_or(|only| only.contains(name));
         let plan = Plan::new(&self.target, &planned, &snapshot, &is_selected).map_err(refusal)?;
-        Ok(Checked { request: self, plan, warnings: Vec::new(), revision, snapshot })
+        Ok(Checked {
+            request: self,
+            plan,
+            warnings: Vec::new(),
+            claims: Vec::new(),
+            before: Target::default(),
+            revision,
+            snapshot,
+        })
     }
 
     pub(super) fn unchecked(self, snapshot: Snapshot) -> anyhow::Result<Checked> {
@@ -74,8 +89,16 @@ impl Request {
         let mut checked = self.plan(revision, snapshot)?;
         reporter.refuse(clashes::with_applications(&checked.request.target, &checked.snapshot))?;
         checked.place(remote)?;
-        let Checked { request: Self { target, .. }, plan, snapshot, .. } = &checked;
+        let Checked { request: Self { target, data, .. }, plan, snapshot, warnings, claims, before, .. } =
+            &mut checked;
+        reporter.refuse(clashes::with_other_writers(target, plan, snapshot))?;
+        let check = DataCheck { remote, target, snapshot, options: data };
+        *claims = check.verify(plan, warnings)?;
+        *before =
+            Running::of(&target.application, snapshot).target(&target.application, &ledger.record, snapshot);
+        warnings.extend(LeftBehind::all(before, target, snapshot).iter().map(LeftBehind::warning));
         if !plan.changes_nothing() {
+            reporter.refuse(check.check_volume_settings()?)?;
             reporter.refuse(clashes::with_surroundings(
                 target,
                 plan,
@@ -88,38 +111,40 @@ impl Request {
 }
 
 impl Checked {
-    fn application(&self) -> &str {
+    pub(super) fn application(&self) -> &str {
         &self.request.target.application
     }
 
-    fn place(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
-        let Self { request: Request { target, .. }, plan, snapshot, warnings, .. } = self;
-        let (overview, stores) = (&snapshot.overview, plan.unrecorded_stores(target, snapshot));
-        let findings = remote.find_stores(overview, &target.application, &stores)?;
-        plan.place(target, snapshot, &findings).map_err(refusal)?;
-        let asked = remote.nodes(overview);
-        for node in overview
-            .machines
-            .keys()
-            .filter(|node| !stores.is_empty() && asked.iter().all(|(other, _)| other != *node))
-        {
-            warnings.push(format!(
-                "WARNING: {node} cannot be asked whether it already has the data of a new volume"
-            ));
-        }
-        for (store, holders) in findings {
-            let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
-            warnings.push(format!("note: {store} already exists on {nodes}"));
-        }
-        let abandoned = target.abandoned(snapshot).into_iter();
-        warnings
-            .extend(abandoned.map(|store| {
-                format!("WARNING: no service mounts {store} any more. It stays on its machine")
-            }));
-        Ok(())
+    pub(super) fn place(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
+        let Self { request: Request { target, data, .. }, plan, snapshot, warnings, .. } = self;
+        let findings = DataCheck { remote, target, snapshot, options: data }.search(plan, warnings)?;
+        plan.place(target, snapshot, &findings).map_err(refusal)
     }
 
-    fn sign(
+    /// Prints the facts about data that the plan's table does not show.
+    pub(super) fn warn(&self, remote: &Remote<'_>, reporter: &mut Reporter<'_>) {
+        self.warnings.iter().for_each(|warning| reporter.console.note(warning));
+        let is_replaced = |unit: &String| {
+            self.plan.services.values().any(|part| part.obsolete.contains(unit))
+                || self.plan.wanted().any(|wanted| !wanted.is_stored && wanted.unit.name == *unit)
+        };
+        let is_inherited = |file: &ChangedFile| {
+            let mut contents = self.claims.iter().filter_map(|claim| claim.first_content.as_ref());
+            contents.any(|content| matches!(content, FirstContent::Changed(other) if other == file))
+        };
+        if self.snapshot.replicas(self.application()).any(|(name, _)| is_replaced(&name.unit())) {
+            let is_affected = |file: &ChangedFile| is_replaced(&file.unit) && !is_inherited(file);
+            containers::warn_about_changed_files(
+                remote,
+                self.application(),
+                &self.snapshot,
+                is_affected,
+                reporter.console,
+            );
+        }
+    }
+
+    pub(super) fn sign(
         &self,
         remote: &Remote<'_>,
         sealer: &Sealer,
@@ -144,10 +169,14 @@ impl Checked {
         let is_settled = self.plan.changes_nothing()
             && self.revision.outcome == Outcome::Succeeded
             && ledger.record.lease.is_none()
-            && replicas.iter().all(|row| row.state == "healthy");
+            && !ledger.is_corrected
+            && self.claims.is_empty()
+            && replicas.iter().all(ReplicaRow::is_well);
         let mut error = None;
         if !is_settled {
             let signed = self.sign(remote, sealer, reporter).context(UNCHANGED)?;
+            // An upload can take longer than a lease lasts without a renewal, and does not affect what runs.
+            data::claim(remote, &self.snapshot, &self.claims, reporter).context(UNCHANGED)?;
             let interruption = remote.process.defer_signals()?;
             let result = ledger.locked(remote, |ledger| {
                 self.execute(&mut Driver { remote, ledger, interruption: &*interruption, reporter }, &signed)
@@ -159,12 +188,36 @@ impl Checked {
             }
             interruption.deliver()?;
             error = result?;
-            self.snapshot = remote.snapshot(self.application())?;
+            // The result is on record, and an error here would make the operator repeat a command that has succeeded.
+            match remote.snapshot(self.application()) {
+                Ok(snapshot) => self.snapshot = snapshot,
+                Err(cause) => {
+                    let (outcome, cause) = (self.revision.outcome.word(), hint::causes(&cause));
+                    reporter.console.note(&format!(
+                        "WARNING: cannot read the state after revision {} ({outcome}): {cause}",
+                        self.revision.number
+                    ));
+                    let document = json!({"application": self.application(), "revision": self.revision.number, "outcome": self.revision.outcome, "error": error});
+                    reporter.result(&document, "")?;
+                    return Ok(if error.is_some() { EXIT_FAILED } else { EXIT_SUCCESS });
+                }
+            }
         }
         if error.is_none() && self.request.runs_jobs {
             cleanup::sign_again(remote, self.application(), &self.snapshot, reporter.console)?;
         }
         self.warn_about_proxies(remote, reporter);
+        self.report(remote, &rows, is_settled, error.as_deref(), reporter)
+    }
+
+    fn report(
+        &self,
+        remote: &Remote<'_>,
+        rows: &[PlanRow],
+        is_settled: bool,
+        error: Option<&str>,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
         let secured = if error.is_none() {
             https::secure(remote, &self.request.target, reporter)
         } else {
@@ -175,7 +228,14 @@ impl Checked {
             endpoints = endpoints.replace(&format!("http://{name}/"), &format!("https://{name}/"));
         }
         let (application, number) = (self.application(), self.revision.number);
-        let state = if is_settled { "up to date" } else { "healthy" };
+        let replicas = ReplicaRow::all(application, &self.snapshot);
+        let troubles: Vec<String> = replicas.iter().filter_map(|row| row.trouble(application)).collect();
+        troubles.iter().filter(|_| error.is_none()).for_each(|trouble| reporter.console.note(trouble));
+        let state = match troubles[..] {
+            [] if is_settled => "up to date",
+            [] => "healthy",
+            _ => "not fully healthy",
+        };
         let text = format!("{application} is {state}, at revision {number}.\n{endpoints}");
         let has_failed_repair = error.is_some() && self.revision.outcome == Outcome::Succeeded;
         let document = json!({
@@ -185,7 +245,7 @@ impl Checked {
             "error": error,
             "https": secured,
             "plan": rows,
-            "replicas": ReplicaRow::all(application, &self.snapshot),
+            "replicas": replicas,
         });
         reporter.result(&document, if error.is_some() { "" } else { &text })?;
         Ok(if error.is_some() { EXIT_FAILED } else { EXIT_SUCCESS })
@@ -230,9 +290,23 @@ impl Checked {
         // A revision that has succeeded before is only being repaired, so there is nothing to undo.
         let is_repair = self.revision.outcome == Outcome::Succeeded;
         let previous = driver.ledger.record.current().filter(|_| !is_repair).cloned();
+        let mut rollout = self.rollout();
+        let last = driver.ledger.record.revisions.last();
+        // A repair and a continued command are responsible for the replicas that they find.
+        if !self.plan.changes_nothing()
+            && !is_repair
+            && last.is_some_and(|last| {
+                last.outcome != Outcome::Unfinished && last.number != self.revision.number
+            })
+        {
+            rollout.ignore_unready(&self.plan, &self.snapshot.overview);
+        }
+        if let Some(previous) = previous.as_ref().filter(|_| self.request.runs_jobs) {
+            rollout.monitor_updates(&self.plan, &self.request.target, previous);
+        }
         driver.ledger.record.store(self.revision.clone());
         driver.ledger.save(remote)?;
-        let (rollout, failure) = self.roll_out(driver, signed)?;
+        let failure = self.roll_out(driver, signed, &mut rollout)?;
         let reason = failure
             .as_ref()
             .map(|failure| format!("{}: {}", label(&failure.unit), detail::cause(&failure.reason)));
@@ -257,9 +331,9 @@ impl Checked {
         }
         driver.ledger.record.store(self.revision.clone());
         driver.ledger.save(remote)?;
-        if let Err(error) =
-            cleanup::prune(remote, self.application(), &driver.ledger.record, driver.reporter.console)
-        {
+        let pruned =
+            cleanup::prune(remote, self.application(), &driver.ledger.record, driver.reporter.console);
+        if let Err(error) = pruned.and_then(|()| self.release_left_behind(remote)) {
             driver
                 .reporter
                 .console
@@ -268,12 +342,28 @@ impl Checked {
         Ok(reason)
     }
 
-    fn roll_out(
+    /// Lets the operator delete the volumes that no service mounts any more.
+    fn release_left_behind(&self, remote: &Remote<'_>) -> anyhow::Result<()> {
+        let left = LeftBehind::all(&self.before, &self.request.target, &self.snapshot);
+        if left.is_empty() || self.revision.outcome != Outcome::Succeeded {
+            return Ok(());
+        }
+        let anchored = self.snapshot.anchors(self.application()).flat_map(|(_, anchor)| anchor.written(""));
+        let kept = anchored.filter(|store| left.iter().all(|one| one.store != *store)).collect();
+        data::release(remote, self.application(), &self.snapshot, &kept)
+    }
+
+    pub(super) fn rollout(&self) -> Rollout {
+        Rollout::new(&self.plan, &self.request.target, &self.snapshot, self.request.timeout)
+    }
+
+    pub(super) fn roll_out(
         &self,
         driver: &mut Driver<'_, '_>,
         signed: &Signed,
-    ) -> anyhow::Result<(Rollout, Option<Failure>)> {
-        let Self { request: Request { target, timeout, .. }, plan, snapshot, .. } = self;
+        rollout: &mut Rollout,
+    ) -> anyhow::Result<Option<Failure>> {
+        let Self { request: Request { target, .. }, plan, snapshot, .. } = self;
         let topology: Topology = driver.remote.get("/v1/network/topology", &[])?;
         for network in target.networks().into_iter().filter(|name| !topology.networks.contains_key(*name)) {
             let request =
@@ -283,106 +373,6 @@ impl Checked {
         }
         submission::update_anchors(driver.remote, &target.application, snapshot)?;
         signed.store(driver.remote, &snapshot.overview, &plan.inactive)?;
-        let mut rollout = Rollout::new(plan, target, snapshot, *timeout);
-        let failure = driver.run(&mut rollout, signed)?;
-        Ok((rollout, failure))
-    }
-
-    /// The services with data whose new version may have run.
-    fn kept(&self, rollout: &Rollout, failure: &Failure) -> BTreeSet<String> {
-        let has_run = |wanted: &Wanted| {
-            let name = &wanted.unit.name;
-            !wanted.is_stored
-                && rollout.has_launched(name)
-                && !(*name == failure.unit && failure.reason.contains(PULL_FAILED))
-        };
-        let changed = self.plan.services.iter().filter(|(name, part)| {
-            matches!(part.action, Action::Create | Action::Update)
-                && self.request.target.services[*name].description.keeps_data()
-        });
-        changed.filter(|(_, part)| part.replicas.iter().any(has_run)).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Lets the running jobs finish, and destroys the failed ones, which systemd would run again after a reboot.
-    fn end_jobs(&self, driver: &mut Driver<'_, '_>) -> anyhow::Result<()> {
-        let jobs = self
-            .plan
-            .services
-            .values()
-            .filter(|part| part.action == Action::Run)
-            .flat_map(|part| &part.replicas);
-        let overview = driver.remote.cluster.overview()?;
-        for job in jobs.map(|wanted| &wanted.unit.name).filter(|job| overview.units.contains_key(*job)) {
-            let failure =
-                driver.run(&mut Rollout::wait_for(job, self.request.timeout), &Signed::default())?;
-            if failure.is_some_and(|failure| !failure.is_timeout) {
-                submission::destroy(driver.remote, &overview, [job.clone()])?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether the application is back at its previous revision, apart from the pinned services.
-    fn undo(
-        &self,
-        driver: &mut Driver<'_, '_>,
-        previous: Option<&Revision>,
-        rollout: &Rollout,
-        failure: &Failure,
-    ) -> anyhow::Result<bool> {
-        let (remote, application) = (driver.remote, self.application());
-        let is_job = UnitName::parse(&failure.unit).is_some_and(|name| name.instance.starts_with(JOB_PREFIX));
-        if is_job && failure.is_timeout {
-            driver.reporter.console.note(
-                "note: the job keeps running, and nothing is rolled back. Repeat the command to wait for it",
-            );
-            return Ok(false);
-        }
-        self.end_jobs(driver)?;
-        let Some(previous) = previous else {
-            let note = format!(
-                "note: there is no earlier revision, so the services stay for inspection. `corediscover app rm {application}` removes them"
-            );
-            driver.reporter.console.note(&note);
-            return Ok(false);
-        };
-        let (snapshot, kept) = (remote.snapshot(application)?, self.kept(rollout, failure));
-        let before = Target::of_revision(application, previous, &snapshot)
-            .map_err(refusal)?
-            .with_pinned_as_they_run(&self.snapshot);
-        let target = before.fallback(&self.request.target, &kept);
-        // An interrupted command may have changed further services.
-        let differs = |name: &&String| previous.services.get(*name) != self.revision.services.get(*name);
-        let names = self.plan.services.keys().filter(differs).chain(&rollout.touched);
-        let only = names
-            .filter(|name| !kept.contains(*name) && self.plan.services[*name].action != Action::Run)
-            .cloned()
-            .collect();
-        driver.reporter.line(&format!("rolling back to revision {}", previous.number));
-        let request = Request {
-            action: String::new(),
-            target,
-            runs_jobs: false,
-            only: Some(only),
-            timeout: self.request.timeout,
-        };
-        let mut back = request.plan(previous.clone(), snapshot)?;
-        back.plan.services.retain(|_, part| part.action != Action::Keep);
-        back.place(remote)?;
-        let (signed, begin) =
-            (back.sign(remote, &Sealer::default(), driver.reporter)?, remote.process.timestamp().as_second());
-        if let (_, Some(failure)) = back.roll_out(driver, &signed)? {
-            return Err(diagnosis::explain(remote, &failure, begin));
-        }
-        if kept.is_empty() {
-            driver.reporter.line(&format!("{application} runs revision {} again.", previous.number));
-        } else {
-            driver.reporter.console.note(&format!(
-                "WARNING: the new version of {} stays, because it may have changed its data. \
-                 To return to the old one, run `corediscover app -p {application} rollback`",
-                kept.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
-            ));
-        }
-        Ok(kept.is_empty())
+        driver.run(rollout, signed)
     }
 }

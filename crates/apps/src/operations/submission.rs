@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, UnitName};
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
@@ -151,9 +151,10 @@ impl Signed {
                 changes.extend(
                     overview.units.contains_key(name).then(|| Change::Destroy { name: name.clone() }),
                 );
-                // The anchors remember where the data is.
+                // The pin of an anchor stays, because it shows that all other copies of the data are outdated.
                 changes.extend(
-                    overview.pins.contains_key(name).then(|| Change::Unpin { name: name.clone(), to: None }),
+                    (overview.pins.contains_key(name) && !name.starts_with(ANCHOR_PREFIX))
+                        .then(|| Change::Unpin { name: name.clone(), to: None }),
                 );
             }
         }
@@ -177,7 +178,10 @@ pub(super) fn update_anchors(
 ) -> anyhow::Result<()> {
     let (pins, mut changes) = (&snapshot.overview.pins, Vec::new());
     for (name, description) in snapshot.replicas(application) {
-        let Some(pin) = pins.get(&name.unit()).filter(|pin| pin.problem.is_none()) else { continue };
+        let has_data = !snapshot.waits_for_data(&name.unit());
+        let Some(pin) = pins.get(&name.unit()).filter(|pin| pin.problem.is_none() && has_data) else {
+            continue;
+        };
         let anchors =
             description.stores(name.instance).map(|(store, _)| anchor(application, &store, false).0);
         let stale = anchors.filter(|name| snapshot.files.contains_key(name) && pins.get(name) != Some(pin));

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context as _;
 use corediscover_host::bounded;
 use corediscover_host::console::Console;
+use corediscover_host::files::read_at_most;
 use corediscover_host::hint::{WithHint as _, fault};
 use serde_json::{Value, json};
 
@@ -16,6 +17,7 @@ use crate::model::compose::{Project, entries, text_map, unescaped};
 
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const FILE_VARIABLE: &str = "COMPOSE_FILE";
+const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 /// The size of a project as Compose prints it.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
@@ -209,6 +211,29 @@ impl<'a> Compose<'a> {
             }
         }
         cleaned
+    }
+
+    /// Whether the project has its name only from its directory, which unrelated projects may share.
+    pub fn is_named_after_directory(&self) -> anyhow::Result<bool> {
+        if self.options.name.is_some() {
+            return Ok(false);
+        }
+        let (options, directory) = self.locate(&self.probe_defaults()?);
+        // Compose sets the variable for its own files, so the probe's own name means that the operator has not set it.
+        let probed = self.probe(&options, [NAME_VARIABLE])?;
+        let is_set =
+            probed["environment"][NAME_VARIABLE].as_str().is_some_and(|name| !["", "probe"].contains(&name));
+        let has_name = |content: &[u8]| {
+            let text = String::from_utf8_lossy(content);
+            let mut keys =
+                text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split_once(':'));
+            keys.any(|(key, _)| key.trim_end().trim_matches(['{', '"', '\'']) == "name")
+        };
+        let defaults = FILE_NAMES.iter().map(|name| directory.join(name));
+        let files = if options.files.is_empty() { defaults.collect() } else { options.files };
+        let mut contents =
+            files.iter().filter_map(|file| read_at_most(file, OUTPUT_BYTES_MAX as u64).ok()?);
+        Ok(!(is_set || has_name(&self.input) || contents.any(|content| has_name(&content))))
     }
 
     /// The variables that secrets and configs name.

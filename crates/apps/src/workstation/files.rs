@@ -16,6 +16,10 @@ pub fn read_local(path: &Path) -> LocalPath {
             walk.directory(path, "")?;
             return Ok(LocalPath::Directory(walk.tree));
         }
+        let metadata = fs::metadata(path)?;
+        if metadata.is_file() && metadata.len() > BYTES_MAX as u64 {
+            return Ok(LocalPath::LargeFile { mode: metadata.mode() & 0o777 });
+        }
         walk.file(path).map(LocalPath::File)
     };
     match fs::symlink_metadata(path) {

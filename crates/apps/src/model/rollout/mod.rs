@@ -2,6 +2,7 @@
 //!
 //! Each service has a lane of steps. The lanes advance together, as far as `depends_on` allows.
 
+mod monitor;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,16 +17,20 @@ use corediscover_catalog::schedule::rows::Phase;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
+use self::monitor::Monitor;
 use self::steps::Step;
 use super::plan::{Action, Plan};
 use super::record::{Condition, Revision};
 use super::snapshot::Snapshot;
-use super::target::Target;
+use super::target::{Service, Target};
 
 /// The time for a replica to recover from a crash. It allows for one restart.
 const PATIENCE: Duration = Duration::from_secs(8);
 /// Many programs crash until their database accepts connections.
 const PATIENCE_WITH_NEW_DEPENDENCIES: Duration = Duration::from_secs(45);
+
+/// No service has such a name.
+const STOPPING_LANE: &str = "(stopping)";
 
 /// A change to the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +59,7 @@ pub struct Failure {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// Removes the services that others replace.
+    /// Waits for the units that an earlier command has removed, and removes the services that others replace.
     First,
     #[default]
     Main,
@@ -83,6 +88,7 @@ pub struct Rollout {
     pending: BTreeSet<String>,
     /// The machines of the units that were destroyed.
     stopping: BTreeMap<String, Vec<String>>,
+    monitor: Monitor,
     /// The time limit of each step.
     timeout: Duration,
     /// The services that have received orders.
@@ -134,12 +140,54 @@ impl Rollout {
         let services = plan.services.values().filter(|part| part.action != Action::Run);
         let replicas = services.flat_map(|part| &part.replicas).map(|wanted| wanted.unit.name.clone());
         let verification = Lane {
-            steps: [Step::Wait(replicas.collect())].into(),
+            steps: [Step::Wait(replicas.collect()), Step::Monitor].into(),
             stage: Stage::Verification,
             patience: PATIENCE_WITH_NEW_DEPENDENCIES,
             ..Lane::default()
         };
         Self::with_lanes(lanes.chain([(String::new(), verification)]).collect(), pending.collect(), timeout)
+            .after_stopping(&target.application, &snapshot.overview)
+    }
+
+    /// First waits for the application's units that an earlier command has destroyed.
+    #[must_use]
+    pub fn after_stopping(mut self, application: &str, overview: &Overview) -> Self {
+        let is_own =
+            |unit: &&String| UnitName::parse(unit).is_some_and(|name| name.application == application);
+        let units: Vec<String> = overview.stopping.iter().filter(is_own).cloned().collect();
+        if !units.is_empty() {
+            let lane =
+                Lane { steps: [Step::AwaitRemoval(units)].into(), stage: Stage::First, ..Lane::default() };
+            self.lanes.insert(STOPPING_LANE.to_owned(), lane);
+        }
+        self
+    }
+
+    /// Neither restarts nor waits for the replicas that the plan keeps, and that are already not ready.
+    pub fn ignore_unready(&mut self, plan: &Plan, overview: &Overview) {
+        let kept = plan.wanted().filter(|wanted| wanted.is_stored).map(|wanted| &wanted.unit.name);
+        let ignored: BTreeSet<&String> =
+            kept.filter(|unit| progress(overview, unit, None, true) != Progress::Done).collect();
+        for step in self.lanes.values_mut().flat_map(|lane| &mut lane.steps) {
+            if let Step::Start(units) | Step::Wait(units) = step {
+                units.retain(|unit| !ignored.contains(unit));
+            }
+        }
+    }
+
+    /// Watches the replicas whose version differs from that in `previous`.
+    pub fn monitor_updates(&mut self, plan: &Plan, target: &Target, previous: &Revision) {
+        for (name, Service { state, .. }) in &target.services {
+            let is_update = previous.services.get(name).is_some_and(|old| old.version != state.version);
+            let Some(part) =
+                plan.services.get(name).filter(|_| is_update && !state.is_job && state.monitor_seconds > 0)
+            else {
+                continue;
+            };
+            for wanted in &part.replicas {
+                self.monitor.add(wanted.unit.name.clone(), Duration::from_secs(state.monitor_seconds));
+            }
+        }
     }
 
     pub fn wait_for(unit: &str, timeout: Duration) -> Self {
@@ -183,7 +231,14 @@ impl Rollout {
     }
 
     fn with_lanes(lanes: BTreeMap<String, Lane>, pending: BTreeSet<String>, timeout: Duration) -> Self {
-        Self { lanes, pending, stopping: BTreeMap::new(), timeout, touched: BTreeSet::new() }
+        Self {
+            lanes,
+            pending,
+            stopping: BTreeMap::new(),
+            monitor: Monitor::default(),
+            timeout,
+            touched: BTreeSet::new(),
+        }
     }
 
     pub fn is_done(&self) -> bool {
@@ -198,11 +253,16 @@ impl Rollout {
     pub fn advance(&mut self, overview: &Overview, now: Duration, turn: &mut Turn) -> Result<(), Failure> {
         let names: Vec<String> = self.lanes.keys().cloned().collect();
         for lane in self.lanes.values_mut().filter(|lane| lane.began.is_some()) {
-            if lane.check(overview, now, self.timeout, &self.stopping, turn)? {
+            let is_complete = match lane.steps[0] {
+                Step::Monitor => self.monitor.is_over(turn),
+                _ => lane.check(overview, now, self.timeout, &self.stopping, turn)?,
+            };
+            if is_complete {
                 lane.steps.pop_front();
                 lane.began = None;
             }
         }
+        self.monitor.check(overview, now, turn)?;
         for name in names {
             let lane = &self.lanes[&name];
             let Some(step) =
@@ -251,8 +311,9 @@ impl Rollout {
                     if self.pending.remove(unit) {
                         return Some(Order::Launch { unit: unit.clone(), hold: false });
                     }
+                    // An unhealthy database may be recovering.
                     copies(unit)
-                        .any(|(_, copy)| copy.state.health == Health::Failed)
+                        .any(|(_, copy)| copy.state.health == Health::Failed && !copy.state.is_unhealthy())
                         .then(|| Order::Restart(unit.clone()))
                 };
                 units.iter().filter_map(order).collect()
@@ -263,7 +324,7 @@ impl Rollout {
             }
             Step::Advance { unit, node } => vec![Order::Advance { unit: unit.clone(), node: node.clone() }],
             Step::Restart(unit) => vec![Order::Restart(unit.clone())],
-            Step::Wait(_) => Vec::new(),
+            Step::Wait(_) | Step::AwaitRemoval(_) | Step::Monitor => Vec::new(),
             Step::Stop(units) => {
                 self.stopping.extend(
                     units
@@ -287,14 +348,19 @@ impl Lane {
         turn: &mut Turn,
     ) -> Result<bool, Failure> {
         let (units, node) = match &self.steps[0] {
-            Step::Start(units) | Step::Wait(units) | Step::Stop(units) => (units.as_slice(), None),
+            Step::Start(units) | Step::Wait(units) | Step::Stop(units) | Step::AwaitRemoval(units) => {
+                (units.as_slice(), None)
+            }
             Step::Advance { unit, node } => (std::slice::from_ref(unit), Some(node.as_str())),
             Step::Restart(unit) => (std::slice::from_ref(unit), None),
-            Step::Hold(_) => return Ok(true),
+            Step::Hold(_) | Step::Monitor => return Ok(true),
         };
         let mut is_complete = true;
         for unit in units {
+            let is_removed = matches!(self.steps[0], Step::AwaitRemoval(_));
             let state = match stopping.get(unit) {
+                _ if is_removed && !overview.stopping.contains(unit) => continue,
+                _ if is_removed => progress(overview, unit, None, false),
                 Some(nodes) if nodes.iter().any(|node| is_online(overview, node)) => {
                     progress(overview, unit, None, false)
                 }

@@ -9,6 +9,7 @@ use crate::model::plan::{ServicePlan, Wanted};
 use crate::model::record::{Condition, ServiceState};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::{Service, Target};
+use crate::model::translate::DATA_DIRECTORY;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
@@ -23,6 +24,10 @@ pub(super) enum Step {
     },
     Restart(String),
     Stop(Vec<String>),
+    /// Waits until units that are not in the table any more have stopped.
+    AwaitRemoval(Vec<String>),
+    /// Waits until all new replicas have run for the time in `update_config.monitor`.
+    Monitor,
 }
 
 fn names<'a>(replicas: impl IntoIterator<Item = &'a Wanted>) -> Vec<String> {
@@ -41,8 +46,14 @@ pub(super) fn of_service(
     // An old replica goes first if it does not serve, or if it may hold data or ports.
     let (first, mut serving): (Vec<String>, Vec<String>) = part.obsolete.iter().cloned().partition(|unit| {
         let old = &snapshot.descriptions[unit];
-        let is_in_the_way =
-            old.keeps_data() || old.is_one_per_machine || (old.is_in_place && old.shares_data());
+        // The new replica may take over a file that the old one has changed.
+        let gains_local_data = description.written("1").any(|store| {
+            store.source().starts_with(DATA_DIRECTORY) && old.written("1").all(|other| other != store)
+        });
+        let is_in_the_way = gains_local_data
+            || old.keeps_data()
+            || old.is_one_per_machine
+            || (old.is_in_place && old.shares_data());
         is_in_the_way || old.is_job || progress(overview, unit, None, true) != Progress::Done
     });
     let size = if state.parallelism == 0 { usize::MAX } else { state.parallelism as usize };

@@ -5,12 +5,14 @@ use serde_json::json;
 
 use super::{database, deployed, empty_cluster, placed, target};
 use crate::model::Problem;
-use crate::model::homes::Findings;
+use crate::model::homes::{Findings, FoundCopy};
 use crate::model::snapshot::Snapshot;
 
 /// The machines that have the volume, each with the container that uses it.
 fn found(holders: &[(&str, Option<&str>)]) -> Findings {
-    let holders = holders.iter().map(|(node, user)| ((*node).to_owned(), user.map(str::to_owned)));
+    let holders = holders.iter().map(|(node, user)| {
+        ((*node).to_owned(), FoundCopy { user: user.map(str::to_owned), is_outdated: false })
+    });
     [(Store::of_source("shop_data").unwrap(), holders.collect())].into()
 }
 

@@ -9,7 +9,7 @@ mod translate;
 
 use std::path::Path;
 
-use corediscover_catalog::schedule::inventory::APPLICATIONS;
+use corediscover_catalog::schedule::inventory::{APPLICATIONS, LASTING_CONTAINERS};
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::overview::{CopyView, MachineView, UnitView};
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
@@ -52,7 +52,7 @@ fn empty_cluster() -> Snapshot {
         let machine = MachineView { machine_id: node.to_owned(), ..MachineView::default() };
         snapshot.overview.machines.insert(node.to_owned(), machine);
         let inventory = snapshot.overview.inventories.entry(node.to_owned()).or_default();
-        inventory.abilities.insert(APPLICATIONS.to_owned());
+        inventory.abilities.extend([APPLICATIONS, LASTING_CONTAINERS].map(str::to_owned));
         snapshot.overview.pinnable.insert(node.to_owned());
     }
     snapshot

@@ -16,6 +16,10 @@ pub enum LocalPath {
     Missing,
     File(AttachedFile),
     Directory(LocalTree),
+    /// A regular file that exceeds the limit of attachments.
+    LargeFile {
+        mode: u32,
+    },
     /// It cannot travel, for this reason.
     Unusable(String),
 }
@@ -36,7 +40,16 @@ impl LocalPath {
             Self::Missing => true,
             Self::File(file) => file.content.0.is_empty(),
             Self::Directory(tree) => tree.files.keys().all(is_placeholder),
-            Self::Unusable(_) => false,
+            Self::LargeFile { .. } | Self::Unusable(_) => false,
+        }
+    }
+
+    /// The reason why it cannot travel.
+    pub(super) fn obstacle(&self) -> Option<&str> {
+        match self {
+            Self::LargeFile { .. } => Some("it exceeds the limit of 1 MiB"),
+            Self::Unusable(reason) => Some(reason),
+            _ => None,
         }
     }
 }
@@ -77,9 +90,9 @@ impl<'a> Builder<'a> {
             LocalPath::Directory(_) => {
                 Err(self.problem(key, format!("{shown} is a directory"), "name a file"))
             }
-            LocalPath::Unusable(reason) => Err(self.problem(
+            other => Err(self.problem(
                 key,
-                format!("{shown} cannot be sent: {reason}"),
+                format!("{shown} cannot be sent: {}", other.obstacle().unwrap_or_default()),
                 "use a small, readable file",
             )),
         }
@@ -102,7 +115,9 @@ impl<'a> Builder<'a> {
                     .directories
                     .extend(empty_directories.iter().map(|relative| format!("{path}/{relative}")));
             }
-            LocalPath::Missing | LocalPath::Unusable(_) => self.container.directories.push(path.clone()),
+            LocalPath::Missing | LocalPath::LargeFile { .. } | LocalPath::Unusable(_) => {
+                self.container.directories.push(path.clone());
+            }
         }
         Ok(path)
     }

@@ -3,38 +3,81 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use corediscover_catalog::schedule::attachments::AttachedFile;
+use corediscover_scheduler::model::unit_data::Store;
 use serde_json::Value;
 
 use super::mounts::{KEY, options};
 use super::{Builder, Choice, LocalPath};
 use crate::model::Problem;
 use crate::model::compose::items;
+use crate::model::data::{ChangedFile, FirstContent};
 
 /// Each application has a subdirectory for the data of its relative bind mounts.
 pub const DATA_DIRECTORY: &str = "/var/lib/apps";
 
+/// The directory for the sent files to which an application's containers may write. No application has such a name.
+pub fn sent_directory(application: &str) -> String {
+    format!("{DATA_DIRECTORY}/.sent/{application}")
+}
+
 impl<'a> Builder<'a> {
     pub(super) fn add_local(&mut self, path: &Path, mount: &Value, target: &str) -> Result<(), Problem> {
+        if self.decision(path).is_none() && self.changed_file(target).is_some() {
+            let shown = self.project.relative(path);
+            return Err(self.problem(
+                KEY,
+                format!("a container has changed {shown}, and its next version would start with the file on this computer"),
+                format!(
+                    "to keep the container's file as data, pass `--data {shown}`. If the changes are not needed, pass \
+                     `--files {shown}`"
+                ),
+            ));
+        }
         match self.choose(path)? {
-            Choice::Data => self.add_local_data(path, mount, target),
+            Choice::Data | Choice::Upload => self.add_local_data(path, mount, target),
             Choice::Files => self.add_local_files(path, mount, target),
         }
+    }
+
+    fn changed_file(&self, target: &str) -> Option<&'a ChangedFile> {
+        self.inputs.changed_files.iter().find(|file| file.service == self.name && file.target == target)
+    }
+
+    fn first_content(&self, path: &Path, target: &str) -> Result<Option<FirstContent>, Problem> {
+        let shown = self.project.relative(path);
+        if self.inputs.choices.get(&shown) != Some(&Choice::Upload) {
+            return Ok(self.changed_file(target).cloned().map(FirstContent::Changed));
+        }
+        if matches!(self.local(path), LocalPath::Missing) {
+            return Err(self.problem(
+                KEY,
+                format!("{shown} does not exist, so it cannot be uploaded"),
+                "use --data",
+            ));
+        }
+        Ok(Some(FirstContent::Upload(path.to_owned())))
     }
 
     fn add_local_data(&mut self, path: &Path, mount: &Value, target: &str) -> Result<(), Problem> {
         let (shown, on_machine) = (self.project.relative(path), self.data_path(path));
         let content = self.local(path);
-        if let LocalPath::File(file) = content {
-            self.container.data_files.insert(on_machine.clone(), file.mode);
+        let first_content = self.first_content(path, target)?;
+        if let LocalPath::File(AttachedFile { mode, .. }) | LocalPath::LargeFile { mode } = content {
+            self.container.data_files.insert(on_machine.clone(), *mode);
         } else if mount["read_only"] != true {
             self.container.data_directories.insert(on_machine.clone());
         }
         let seems_a_file = Path::new(target).extension().is_some_and(|end| end != "d");
-        if matches!(content, LocalPath::Missing) && seems_a_file {
+        if let Some(first_content) = first_content {
+            self.first_contents.insert(Store::Path(on_machine.clone()), first_content);
+        } else if matches!(content, LocalPath::Missing) && seems_a_file {
             let text = "does not exist, so as in Compose it becomes a directory, and not a file";
             self.note(KEY, format!("{shown} {text}"));
-        } else if !content.is_empty() && !self.inputs.choices.contains_key(&shown) {
-            let text = if self.mounts_each_file(path) {
+        } else if !content.is_empty() {
+            let text = if self.inputs.choices.contains_key(&shown) {
+                format!("is not sent, so new data starts empty; `--upload {shown}` starts with its content")
+            } else if self.mounts_each_file(path) {
                 "starts empty, because each of its files has its own mount".to_owned()
             } else {
                 format!(
@@ -48,13 +91,13 @@ impl<'a> Builder<'a> {
 
     fn add_local_files(&mut self, path: &Path, mount: &Value, target: &str) -> Result<(), Problem> {
         let (shown, content) = (self.project.relative(path), self.local(path));
+        if let Some(reason) = content.obstacle() {
+            let fix = format!(
+                "copy it into the image with `build:`. If it is data, pass `--upload {shown}` or `--data {shown}`"
+            );
+            return Err(self.problem(KEY, format!("{shown} cannot be sent: {reason}"), fix));
+        }
         let remark = match content {
-            LocalPath::Unusable(reason) => {
-                let fix = format!(
-                    "copy it into the image with `build:`, or pass `--data {shown}` to start with an empty directory"
-                );
-                return Err(self.problem(KEY, format!("{shown} cannot be sent: {reason}"), fix));
-            }
             LocalPath::Missing if self.project.requires_source(mount) => {
                 return Err(self.problem(
                     KEY,
@@ -62,9 +105,9 @@ impl<'a> Builder<'a> {
                     "create it, or correct its path",
                 ));
             }
-            _ if mount["read_only"] != true => {
-                Some("is sent to each replica, and the container's changes to it are not kept")
-            }
+            _ if mount["read_only"] != true => Some(
+                "is sent to each replica, and the next version starts without the container's changes to it",
+            ),
             LocalPath::Missing => {
                 Some("does not exist, so as in Compose the container gets an empty directory")
             }
@@ -100,8 +143,8 @@ impl<'a> Builder<'a> {
         };
         self.choice_by_content(path).ok_or_else(|| {
             let fix = format!(
-                "if it is configuration, {or_read_only}pass `--files {shown}`. If it is data, pass `--data {shown}`, \
-                 which uploads nothing and uses {} on the service's machine",
+                "if it is configuration, {or_read_only}pass `--files {shown}`. If it is data, pass `--upload {shown}` \
+                 to copy it once to {} on the service's machine, or `--data {shown}` to start empty",
                 self.data_path(path)
             );
             self.problem(KEY, format!("{shown} has content on this computer, and {doubt}"), fix)
@@ -115,7 +158,8 @@ impl<'a> Builder<'a> {
             let was_data = version.mounts.iter().any(|mount| mount.source == on_machine);
             if version.sent.contains(&shown) { Some(Choice::Files) } else { was_data.then_some(Choice::Data) }
         });
-        self.inputs.choices.get(&shown).copied().or(stored)
+        let given = self.inputs.choices.get(&shown);
+        given.map(|choice| if *choice == Choice::Files { Choice::Files } else { Choice::Data }).or(stored)
     }
 
     /// Returns `None` if the content could be either configuration or data.

@@ -7,6 +7,7 @@ mod networks;
 mod placement;
 mod ports;
 mod settings;
+mod supervision;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -15,12 +16,14 @@ use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::attachments::{AttachedFile, Attachments, BYTES_MAX, Content, FILES_MAX};
 use corediscover_catalog::schedule::validation::parse_unit;
 use corediscover_registration::application::{LABEL, Registration};
+use corediscover_scheduler::model::unit_data::Store;
 use serde_json::Value;
 
 pub use self::files::{LocalPath, LocalTree, local_paths};
-pub use self::local::DATA_DIRECTORY;
+pub use self::local::{DATA_DIRECTORY, sent_directory};
 use super::compose::{Project, entries, is_unset, items};
-use super::container::{self, ContainerFile};
+use super::container::{self, ContainerFile, VolumeSettings};
+use super::data::{ChangedFile, FirstContent};
 use super::image::{self, Image};
 use super::record::Condition;
 use super::unit::Description;
@@ -34,6 +37,8 @@ const CATALOG_NAME_BYTES_MAX: usize = 57;
 pub enum Choice {
     /// It is data on the service's machine, and starts empty.
     Data,
+    /// It is data, which starts with the content on the workstation.
+    Upload,
     /// Its content travels with the service.
     Files,
 }
@@ -53,6 +58,10 @@ pub struct Inputs {
     pub earlier: Vec<Description>,
     /// By service. A service without an entry gets [`Image::unresolved`].
     pub images: BTreeMap<String, Image>,
+    /// The sent files that running containers have changed.
+    pub changed_files: Vec<ChangedFile>,
+    /// Whether the units must also run on machines with release 0.4.
+    pub is_for_release_0_4: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -62,6 +71,7 @@ pub struct Translated {
     pub attachments: Attachments,
     pub replicas: u32,
     pub parallelism: u32,
+    pub monitor_seconds: u64,
     pub depends_on: BTreeMap<String, Condition>,
 }
 
@@ -70,6 +80,10 @@ pub struct Translation {
     pub services: BTreeMap<String, Translated>,
     /// The differences from Compose that the operator should know.
     pub notes: Vec<String>,
+    /// The volumes that machines create, by name.
+    pub volumes: BTreeMap<String, VolumeSettings>,
+    /// The data that does not start empty.
+    pub first_contents: BTreeMap<Store, FirstContent>,
 }
 
 /// The name of a service's image, which Compose derives from the project if the service is only built.
@@ -93,8 +107,15 @@ pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<
         builders.push(builder);
     }
     problems.extend(placement::place(&mut builders).err());
-    let mut services = BTreeMap::new();
+    let (mut services, mut volumes, mut first_contents) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for mut builder in builders {
+        first_contents.append(&mut builder.first_contents);
+        for request in &builder.container.volumes {
+            volumes.insert(
+                request["Name"].as_str().unwrap_or_default().to_owned(),
+                VolumeSettings::of_request(request),
+            );
+        }
         notes.append(&mut builder.notes);
         let name = builder.name.to_owned();
         match builder.finish() {
@@ -107,7 +128,11 @@ pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<
         problems.push(Problem::new("services", reason, "lower `deploy.replicas`, or split the application"));
     }
     problems.dedup();
-    if problems.is_empty() { Ok(Translation { services, notes }) } else { Err(problems) }
+    if problems.is_empty() {
+        Ok(Translation { services, notes, volumes, first_contents })
+    } else {
+        Err(problems)
+    }
 }
 
 /// Checks the name of an application, which becomes part of unit names, paths and URLs.
@@ -179,6 +204,7 @@ struct Builder<'a> {
     attachments: Attachments,
     /// Whether the service writes to storage that all machines can mount.
     writes_shared_storage: bool,
+    first_contents: BTreeMap<Store, FirstContent>,
     notes: Vec<String>,
 }
 
@@ -203,7 +229,12 @@ impl<'a> Builder<'a> {
                 may_pull: !image.is_pushed(),
                 ..Default::default()
             },
-            description: Description { image, is_job, ..Description::default() },
+            description: Description {
+                image,
+                is_job,
+                is_lasting: !inputs.is_for_release_0_4,
+                ..Description::default()
+            },
             registration: Registration {
                 application: project.name().to_owned(),
                 service: name.to_owned(),
@@ -211,6 +242,7 @@ impl<'a> Builder<'a> {
             },
             attachments: Attachments::default(),
             writes_shared_storage: false,
+            first_contents: BTreeMap::new(),
             notes: Vec::new(),
         }
     }
@@ -243,6 +275,8 @@ impl<'a> Builder<'a> {
                 "write [REGISTRY/]NAME[:TAG], with the name in lower case",
             ));
         }
+        self.keep_host_name();
+        let supervision = self.supervise()?;
         let label = serde_json::json!(self.registration).to_string();
         self.container.create["Labels"][LABEL] = label.into();
         self.container.create["Image"] = self.description.image.reference.clone().into();
@@ -259,7 +293,7 @@ impl<'a> Builder<'a> {
                 "copy the larger files into the image with `build:`",
             ));
         }
-        let text = self.description.render(self.project.name(), self.name, &self.supervision()?);
+        let text = self.description.render(self.project.name(), self.name, &supervision);
         let unit = UnitName { application: self.project.name(), service: self.name, instance: "1" }.unit();
         parse_unit(&unit, &text).map_err(|error| {
             Problem::new(
@@ -280,6 +314,7 @@ impl<'a> Builder<'a> {
             text,
             replicas: self.replicas(),
             parallelism: self.parallelism(),
+            monitor_seconds: self.monitor_seconds(),
             depends_on: depends_on.collect(),
             attachments: self.attachments,
         })

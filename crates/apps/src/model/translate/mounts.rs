@@ -54,6 +54,20 @@ impl Builder<'_> {
                 self.add_anonymous(&path, &["rw"])?;
             }
         }
+        self.add_shared_paths()
+    }
+
+    fn add_shared_paths(&mut self) -> Result<(), Problem> {
+        let fix = "list the paths on the machine, as in `x-shared: [/srv/media]`";
+        for path in texts(&self.service["x-shared"]) {
+            let store = Store::of_source(&path).filter(|store| matches!(store, Store::Path(_)));
+            let Some(store) =
+                store.filter(|store| self.description.stores("1").any(|(own, _)| own == *store))
+            else {
+                return Err(self.problem("x-shared", format!("the service mounts no path {path:?}"), fix));
+            };
+            self.description.shared.insert(store.source().to_owned());
+        }
         Ok(())
     }
 

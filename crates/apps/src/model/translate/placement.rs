@@ -1,12 +1,12 @@
-//! The rules for a service's machines, and the way in which it is restarted and updated.
+//! The rules for a service's machines, and the way in which it is updated.
 
 use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
 
 use super::Builder;
 use crate::model::Problem;
-use crate::model::compose::{entries, integer, nanoseconds, texts};
-use crate::model::unit::{Description, Supervision, is_literal};
+use crate::model::compose::{entries, integer, texts};
+use crate::model::unit::{Description, is_literal};
 
 /// A smaller reservation has no effect on placement.
 const RESERVATION_BYTES_MIN: u64 = 1 << 20;
@@ -72,7 +72,7 @@ impl Builder<'_> {
 
     fn add_rules(&mut self) -> Result<(), Problem> {
         let (service, deploy) = (self.service, &self.service["deploy"]);
-        for key in ["x-pinned", "x-job"] {
+        for key in ["x-pinned", "x-job", "x-restart-unhealthy"] {
             if !service[key].is_null() && !service[key].is_boolean() {
                 return Err(self.problem(key, "it must be true or false", "write it without quotes"));
             }
@@ -204,29 +204,5 @@ impl Builder<'_> {
                 self.note(&format!("depends_on.{name}.restart"), text);
             }
         }
-    }
-
-    pub(super) fn supervision(&self) -> Result<Supervision, Problem> {
-        let policy = &self.service["deploy"]["restart_policy"];
-        let written = policy["condition"].as_str().or(self.service["restart"].as_str()).unwrap_or("always");
-        let restart = match written.split(':').next().unwrap_or_default() {
-            "always" | "any" | "unless-stopped" => "always",
-            "on-failure" => "on-failure",
-            "no" | "none" => "no",
-            _ => {
-                return Err(self.problem(
-                    "restart",
-                    format!("`{written}` is not a policy"),
-                    "use always, on-failure or \"no\"",
-                ));
-            }
-        };
-        let restart_seconds =
-            nanoseconds(&policy["delay"]).map_or(2, |time| time.unsigned_abs() / 1_000_000_000);
-        Ok(Supervision {
-            restart,
-            restart_seconds: restart_seconds.max(1),
-            stop_seconds: self.stop_seconds(),
-        })
     }
 }

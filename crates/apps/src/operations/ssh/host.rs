@@ -1,24 +1,54 @@
 //! The commands that the operations run on a single machine.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use corediscover_fleet::Machine;
+use corediscover_host::console::EXIT_USAGE;
+use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::unit_data::Store;
+use serde::Deserialize;
 use serde_json::Value;
 
+use crate::model::container::VolumeSettings;
+use crate::model::image::PULLED;
+use crate::model::machine_request::{self, Reports};
 use crate::operations::connection::{Completion, Host};
 use crate::relay::Request;
 
-/// Pulls with the Docker configuration on standard input, if there is one. `/run` is in memory.
+/// Pulls with the Docker configuration on standard input, if there is one. `/run` is in memory. A new image
+/// gets a tag in the repository `$1`.
 const PULL: &str = r#"directory=$(mktemp -d -p /run) || exit
     trap 'rm -rf "$directory"' EXIT HUP INT TERM
     cat > "$directory/config.json"
     [ ! -s "$directory/config.json" ] || export DOCKER_CONFIG="$directory"
-    docker pull --quiet "$@""#;
+    repository=$1; shift
+for reference; do :; done
+image_id() { docker image inspect --format '{{.Id}}' -- "$reference" 2> /dev/null; }
+before=$(image_id)
+docker pull --quiet "$@" || exit
+after=$(image_id)
+[ "$after" = "$before" ] || docker tag -- "$reference" "$repository:${after#sha256:}""#;
+
+/// Prints the description of each of these volumes that exists.
+const INSPECT_VOLUMES: &str = r#"volumes=$(docker volume ls --quiet) || exit
+for name; do
+  if printf '%s\n' "$volumes" | grep -qxF -e "$name"; then docker volume inspect --format '{{json .}}' -- "$name" || exit; fi
+done"#;
 
 /// Deletes the volume or path `$1`, unless a container uses the volume.
 const DELETE: &str = r#"case $1 in
     /*) rm -rf --one-file-system -- "$1" ;;
     *) docker info > /dev/null && { ! docker volume inspect -- "$1" > /dev/null 2>&1 || docker volume rm -- "$1"; } ;;
 esac"#;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Volume {
+    name: String,
+    driver: String,
+    options: Option<BTreeMap<String, String>>,
+}
 
 impl Host for Machine {
     fn name(&self) -> &str {
@@ -49,7 +79,7 @@ impl Host for Machine {
         config: Option<&str>,
     ) -> anyhow::Result<Completion> {
         let platform = platform.map(|platform| format!("--platform={platform}"));
-        let words: Vec<&str> = ["sh", "-c", PULL, "sh"]
+        let words: Vec<&str> = ["sh", "-c", PULL, "sh", PULLED]
             .into_iter()
             .chain(platform.as_deref())
             .chain(["--", reference])
@@ -77,9 +107,34 @@ impl Host for Machine {
         Ok(self.run_as_root(&words, &[])?.text())
     }
 
+    fn guard(&self, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>> {
+        Machine::guard(self, request)
+    }
+
+    fn containers(&self, request: &machine_request::Request) -> anyhow::Result<Reports> {
+        let output =
+            self.run_as_root(&[self.program(), "app", "containers"], &serde_json::to_vec(request)?)?;
+        if output.code == i32::from(EXIT_USAGE) {
+            return Ok(Reports::new());
+        }
+        Ok(serde_json::from_str(&output.expect_success(&format!("a request to {}", self.target.name))?)?)
+    }
+
+    fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>> {
+        let output = self.run_as_root(&[&["sh", "-c", INSPECT_VOLUMES, "sh"], names].concat(), &[])?;
+        let parse = |line: &str| {
+            let Volume { name, driver, options } = serde_json::from_str(line)?;
+            Ok((name, VolumeSettings { driver, options: options.unwrap_or_default() }))
+        };
+        output.expect_success("a query of Docker")?.lines().map(parse).collect()
+    }
+
+    fn upload(&self, source: &Path, store: &Store) -> anyhow::Result<()> {
+        Machine::upload(self, source, store, &format!("{:016x}", rand::random::<u64>()))
+    }
+
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion> {
-        let (Store::Volume { name: source, .. } | Store::Path(source)) = store;
-        let output = self.run_as_root(&["sh", "-c", DELETE, "sh", source], &[])?;
+        let output = self.run_as_root(&["sh", "-c", DELETE, "sh", store.source()], &[])?;
         Ok(output.expect_success("the command").map_or_else(Completion::Failed, |_| Completion::Succeeded))
     }
 }

@@ -8,10 +8,11 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_fleet::commands::session::Session;
 use corediscover_fleet::{Machine, on_all};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
+use corediscover_scheduler::guard::HOLDER;
 use corediscover_scheduler::model::unit_data::Store;
 
 use crate::model::clashes::MachineFacts;
-use crate::model::homes::Findings;
+use crate::model::homes::{Findings, FoundCopy};
 
 /// Prints a line for each store: `-` if there is no such data, or else `+` and the running containers that use it.
 /// Unrelated containers often share a directory, so only those of the Compose project `$1` count there.
@@ -52,18 +53,19 @@ pub(super) fn find_stores(
     stores: &BTreeSet<Store>,
 ) -> anyhow::Result<Findings> {
     let mut findings = Findings::new();
-    let sources: Vec<&str> = stores
-        .iter()
-        .map(|(Store::Volume { name: source, .. } | Store::Path(source))| source.as_str())
-        .collect();
+    let sources: Vec<&str> = stores.iter().map(Store::source).collect();
     for (node, text) in
         on_nodes(session, overview, FIND_STORES, &[&[application], sources.as_slice()].concat())?
     {
         for (store, users) in
             stores.iter().zip(text.lines()).filter_map(|(store, line)| Some((store, line.strip_prefix('+')?)))
         {
-            let user = users.split_whitespace().find(|name| !name.starts_with(PREFIX)).map(str::to_owned);
-            findings.entry(store.clone()).or_default().insert(node.clone(), user);
+            let is_foreign = |name: &&str| !name.starts_with(PREFIX) && !name.starts_with(HOLDER);
+            let user = users.split_whitespace().find(is_foreign).map(str::to_owned);
+            findings
+                .entry(store.clone())
+                .or_default()
+                .insert(node.clone(), FoundCopy { user, is_outdated: false });
         }
     }
     Ok(findings)

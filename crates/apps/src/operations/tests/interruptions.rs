@@ -12,12 +12,9 @@ use histories::soak;
 use serde_json::Value;
 
 use super::simulation::{Command, Fault, FaultKind, Step, Terminal, TestCluster};
-use super::{BROKEN, FIRST, SECOND, cluster_after};
+use super::{BROKEN, FIRST, SECOND, Shop, cluster_after};
 use crate::model::record::Record;
 use crate::relay::Request;
-
-/// The time for an old replica to stop, if the interrupted command had just removed it.
-const STOP_TIME: Duration = Duration::from_secs(5);
 
 /// The record that a request stores, without the time of its lease.
 fn stored_record(step: &Step) -> Option<Record> {
@@ -103,7 +100,6 @@ fn interrupted_first_deployment_is_finished_by_repeating_it() {
 fn interrupted_update_is_finished_by_repeating_it() {
     interrupt_at_every_step(&cluster_after(&[FIRST]), &SECOND.deploy(), |cluster| {
         cluster.run(&SECOND.deploy()).assert_success();
-        cluster.wait(STOP_TIME);
         SECOND.assert_runs_on(cluster);
         let observations = cluster.take_observations();
         assert_eq!(observations.started, ["db:2", "migrate:2", "web:2", "web:2"]);
@@ -129,10 +125,10 @@ fn interrupted_failing_update_is_undone_by_repeating_it() {
 fn interrupted_rollback_is_finished_by_repeating_it() {
     let history = ["deploy: succeeded", "deploy: succeeded", "rollback 1: succeeded"];
     interrupt_at_every_step(&cluster_after(&[FIRST, SECOND]), &Command::Rollback(None), |cluster| {
-        // Known defect: once the success is on record, a repeated rollback without a number undoes the first one.
-        let number = (cluster.history() == history).then_some(1);
-        cluster.run(&Command::Rollback(number)).assert_success();
-        cluster.wait(STOP_TIME);
+        // A command that has released its lease has ended, and another rollback would return to revision 2.
+        if cluster.history() != history || cluster.has_lease() {
+            cluster.run(&Command::Rollback(None)).assert_success();
+        }
         FIRST.assert_runs_on(cluster);
         let observations = cluster.take_observations();
         assert_eq!(observations.started, ["db:1", "web:1", "web:1"]);
@@ -156,4 +152,25 @@ fn ctrl_c_stops_an_update_and_releases_the_lease() {
     assert_eq!(cluster.containers(), ["db:2", "web:1", "web:1"]);
     let run = cluster.run(&SECOND.deploy());
     assert!(!run.assert_success().output.contains("is still running"), "{}", run.output);
+}
+
+#[test]
+fn ctrl_c_keeps_a_removal_from_deleting_the_data() {
+    let cluster = cluster_after(&[FIRST]);
+    let steps = cluster.fork().run(&Command::RemoveWithVolumes).steps;
+    let releases = |step: &Step| matches!(step, Step::Write(request) if request.starts_with("Release"));
+    let fault = Fault { step: steps.iter().position(releases).unwrap(), kind: FaultKind::CtrlC };
+    let run = Terminal::new(&cluster).with_fault(fault).run(&Command::RemoveWithVolumes);
+    assert_eq!(run.assert_prints("the remaining data stays").status, None);
+    assert_eq!(cluster.volumes().len(), 1);
+}
+
+#[test]
+fn repeated_failing_update_admits_that_the_new_database_stays() {
+    let (cluster, broken) = (cluster_after(&[FIRST]), Shop { db: "db:2", ..BROKEN }.deploy());
+    let steps = cluster.fork().run(&broken).steps;
+    let runs_job = |step: &Step| matches!(step, Step::Write(request) if request.contains("migrate@job-"));
+    let fault = Fault { step: steps.iter().position(runs_job).unwrap(), kind: FaultKind::Kill };
+    Terminal::new(&cluster).with_fault(fault).run(&broken);
+    cluster.run(&broken).assert_failure().assert_prints("the new version of db stays");
 }

@@ -1,6 +1,8 @@
 //! Runs the operations against a cluster in memory, which [`simulation`] describes.
 
 mod commands;
+mod containers;
+mod data;
 mod interruptions;
 mod lease;
 mod simulation;

@@ -1,12 +1,14 @@
 //! Implements the operations' traits in memory. Each call that would use SSH is one step of the [`Terminal`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::console::Console;
+use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::signers::KeyFiles;
@@ -16,7 +18,9 @@ use serde_json::{Value, json};
 use super::terminal::Terminal;
 use super::world::{NODES, World};
 use crate::model::clashes::MachineFacts;
-use crate::model::homes::Findings;
+use crate::model::container::VolumeSettings;
+use crate::model::homes::{Findings, FoundCopy};
+use crate::model::machine_request::{self, Reports};
 use crate::model::short_digest;
 use crate::operations::connection::{Completion, Connection, Host};
 use crate::operations::images::Builder;
@@ -24,13 +28,15 @@ use crate::operations::process::Process;
 use crate::relay::Request;
 
 pub(super) struct MemoryConnection<'a> {
-    terminal: &'a Terminal<'a>,
+    pub terminal: &'a Terminal<'a>,
     hosts: Vec<MemoryHost<'a>>,
 }
 
 impl<'a> MemoryConnection<'a> {
     pub(super) fn new(terminal: &'a Terminal<'a>) -> Self {
-        Self { terminal, hosts: NODES.map(|node| MemoryHost { terminal, node }).into() }
+        let reachable =
+            NODES.into_iter().filter(|node| terminal.cluster.world().machines[node].is_reachable());
+        Self { terminal, hosts: reachable.map(|node| MemoryHost { terminal, node }).collect() }
     }
 }
 
@@ -75,8 +81,7 @@ impl Connection for MemoryConnection<'_> {
     }
 
     fn signers(&self) -> anyhow::Result<Vec<Signer>> {
-        self.terminal
-            .read("signers".into(), |world| Ok(vec![world.machines[self.hosts[0].node].signer.clone()]))
+        self.terminal.read("signers".into(), |world| Ok(vec![world.machines[NODES[0]].signer.clone()]))
     }
 
     fn domain(&self) -> String {
@@ -87,8 +92,13 @@ impl Connection for MemoryConnection<'_> {
         self.terminal.read(format!("find {stores:?}"), |world| {
             let mut findings = Findings::new();
             for host in &self.hosts {
-                for store in world.machines[host.node].stores.intersection(stores) {
-                    findings.entry(store.clone()).or_default().insert(host.node.to_owned(), None);
+                for store in
+                    world.machines[host.node].disk.copies.keys().filter(|store| stores.contains(store))
+                {
+                    findings
+                        .entry(store.clone())
+                        .or_default()
+                        .insert(host.node.to_owned(), FoundCopy::default());
                 }
             }
             Ok(findings)
@@ -140,7 +150,7 @@ impl Host for MemoryHost<'_> {
     fn inspect_image(&self, reference: &str) -> anyhow::Result<Value> {
         self.terminal.read(format!("inspect {reference} on {}", self.node), |world| {
             ensure!(world.machines[self.node].images.contains(reference), "no such image");
-            let repository = reference.split(':').next().unwrap();
+            let repository = reference.split([':', '@']).next().unwrap();
             Ok(json!({"RepoDigests": [format!("{repository}@sha256:{}", short_digest(reference, 64))]}))
         })
     }
@@ -175,22 +185,66 @@ impl Host for MemoryHost<'_> {
         })
     }
 
+    fn guard(&self, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>> {
+        send_to_guard(self.terminal, self.node, request)
+    }
+
+    fn containers(&self, request: &machine_request::Request) -> anyhow::Result<Reports> {
+        let description = format!("{request:?} on {}", self.node);
+        match request {
+            machine_request::Request::RemoveImages { images } => self.terminal.write(description, |world| {
+                let is_removed = |name: &String| {
+                    images.iter().any(|image| [&image.source, &image.reference].contains(&name))
+                };
+                world.machine(self.node).images.retain(|name| !is_removed(name));
+                Ok(Reports::new())
+            }),
+            _ => self.terminal.read(description, |_| Ok(Reports::new())),
+        }
+    }
+
+    fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>> {
+        self.terminal.read(format!("volumes {names:?} on {}", self.node), |world| {
+            let sources = world.machines[self.node].disk.copies.keys().map(Store::source);
+            let plain = || VolumeSettings { driver: "local".to_owned(), options: BTreeMap::new() };
+            Ok(sources
+                .filter(|source| names.contains(source))
+                .map(|name| (name.to_owned(), plain()))
+                .collect())
+        })
+    }
+
+    fn upload(&self, _: &Path, _: &Store) -> anyhow::Result<()> {
+        panic!("uploads are not simulated")
+    }
+
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion> {
         self.terminal.write(format!("delete {store} on {}", self.node), |world| {
-            let machine = world.machines.get_mut(self.node).unwrap();
-            let is_used =
-                machine.containers.values().any(|one| one.is_running() && one.writes.contains(store));
-            if is_used {
-                // Only Docker refuses; `rm` would delete the files of a running container.
-                assert!(
-                    !matches!(store, Store::Path(_)),
-                    "{store} is deleted while a container writes to it"
-                );
+            let machine = world.machine(self.node);
+            // Only Docker refuses; `rm` would delete the files of a running container.
+            if matches!(store, Store::Volume { .. })
+                && (machine.is_in_use(store) || machine.is_written(store))
+            {
                 return Ok(Completion::Failed(anyhow!("volume is in use")));
             }
-            machine.stores.remove(store);
+            assert!(!machine.is_written(store), "{store} is deleted while a container writes to it");
+            machine.disk.copies.remove(store);
+            world.oracle.delete(store);
             Ok(Completion::Succeeded)
         })
+    }
+}
+
+pub(super) fn send_to_guard(
+    terminal: &Terminal<'_>,
+    node: &str,
+    request: &guard::Request,
+) -> anyhow::Result<Option<Vec<CopyReport>>> {
+    let (description, serve) =
+        (format!("{request:?} on {node}"), |world: &mut World| Ok(Some(world.machine(node).guard(request))));
+    match request {
+        guard::Request::Inspect { .. } => terminal.read(description, serve),
+        _ => terminal.write(description, serve),
     }
 }
 
@@ -204,5 +258,9 @@ impl Builder for NoImages {
 
     fn inspect_image(&self, _: &str) -> anyhow::Result<Value> {
         bail!("no such image")
+    }
+
+    fn is_named_after_directory(&self) -> anyhow::Result<bool> {
+        Ok(true)
     }
 }

@@ -1,118 +1,20 @@
-//! A machine whose real executor controls simulated containers.
-//!
-//! The tag of an image selects its behaviour: `crashes` exits with an error, `unhealthy` fails its healthcheck, and
-//! `missing` cannot be pulled. All other images work.
+//! A machine whose real executor and guard control simulated containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corediscover_catalog::schedule::application::UnitName;
-use corediscover_catalog::schedule::inventory::{APPLICATIONS, ATTACHMENTS};
+use corediscover_catalog::schedule::inventory::{APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS};
 use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
 use corediscover_catalog::schedule::pins::Marker;
-use corediscover_catalog::schedule::rows::SignedUnit;
-use corediscover_catalog::schedule::services::LocalService;
 use corediscover_catalog::schedule::signer::Signer;
-use corediscover_scheduler::model::executor::{Executor, Inputs, Observed};
+use corediscover_scheduler::model::executor::{Executor, Inputs};
+use corediscover_scheduler::model::guard::{self, CopyReport, Records};
+use corediscover_scheduler::model::run_status::{Obstacle, RunStatus};
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::signing::check_signers;
 
-use crate::model::unit::Description;
-
-/// A container with data stops slowly, so that a successor that starts too early overlaps with it.
-const FLUSH_TIME: Duration = Duration::from_secs(4);
-
-#[derive(Clone, Copy, PartialEq)]
-enum State {
-    Starting,
-    Healthy,
-    Unhealthy,
-    CrashLoop,
-    JobFinished,
-    JobFailed,
-    Stopping { until: Duration },
-}
-
-#[derive(Clone)]
-pub(super) struct Container {
-    pub name: String,
-    pub service: String,
-    pub image: String,
-    pub writes: Vec<Store>,
-    state: State,
-    /// The state that follows `Starting`.
-    outcome: State,
-    started: Duration,
-    is_withdrawn: bool,
-}
-
-impl Container {
-    fn start(unit: &SignedUnit, now: Duration) -> Self {
-        let name = UnitName::parse(&unit.name).unwrap();
-        let description = Description::parse(&unit.text);
-        let stores = description.stores(name.instance);
-        Self {
-            name: name.container(),
-            service: name.service.to_owned(),
-            image: description.image.source.clone(),
-            writes: stores.filter_map(|(store, is_writable)| is_writable.then_some(store)).collect(),
-            state: State::Starting,
-            outcome: match description.image.source.rsplit(':').next() {
-                Some("crashes") if description.is_job => State::JobFailed,
-                _ if description.is_job => State::JobFinished,
-                Some("crashes") => State::CrashLoop,
-                Some("unhealthy") => State::Unhealthy,
-                _ => State::Healthy,
-            },
-            started: now,
-            is_withdrawn: false,
-        }
-    }
-
-    pub(super) fn is_running(&self) -> bool {
-        !matches!(self.state, State::JobFinished | State::JobFailed)
-    }
-
-    pub(super) fn is_serving(&self) -> bool {
-        self.state == State::Healthy && !self.is_withdrawn
-    }
-
-    pub(super) fn is_unhealthy(&self) -> bool {
-        self.state == State::Unhealthy
-    }
-
-    fn observed(&self) -> Observed {
-        let observed = match self.state {
-            State::Starting => systemd_state("activating", "start", "success"),
-            State::Healthy | State::Unhealthy => systemd_state("active", "running", "success"),
-            State::CrashLoop => systemd_state("activating", "auto-restart", "exit-code"),
-            State::JobFinished => systemd_state("active", "exited", "success"),
-            State::JobFailed => systemd_state("failed", "failed", "exit-code"),
-            State::Stopping { .. } => systemd_state("deactivating", "stop", "success"),
-        };
-        Observed { activation: self.started.as_secs().to_string(), ..observed }
-    }
-
-    fn registration(&self, unit: &str) -> Option<LocalService> {
-        matches!(self.state, State::Healthy | State::Unhealthy).then(|| LocalService {
-            id: self.name.clone(),
-            name: self.service.clone(),
-            source: unit.to_owned(),
-            failing: self.is_unhealthy().then(|| "its check is critical".to_owned()),
-            withdrawn: self.is_withdrawn,
-        })
-    }
-}
-
-fn systemd_state(active: &str, sub: &str, result: &str) -> Observed {
-    Observed {
-        load: "loaded".into(),
-        active: active.into(),
-        sub: sub.into(),
-        result: result.into(),
-        ..Observed::default()
-    }
-}
+use super::container::{Container, State, seconds, systemd_state};
+use super::disk::MemoryDisk;
 
 #[derive(Clone)]
 pub(super) struct Machine {
@@ -120,11 +22,16 @@ pub(super) struct Machine {
     pub report: Report,
     /// By unit name.
     pub containers: BTreeMap<String, Container>,
-    pub stores: BTreeSet<Store>,
-    /// The images that a command has pulled by their tags.
+    pub disk: MemoryDisk,
+    /// The references of the images that commands have pulled.
     pub images: BTreeSet<String>,
+    /// When the machine lost its power, if it is off.
+    pub off_since: Option<Duration>,
+    pub accepts_ssh: bool,
+    records: Records,
+    statuses: BTreeMap<String, RunStatus>,
     executor: Executor,
-    /// The last assignment of each unit that the machine has ever had.
+    /// The last accepted assignment of each unit that the machine has ever had.
     accepted: BTreeMap<String, Assignment>,
 }
 
@@ -133,16 +40,35 @@ impl Machine {
         let mut report = Report { machine_id: format!("{id:032x}"), ..Report::default() };
         report.signers.insert(signer.fingerprint());
         report.markers.system = Some(Marker::from_u128(id));
-        report.inventory.abilities = [APPLICATIONS, ATTACHMENTS].map(str::to_owned).into();
+        report.inventory.abilities =
+            [APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS].map(str::to_owned).into();
+        let mut disk = MemoryDisk::default();
+        disk.id_prefix = id.to_string();
         Self {
             signer,
             report,
             containers: BTreeMap::new(),
-            stores: BTreeSet::new(),
+            disk,
             images: BTreeSet::new(),
+            off_since: None,
+            accepts_ssh: true,
+            records: Records::default(),
+            statuses: BTreeMap::new(),
             executor: Executor::default(),
             accepted: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn is_reachable(&self) -> bool {
+        self.off_since.is_none() && self.accepts_ssh
+    }
+
+    pub(super) fn power_off(&mut self, now: Duration) {
+        self.off_since.get_or_insert(now);
+        self.executor = Executor::default();
+        self.containers.clear();
+        self.statuses.clear();
+        self.report.units.clear();
     }
 
     /// Returns whether the registry has the image.
@@ -152,31 +78,72 @@ impl Machine {
         exists
     }
 
-    /// Panics if the operations have submitted a unit that a real machine would refuse.
-    fn accept(&mut self, plan: Plan) -> BTreeMap<String, Assignment> {
+    pub(super) fn guard(&mut self, request: &guard::Request) -> Vec<CopyReport> {
+        self.records.serve(request, &mut self.disk).unwrap()
+    }
+
+    pub(super) fn is_written(&self, store: &Store) -> bool {
+        self.containers.values().any(|one| one.is_running() && one.writes.contains(store))
+    }
+
+    /// Whether Docker would refuse to delete the volume. A container in a crash loop is stopped most of the time.
+    pub(super) fn is_in_use(&self, store: &Store) -> bool {
+        let mut containers =
+            self.containers.values().filter(|one| one.is_running() && one.state != State::CrashLoop);
+        self.records.held_volumes(|_| false).contains(store.source())
+            || containers.any(|one| one.writes.contains(store))
+    }
+
+    /// Returns the reasons for the units that are older than accepted ones. Panics for an invalid signature.
+    fn accept(&mut self, plan: &Plan) -> BTreeMap<String, String> {
+        let mut refusals = BTreeMap::new();
         for assignment in &plan.units {
             let unit = &assignment.unit;
             let earlier = self.accepted.get(&unit.name).map(|earlier| &earlier.unit);
-            if earlier != Some(unit) {
+            if earlier.is_some_and(|earlier| earlier.version > unit.version) {
+                refusals.insert(unit.name.clone(), "its version is older than an accepted one".to_owned());
+            } else if earlier != Some(unit) {
                 check_signers(unit, &plan.cluster, std::slice::from_ref(&self.signer)).unwrap();
-                assert!(
-                    earlier.is_none_or(|earlier| earlier.version <= unit.version),
-                    "{unit:?} is outdated"
-                );
                 self.accepted.insert(unit.name.clone(), assignment.clone());
             }
         }
         self.report.epoch = plan.epoch;
-        plan.units.into_iter().map(|assignment| (assignment.unit.name.clone(), assignment)).collect()
+        refusals
     }
 
-    /// Runs one step of the executor, and returns the images of the containers that it has started.
-    pub(super) fn step(&mut self, plan: Plan, now: Duration) -> Vec<String> {
-        self.containers.retain(|_, one| !matches!(one.state, State::Stopping { until } if now >= until));
-        for container in self.containers.values_mut().filter(|one| one.state == State::Starting) {
-            container.state = container.outcome;
+    /// Does the work of the units' main processes, and returns the units whose containers have started.
+    fn supervise(&mut self, now: Duration) -> Vec<String> {
+        let mut started = Vec::new();
+        for (unit, container) in &mut self.containers {
+            let status = self.statuses.entry(unit.clone()).or_default();
+            if matches!(container.state, State::Waiting | State::CrashLoop) {
+                status.obstacle =
+                    self.records.obstacle(&container.guarded, &self.disk).unwrap().map(Obstacle::Data);
+                if status.obstacle.is_some() {
+                    container.state = State::Waiting;
+                    continue;
+                }
+                for store in &container.writes {
+                    self.disk.copies.entry(store.clone()).or_default();
+                }
+                self.records.record(unit, &container.guarded, &mut self.disk).unwrap();
+            }
+            if container.state == State::Waiting {
+                container.start(status, now);
+                started.push(unit.clone());
+            }
+            container.tick(status, now);
         }
-        let assignments = self.accept(plan);
+        self.containers.retain(|_, one| !matches!(one.state, State::Stopping { until } if now >= until));
+        started
+    }
+
+    /// Runs one step of the executor, and returns the images of the containers that have started.
+    pub(super) fn step(&mut self, plan: Plan, now: Duration) -> Vec<String> {
+        let started = self.supervise(now).iter().map(|unit| self.containers[unit].image.clone()).collect();
+        let refusals = self.accept(&plan);
+        let assignments =
+            plan.units.into_iter().map(|assignment| (assignment.unit.name.clone(), assignment)).collect();
         let observe = |unit: String| {
             let observed = self.containers.get(&unit).map(Container::observed);
             (unit, observed.unwrap_or_else(|| systemd_state("inactive", "dead", "success")))
@@ -186,31 +153,34 @@ impl Machine {
         let inputs = Inputs {
             now,
             assignments: Some(&assignments),
-            refusals: &BTreeMap::new(),
+            refusals: &refusals,
             has_lease: true,
             systemd: &self.executor.units_to_observe().into_iter().map(observe).collect(),
             services: Some(&services),
         };
+        self.executor.set_run_statuses(&self.statuses, seconds(now));
         let actions = self.executor.step(&inputs);
         self.report.units = self.executor.states(&inputs);
         for request in self.executor.image_requests() {
             self.executor.finish_request(&request, Ok(()), now);
         }
+
         self.containers.retain(|unit, one| one.is_running() || self.report.units.contains_key(unit));
+        self.statuses.retain(|unit, _| self.report.units.contains_key(unit));
         for (unit, container) in &mut self.containers {
             container.is_withdrawn = actions.withdrawn.contains(&container.name);
             if actions.stop.contains(unit) {
-                let until = if container.writes.is_empty() { now } else { now + FLUSH_TIME };
-                container.state = State::Stopping { until };
+                container.stop(now);
             }
         }
-        let mut started = Vec::new();
-        let installed = self.executor.installed().map(|installed| &installed.assignment.unit);
-        for unit in installed.filter(|unit| actions.start.contains(&unit.name)) {
-            let container = Container::start(unit, now);
-            started.push(container.image.clone());
-            self.stores.extend(container.writes.iter().cloned());
-            let replaced = self.containers.insert(unit.name.clone(), container);
+        let installed = self.executor.installed().map(|installed| &installed.assignment);
+        for Assignment { unit, restarts, .. } in
+            installed.filter(|one| actions.start.contains(&one.unit.name))
+        {
+            let status = self.statuses.entry(unit.name.clone()).or_default();
+            status.prepare(*restarts);
+            status.obstacle = None;
+            let replaced = self.containers.insert(unit.name.clone(), Container::new(unit, now));
             assert!(replaced.is_none_or(|old| !old.is_running()), "{} was started twice", unit.name);
         }
         started

@@ -3,19 +3,27 @@
 //! | module | real | simulated |
 //! |---|---|---|
 //! | [`servers`] | the catalog with its tables and KV store, the API's JSON, and the planner | Raft and the HTTP routes |
-//! | [`machine`] | the executor's decisions, and the verification of signatures | systemd, Docker and health checks |
+//! | [`machine`], [`container`], [`disk`] | the decisions of the executor and the guard, and the verification of signatures | systemd, Docker, disks and health checks |
 //! | [`world`] | | the clock and the RNG |
-//! | [`terminal`], [`connection`] | the operations, and signing with `ssh-keygen` | SSH, Compose, signals and faults |
+//! | [`terminal`], [`command`], [`connection`], [`moves`] | the operations, and signing with `ssh-keygen` | SSH, Compose, copying, signals and faults |
 //!
 //! Time passes only when a command begins or sleeps, or a test waits, so the same commands always give the same run.
-//! After each tick of the clock, the world checks that no data has two writers.
+//! After each tick of the clock, the [`oracle`] checks that no container has empty or stale data, or a second writer.
+//! [`model`] runs random sequences of commands and [`events`].
 //!
 //! A new command is a variant of [`Command`], and a new fault of the workstation is one of [`FaultKind`]. The behaviour
-//! of a container belongs in [`machine`], and a rule that must always hold in `World::observe`. A request that is not
+//! of a container belongs in [`container`], and a rule that must always hold in [`oracle`]. A request that is not
 //! simulated, such as a build or a push, panics.
 
+mod command;
 mod connection;
+mod container;
+mod disk;
+mod events;
 mod machine;
+mod model;
+mod moves;
+mod oracle;
 mod servers;
 mod terminal;
 mod world;
@@ -28,8 +36,9 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_scheduler::signing::SigningKey;
 use tempfile::TempDir;
 
+pub(super) use self::command::{Command, MoveKind};
 use self::connection::MemoryConnection;
-pub(super) use self::terminal::{Command, Fault, FaultKind, Run, Step, Terminal};
+pub(super) use self::terminal::{Fault, FaultKind, Run, Step, Terminal};
 use self::world::{Observations, Past, World};
 use crate::model::summary::{HistoryRow, ReplicaRow};
 use crate::operations::ledger::Ledger;
@@ -92,6 +101,10 @@ impl TestCluster {
         HistoryRow::all(&ledger.record).iter().map(|row| format!("{}: {}", row.action, row.outcome)).collect()
     }
 
+    pub(super) fn has_lease(&self) -> bool {
+        self.inspect(|remote| Ledger::read(remote, APPLICATION)).record.lease.is_some()
+    }
+
     pub(super) fn overview(&self) -> Overview {
         self.world().servers.schedule().overview()
     }
@@ -109,7 +122,7 @@ impl TestCluster {
     pub(super) fn volumes(&self) -> Vec<String> {
         let mut volumes = Vec::new();
         for (node, machine) in &self.world().machines {
-            volumes.extend(machine.stores.iter().map(|store| format!("{store} on {node}")));
+            volumes.extend(machine.disk.copies.keys().map(|store| format!("{store} on {node}")));
         }
         volumes
     }

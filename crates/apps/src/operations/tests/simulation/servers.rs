@@ -12,11 +12,16 @@ use corediscover_catalog::network::{ContainerNetwork, Join, JoinRequest, Network
 use corediscover_catalog::schedule::messages::Report;
 use corediscover_catalog::schedule::overview::{ScheduleQuery, ScheduleRows};
 use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
+use corediscover_catalog::state::Depth;
+use corediscover_catalog::state::tables::restoring::RestorePart;
 use corediscover_catalog::state::{Catalog, Command, KvQuery, Reply, TableCommand};
 use corediscover_scheduler::model::liveness::Assessment;
 use corediscover_scheduler::model::planner::decide;
+use corediscover_scheduler::model::restore::{UnitRestore, changes_for};
 use corediscover_scheduler::operations::transport;
+use serde_json::json;
 
+use crate::model::record::PREFIX;
 use crate::relay::{Request, Response};
 
 const KV: &str = "/v1/kv/";
@@ -24,14 +29,21 @@ const NETWORKS: &str = "/v1/network/networks/";
 
 #[derive(Clone)]
 pub(super) struct Servers {
-    catalog: Catalog,
+    pub catalog: Catalog,
     /// Whether the planner has seen the current table. Planning takes much of the tests' time.
     is_planned: bool,
+    assessment: Assessment,
+    restores: u64,
 }
 
 impl Servers {
     pub(super) fn new() -> Self {
-        let mut servers = Self { catalog: Catalog::default(), is_planned: false };
+        let mut servers = Self {
+            catalog: Catalog::default(),
+            is_planned: false,
+            assessment: Assessment::default(),
+            restores: 0,
+        };
         servers.apply(Command::ClusterBorn { cluster_id: ClusterId::from_random(1) }).unwrap();
         servers.apply(Command::Protocol { number: protocol::CURRENT }).unwrap();
         servers
@@ -76,13 +88,43 @@ impl Servers {
         }
     }
 
-    /// Runs the planner, with the assessment that all machines are alive.
-    pub(super) fn plan(&mut self) {
+    pub(super) fn plan(&mut self, assessment: Assessment) {
+        self.is_planned &= std::mem::replace(&mut self.assessment, assessment) == self.assessment;
         if !std::mem::replace(&mut self.is_planned, true)
-            && let Some(decision) = decide(self.schedule(), &Assessment::default(), |_| true, 0)
+            && let Some(decision) = decide(self.schedule(), &self.assessment, |_| true, 0)
         {
             self.change_schedule(ScheduleCommand::Decide(decision)).unwrap();
         }
+    }
+
+    /// `snapshot restore`
+    pub(super) fn restore(&mut self, saved: &Catalog) {
+        self.restores += 1;
+        self.is_planned = false;
+        let bytes = saved.to_bytes(Depth::Full).unwrap().into();
+        self.apply(Command::Table(TableCommand::Restoring(RestorePart {
+            id: self.restores,
+            number: 0,
+            last: true,
+            bytes,
+        })))
+        .unwrap();
+    }
+
+    /// `snapshot restore -only-units`. Returns the reasons for the skipped units.
+    pub(super) fn restore_units(&mut self, saved: &Catalog) -> Vec<String> {
+        let plan = UnitRestore::new(self.schedule(), saved.table());
+        for submission in plan.submissions {
+            self.change_schedule(ScheduleCommand::Change(changes_for(saved.table(), submission))).unwrap();
+        }
+        plan.skipped.into_values().collect()
+    }
+
+    pub(super) fn delete_record(&mut self, application: &str) {
+        self.transact(
+            &json!([{"KV": {"Verb": "delete", "Key": format!("{PREFIX}{application}")}}]).to_string(),
+        )
+        .unwrap();
     }
 
     pub(super) fn serve_scheduler(&mut self, request: &transport::Request) -> anyhow::Result<String> {

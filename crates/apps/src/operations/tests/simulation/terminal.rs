@@ -2,77 +2,25 @@
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::Path;
+
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
-use super::connection::{MemoryConnection, NoImages};
+use super::command::Command;
 use super::world::{Event, World};
 use super::{APPLICATION, TestCluster};
-use crate::model::compose::Project;
-use crate::model::translate::Inputs;
-use crate::operations::Reporter;
-use crate::operations::control::Controller;
-use crate::operations::deploy::{ImageOptions, Options, deploy};
-use crate::operations::process::{DeferredSignal, Process};
-use crate::operations::removal::remove;
 
-const TIMEOUT: Duration = Duration::from_mins(2);
+use crate::operations::Reporter;
+
+use crate::operations::process::{DeferredSignal, Process};
+
 const FORMED_AT: Timestamp = Timestamp::constant(1_700_000_000, 0);
 /// A command that never ends fails its test at this number of requests.
 const STEPS_MAX: usize = 10_000;
-
-pub(crate) enum Command {
-    /// The services in the form that `docker compose config` prints. They may use the volume `data`.
-    Deploy(Value),
-    Rollback(Option<u64>),
-    Scale {
-        service: &'static str,
-        replicas: u32,
-    },
-    Restart {
-        service: &'static str,
-    },
-    Remove,
-    RemoveWithVolumes,
-}
-
-impl Command {
-    fn execute(&self, terminal: &Terminal<'_>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
-        let connection = &mut MemoryConnection::new(terminal);
-        let controller = Controller { connection, application: APPLICATION, timeout: TIMEOUT };
-        match *self {
-            Self::Deploy(ref services) => {
-                let model = json!({
-                    "name": APPLICATION,
-                    "services": services,
-                    "networks": {"default": {"name": format!("{APPLICATION}_default")}},
-                    "volumes": {"data": {"name": format!("{APPLICATION}_data")}},
-                });
-                let project = Project::new(Path::new("/project"), model, Value::Null);
-                let options = Options {
-                    dry_run: false,
-                    images: ImageOptions::default(),
-                    choices: Vec::new(),
-                    timeout: TIMEOUT,
-                };
-                deploy(connection, &NoImages, &project, Inputs::default(), &options, reporter)
-            }
-            Self::Rollback(number) => controller.rollback(number, reporter),
-            Self::Scale { service, replicas } => {
-                controller.scale(&[(service.to_owned(), replicas)], reporter)
-            }
-            Self::Restart { service } => controller.restart(&[service.to_owned()], reporter),
-            Self::Remove => remove(connection, APPLICATION, false, TIMEOUT, reporter),
-            Self::RemoveWithVolumes => remove(connection, APPLICATION, true, TIMEOUT, reporter),
-        }
-    }
-}
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Fault {
@@ -173,6 +121,7 @@ fn terminate() -> ! {
 
 pub(crate) struct Terminal<'a> {
     pub(super) cluster: &'a TestCluster,
+    pub(super) application: &'static str,
     fault: Option<Fault>,
     while_sleeping: Box<dyn Fn() + 'a>,
     /// An arbitrary origin for the simulated clock.
@@ -186,6 +135,7 @@ impl<'a> Terminal<'a> {
     pub(crate) fn new(cluster: &'a TestCluster) -> Self {
         Self {
             cluster,
+            application: APPLICATION,
             fault: None,
             while_sleeping: Box::new(|| ()),
             origin: Instant::now(),
@@ -193,6 +143,10 @@ impl<'a> Terminal<'a> {
             signal: Cell::new(Signal::Fatal),
             is_connected: Cell::new(true),
         }
+    }
+
+    pub(crate) fn for_application(self, application: &'static str) -> Self {
+        Self { application, ..self }
     }
 
     pub(crate) fn with_fault(self, fault: Fault) -> Self {

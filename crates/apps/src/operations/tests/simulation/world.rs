@@ -3,9 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use corediscover_catalog::schedule::GRACE;
+use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::signer::Signer;
+use corediscover_scheduler::model::liveness::Assessment;
 
-use super::machine::{Container, Machine};
+use super::container::Container;
+use super::machine::Machine;
+use super::oracle::Oracle;
 use super::servers::Servers;
 
 pub(super) const NODES: [&str; 3] = ["host-1", "host-2", "host-3"];
@@ -38,6 +43,7 @@ pub(super) struct World {
     /// The time since the cluster was formed.
     pub now: Duration,
     pub past: Past,
+    pub oracle: Oracle,
     last_random: u128,
     observations: Observations,
 }
@@ -49,6 +55,7 @@ impl World {
             machines: BTreeMap::new(),
             now: Duration::ZERO,
             past: Past::new(),
+            oracle: Oracle::default(),
             last_random: 0,
             observations: Observations::default(),
         };
@@ -72,14 +79,30 @@ impl World {
         while self.now < end {
             self.now += TICK;
             self.past.push(Event::Tick);
-            self.servers.plan();
-            for (node, machine) in &mut self.machines {
+            self.servers.plan(self.assessment());
+            for (node, machine) in self.machines.iter_mut().filter(|(_, machine)| machine.off_since.is_none())
+            {
                 let started = machine.step(self.servers.schedule().plan_for(node), self.now);
                 self.observations.started.extend(started);
                 self.servers.receive_report(node, &machine.report);
             }
+            self.oracle.observe(&mut self.machines);
             self.observe();
         }
+    }
+
+    fn assessment(&self) -> Assessment {
+        let presence = |machine: &Machine| match machine.off_since {
+            None => Presence::Online,
+            Some(since) if self.now < since + GRACE => Presence::Unreachable,
+            Some(_) => Presence::Dead,
+        };
+        let presence = self.machines.iter().map(|(node, machine)| ((*node).to_owned(), presence(machine)));
+        Assessment { presence: presence.collect(), ..Assessment::default() }
+    }
+
+    pub(super) fn machine(&mut self, node: &str) -> &mut Machine {
+        self.machines.get_mut(node).unwrap()
     }
 
     pub(super) fn containers(&self) -> impl Iterator<Item = &Container> {
@@ -93,15 +116,9 @@ impl World {
     }
 
     fn observe(&mut self) {
-        let mut writers = BTreeMap::new();
         let mut serving: BTreeMap<String, usize> =
             self.observations.fewest_serving.keys().map(|service| (service.clone(), 0)).collect();
         for container in self.containers().filter(|container| container.is_running()) {
-            for store in &container.writes {
-                if let Some(other) = writers.insert(store, &container.name) {
-                    panic!("{other} and {} both write to {store}", container.name);
-                }
-            }
             if container.is_serving() {
                 *serving.entry(container.service.clone()).or_default() += 1;
             }

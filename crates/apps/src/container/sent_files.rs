@@ -1,0 +1,186 @@
+//! Keeps the changes that a container makes to a single file that was sent with it.
+//!
+//! Attachments are in memory, and are replaced with each version. A container that may write to one gets a copy on disk
+//! instead. When the container is removed, that copy is kept if it differs from the original.
+//!
+//! | path below `/var/lib/apps/.sent/APP/SERVICE` | content |
+//! |---|---|
+//! | `INSTANCE/NAME`, `INSTANCE/NAME.original` | the copy that a container mounts, and the file as it was sent |
+//! | `changed-TIME-INSTANCE/NAME` | a changed copy whose container is gone |
+//! | `NAME.inherit` | the request to make the newest changed copy the service's data |
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use bollard::Docker;
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::attachments::{BYTES_MAX, DIRECTORY};
+use corediscover_host::files::{MODE_PRIVATE, read_at_most, remove_if_there, sync_folder, write_atomic};
+use corediscover_scheduler::guard::unmounted_disk;
+
+use super::data_directory::close_data_directory;
+use super::{now, read_file};
+use crate::model::container::{ContainerFile, FILE};
+use crate::model::short_digest;
+use crate::model::translate::sent_directory;
+
+const ORIGINAL: &str = "original";
+const INHERIT: &str = "inherit";
+/// The executor writes all attachments of a unit within this time.
+const INSTALLATION_SECONDS: i64 = 1;
+
+/// A writable file among a unit's attachments.
+struct SentFile {
+    attachment: PathBuf,
+    /// The path in the container.
+    target: String,
+}
+
+fn writable_files(file: &ContainerFile) -> Vec<SentFile> {
+    let binds = file.binds().filter(|bind| bind.is_writable && Path::new(bind.source).starts_with(DIRECTORY));
+    let files = binds.map(|bind| SentFile { attachment: bind.source.into(), target: bind.target.to_owned() });
+    files.filter(|sent| sent.attachment.is_file()).collect()
+}
+
+/// The files of the version that is installed now.
+fn installed_files(name: &UnitName<'_>) -> Vec<SentFile> {
+    let Ok(mut file) = read_file(name) else { return Vec::new() };
+    file.resolve(name);
+    writable_files(&file)
+}
+
+fn service_directory(name: &UnitName<'_>) -> PathBuf {
+    Path::new(&sent_directory(name.application)).join(name.service)
+}
+
+/// The name of a copy, which shows the operator which file it is.
+fn copy_name(target: &str) -> String {
+    let name = target.rsplit('/').next().unwrap_or_default();
+    format!("{}-{}", &name[..name.floor_char_boundary(100)], short_digest(target, 8))
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// Copies a file with its owner, mode and time. The copy appears completely or not at all.
+fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+    let work = || -> io::Result<()> {
+        let (mut source, directory) = (File::open(from)?, to.parent().unwrap_or(to));
+        let (metadata, temporary) = (source.metadata()?, to.with_added_extension("partial"));
+        fs::create_dir_all(directory)?;
+        let mut target = File::create(&temporary)?;
+        fchown(&target, Some(metadata.uid()), Some(metadata.gid()))?;
+        target.set_permissions(metadata.permissions())?;
+        io::copy(&mut source, &mut target)?;
+        target.set_modified(metadata.modified()?)?;
+        target.sync_all()?;
+        fs::rename(&temporary, to)?;
+        sync_folder(directory)
+    };
+    work().with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
+}
+
+/// A copy without an original counts as changed, and so does one that cannot be read.
+fn is_changed(copy: &Path) -> bool {
+    let read = |path: &Path| read_at_most(path, BYTES_MAX as u64).ok().flatten();
+    read(copy).is_none_or(|content| Some(content) != read(&copy.with_added_extension(ORIGINAL)))
+}
+
+/// Makes the container mount a copy on disk of each writable file, and creates the missing copies.
+pub(super) async fn copy_to_disk(
+    docker: &Docker,
+    name: &UnitName<'_>,
+    file: &mut ContainerFile,
+) -> anyhow::Result<()> {
+    let directory = service_directory(name).join(name.instance);
+    for SentFile { attachment, target } in writable_files(file) {
+        let path = directory.join(copy_name(&target));
+        if !path.exists() {
+            if let Some(point) = unmounted_disk(&path)? {
+                bail!("the copy of {target} belongs on {point}, which is not mounted");
+            }
+            close_data_directory(docker).await?;
+            copy(&attachment, &path.with_added_extension(ORIGINAL))?;
+            copy(&attachment, &path)?;
+        }
+        file.replace_source(&target, &path.to_string_lossy());
+    }
+    Ok(())
+}
+
+/// Keeps the changed copies of a container that is gone, and deletes the others.
+pub(super) async fn keep_changed(docker: &Docker, name: &UnitName<'_>) -> anyhow::Result<()> {
+    let directory = service_directory(name);
+    let kept = |time: i64| directory.join(format!("changed-{time}-{}", name.instance));
+    for (sent, time) in changed_attachments(name) {
+        close_data_directory(docker).await?;
+        copy(&sent.attachment, &kept(time).join(copy_name(&sent.target)))?;
+    }
+    let own = directory.join(name.instance);
+    let is_copy = |path: &PathBuf| path.extension().is_none_or(|end| end != ORIGINAL && end != "partial");
+    let changed: Vec<PathBuf> = entries(&own).filter(|path| is_copy(path) && is_changed(path)).collect();
+    let settle = || {
+        let kept = kept(now());
+        for path in &changed {
+            fs::create_dir_all(&kept)?;
+            fs::rename(path, kept.join(path.file_name().unwrap_or_default()))?;
+        }
+        if own.exists() { fs::remove_dir_all(&own) } else { Ok(()) }
+    };
+    settle().with_context(|| format!("cannot keep the changed files in {}", own.display()))
+}
+
+/// The containers of release 0.4 write to the attachments themselves. Each comes with the time of its installation.
+fn changed_attachments(name: &UnitName<'_>) -> Vec<(SentFile, i64)> {
+    let modified = |path: &Path| path.metadata().map(|found| found.mtime()).ok();
+    let Some(installed) = modified(&Path::new(DIRECTORY).join(name.unit()).join(FILE)) else {
+        return Vec::new();
+    };
+    let is_changed = |sent: &SentFile| modified(&sent.attachment) > Some(installed + INSTALLATION_SECONDS);
+    installed_files(name).into_iter().filter(is_changed).map(|sent| (sent, installed)).collect()
+}
+
+/// The paths in the container of the files that it has changed.
+pub(super) fn changed_targets(name: &UnitName<'_>) -> Vec<String> {
+    let directory = service_directory(name).join(name.instance);
+    let copies = installed_files(name).into_iter().filter(|sent| {
+        let path = directory.join(copy_name(&sent.target));
+        path.exists() && is_changed(&path)
+    });
+    copies
+        .chain(changed_attachments(name).into_iter().map(|(sent, _)| sent))
+        .map(|sent| sent.target)
+        .collect()
+}
+
+/// Lets the service's next container take over the changed file as its data. The current one may still write to it.
+pub(super) fn request_inheritance(name: &UnitName<'_>, target: &str) -> anyhow::Result<()> {
+    let directory = service_directory(name);
+    fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    write_atomic(&directory.join(copy_name(target)).with_added_extension(INHERIT), &[], MODE_PRIVATE)
+}
+
+/// Copies the newest changed file to `data`, if that was requested.
+pub(super) fn inherit(name: &UnitName<'_>, target: &str, data: &Path) -> anyhow::Result<()> {
+    let (directory, file_name) = (service_directory(name), copy_name(target));
+    let request = directory.join(&file_name).with_added_extension(INHERIT);
+    if !request.exists() {
+        return Ok(());
+    }
+    if data.metadata().is_ok_and(|found| found.len() > 0) {
+        return Ok(remove_if_there(&request)?);
+    }
+    let copies = entries(&directory)
+        .map(|other| other.join(&file_name))
+        .filter(|path| path.exists() && is_changed(path));
+    let Some(newest) = copies.max_by_key(|path| path.metadata().and_then(|found| found.modified()).ok())
+    else {
+        bail!("the changed file {target} is gone. To start without it, delete {}", request.display());
+    };
+    copy(&newest, data)?;
+    Ok(remove_if_there(&request)?)
+}

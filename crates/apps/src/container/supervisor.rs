@@ -1,0 +1,272 @@
+//! The main process of a unit: starts its container once, and exits when the container does. systemd decides whether
+//! it runs again.
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bollard::Docker;
+use bollard::models::ContainerInspectResponse;
+use corediscover_catalog::schedule::STOP_TIMEOUT;
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::causes;
+use corediscover_host::signals::stop_request;
+use corediscover_scheduler::main_process::start_ticks;
+use corediscover_scheduler::model::guard::GuardedStores;
+use corediscover_scheduler::model::run_status::{Check, ExitCause, MainProcess, Run};
+use corediscover_scheduler::run_files::{self, ContainerRecord};
+use corediscover_scheduler::{guard, installed_assignment};
+use jiff::Timestamp;
+use nix::sys::signal::Signal;
+use tokio::time::sleep;
+
+use super::output::Attachment;
+use super::stop::stop_container;
+use super::watch::{DRAIN_TIME, Watcher, until_connected};
+use super::{NOT_FOUND, creation, has_status, now, parse, read_file, remove_container, sent_files, sources};
+use crate::model::container::ContainerFile;
+use crate::model::unit::{Description, version_of};
+
+/// The label with everything that Docker cannot change in an existing container.
+const LABEL: &str = "corediscover.version";
+const DATA_INTERVAL: Duration = Duration::from_secs(2);
+/// Docker's default for `stop_grace_period`.
+const STOP_SECONDS: u64 = 10;
+/// `EX_TEMPFAIL`. With status 0, systemd would take a container that was stopped from outside for a finished one.
+const EXIT_STOPPED: u8 = 75;
+const EXIT_KILLED: u8 = 137;
+
+struct Supervisor<'a> {
+    name: UnitName<'a>,
+    description: Description,
+    stores: GuardedStores,
+    record: ContainerRecord,
+    /// Whether this version has no record on the machine yet.
+    is_new: bool,
+    /// The number of restarts that operators have requested.
+    requested_restarts: u64,
+    console: &'a mut dyn Console,
+}
+
+/// Runs the container of a unit, and returns the exit status for systemd.
+pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
+    let stop = stop_request(|| ())?;
+    let mut supervisor = Supervisor::new(unit, console)?;
+    run_files::update_status(unit, |status| status.prepare(supervisor.requested_restarts))?;
+    if supervisor.record.finished_at_restarts == Some(supervisor.requested_restarts) {
+        run_files::update_status(unit, |status| status.is_finished = true)?;
+        return Ok(EXIT_SUCCESS);
+    }
+    let cause = supervisor.run_until(stop).await;
+    let Some(cause) = cause.inspect_err(|_| drop(report_failed_start(unit)))? else {
+        return Ok(EXIT_SUCCESS);
+    };
+    let is_finished = cause == ExitCause::Status(0) && supervisor.description.may_finish;
+    run_files::update_status(unit, |status| {
+        status.end_run(cause, now());
+        (status.obstacle, status.is_finished) = (None, is_finished);
+    })?;
+    if is_finished {
+        let finished_at_restarts = Some(supervisor.requested_restarts);
+        // A failure must not become the exit status, or systemd would run the container again at once.
+        let saved = run_files::write_container_record(
+            unit,
+            &ContainerRecord { finished_at_restarts, ..supervisor.record },
+        );
+        if let Err(error) = saved {
+            supervisor
+                .console
+                .note(&format!("warning: the container runs again after a reboot: {}", causes(&error)));
+        }
+    }
+    Ok(match cause {
+        ExitCause::Status(status) => status,
+        ExitCause::OutOfMemory => EXIT_KILLED,
+        ExitCause::StoppedFromOutside | ExitCause::StartFailed => EXIT_STOPPED,
+        ExitCause::Stopped | ExitCause::StoppedWhileUnhealthy => EXIT_SUCCESS,
+    })
+}
+
+/// A run that is on record stays there, so that the unit's `ExecStopPost=` stops the container if it has started.
+fn report_failed_start(unit: &str) -> anyhow::Result<()> {
+    run_files::update_status(unit, |status| {
+        if status.run.is_none() {
+            status.end_run(ExitCause::StartFailed, now());
+        }
+    })
+}
+
+impl<'a> Supervisor<'a> {
+    fn new(unit: &'a str, console: &'a mut dyn Console) -> anyhow::Result<Self> {
+        let (name, assignment) = (parse(unit)?, installed_assignment(unit)?);
+        let text = &assignment.unit.text;
+        let (description, version) = (Description::parse(text), version_of(text));
+        let stored = run_files::read_container_record(unit)?.filter(|record| record.version == version);
+        let is_new = stored.is_none();
+        let record = stored.unwrap_or(ContainerRecord {
+            version,
+            is_pinned: description.rules.pinned,
+            finished_at_restarts: None,
+        });
+        let stores = GuardedStores::of(unit, text);
+        Ok(Self {
+            name,
+            description,
+            stores,
+            record,
+            is_new,
+            requested_restarts: assignment.restarts,
+            console,
+        })
+    }
+
+    /// Returns `None` if the unit is stopped before its container has started.
+    async fn run_until(&mut self, stop: impl Future) -> anyhow::Result<Option<ExitCause>> {
+        let (mut stop, unit, container) = (pin!(stop), self.name.unit(), self.name.container());
+        let (docker, stores_logs) = tokio::select! {
+            prepared = Box::pin(self.prepare()) => prepared?,
+            _ = &mut stop => return run_files::update_status(&unit, |status| status.obstacle = None).map(|()| None),
+        };
+        let since = Timestamp::now();
+        let output = if stores_logs { Some(Attachment::open(&docker, &container).await?) } else { None };
+        let process = self.start(&docker).await?;
+        if let Err(error) = guard::record(&unit, &self.stores) {
+            self.console.note(&format!("warning: cannot record the data yet: {}", causes(&error)));
+        }
+
+        let is_stopping = Cell::new(false);
+        let stopping = async {
+            stop.await;
+            is_stopping.set(true);
+            stop_container(&container, process.as_ref()).await?;
+            // The watcher normally ends first, with the container's last output.
+            sleep(DRAIN_TIME).await;
+            anyhow::Ok(())
+        };
+        let stop_signal = process.as_ref().map_or(Signal::SIGTERM as i32, |process| process.stop_signal);
+        let watcher = Watcher { unit: &unit, container: &container, stop_signal, stores_logs };
+        let cause = tokio::select! {
+            cause = watcher.until_exit(docker, since, output) => cause,
+            stopped = stopping => stopped.map(|()| ExitCause::Stopped)?,
+        };
+        Ok(Some(if is_stopping.get() { ExitCause::Stopped } else { cause }))
+    }
+
+    /// Waits until the container can start, and creates it if necessary. Also returns whether its output is stored.
+    async fn prepare(&mut self) -> anyhow::Result<(Docker, bool)> {
+        let (name, mut file) = (self.name, read_file(&self.name)?);
+        file.resolve(&name);
+        let docker = until_connected(&name.unit()).await;
+        let label = self.label(&docker, &file).await?;
+        let existing = self.existing_container(&docker, &label).await?;
+        if self.is_new {
+            sent_files::keep_changed(&docker, &name).await?;
+            run_files::write_container_record(&name.unit(), &self.record)?;
+        }
+        if existing.is_none() {
+            sources::provide_image(&docker, &file).await?;
+        }
+        self.wait_for_data().await?;
+        sources::wait_for_networks(&docker, &file).await?;
+        sent_files::copy_to_disk(&docker, &name, &mut file).await?;
+        sources::provide_mounts(&docker, &name, &file).await?;
+        let stores_logs = file.create["HostConfig"]["LogConfig"]["Type"] != "none";
+        // Docker creates the missing sources of mounts, so the container is created only after the guard's check.
+        if let Some(container) = existing {
+            creation::rejoin_networks(&docker, &name, &container, &file.networks).await?;
+        } else {
+            file.create["Labels"][LABEL] = label.into();
+            creation::create(&docker, &name, file).await?;
+        }
+        Ok((docker, stores_logs))
+    }
+
+    /// Docker ties a container to the id of the one whose network namespace it joins.
+    async fn label(&self, docker: &Docker, file: &ContainerFile) -> anyhow::Result<String> {
+        let mode = file.create["HostConfig"]["NetworkMode"].as_str().unwrap_or_default();
+        let Some(other) = mode.strip_prefix("container:") else { return Ok(self.record.version.clone()) };
+        let found = docker.inspect_container(other, None).await;
+        let id = found.with_context(|| format!("cannot join the network namespace of {other}"))?.id;
+        Ok(format!("{} {}", self.record.version, id.unwrap_or_default()))
+    }
+
+    /// Returns the stopped container of this version, and removes any other one with its name.
+    async fn existing_container(
+        &self,
+        docker: &Docker,
+        label: &str,
+    ) -> anyhow::Result<Option<ContainerInspectResponse>> {
+        let name = self.name.container();
+        let found = docker.inspect_container(&name, None).await;
+        if has_status(&found, NOT_FOUND) {
+            return Ok(None);
+        }
+        let container = found.with_context(|| format!("cannot inspect the container {name}"))?;
+        let labels = container.config.as_ref().and_then(|config| config.labels.as_ref());
+        let state = container.state.clone().unwrap_or_default();
+        if labels.and_then(|labels| labels.get(LABEL)).is_none_or(|own| own != label)
+            || state.dead == Some(true)
+        {
+            return remove_container(docker, &name).await.map(|()| None);
+        }
+        // Someone has started it by hand, without the guard.
+        if state.running == Some(true) {
+            docker
+                .stop_container(&name, None)
+                .await
+                .with_context(|| format!("cannot stop the container {name}"))?;
+        }
+        Ok(Some(container))
+    }
+
+    async fn wait_for_data(&mut self) -> anyhow::Result<()> {
+        let mut logged = None;
+        while let Some(reason) = guard::check(&self.name.unit(), &self.stores)? {
+            if logged.as_ref() != Some(&reason) {
+                self.console.note(&format!("waiting for the data: {reason}"));
+            }
+            logged = Some(reason);
+            sleep(DATA_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the container's first process, unless it has already exited.
+    async fn start(&self, docker: &Docker) -> anyhow::Result<Option<MainProcess>> {
+        let (unit, name) = (self.name.unit(), self.name.container());
+        // The run is on record first, so that the container is stopped even if this process is killed now.
+        let run = Run { started: now(), check: Check::Starting, process: None };
+        run_files::update_status(&unit, |status| status.begin_run(run))?;
+        let started = docker.start_container(&name, None).await;
+        if matches!(started, Err(bollard::errors::Error::DockerResponseServerError { .. })) {
+            run_files::update_status(&unit, |status| status.run = None)?;
+        }
+        started.context("cannot start the container")?;
+        let container = docker.inspect_container(&name, None).await.unwrap_or_default();
+        let process = self.main_process(container);
+        run_files::update_status(&unit, |status| {
+            status.run.iter_mut().for_each(|run| run.process.clone_from(&process));
+        })?;
+        Ok(process)
+    }
+
+    fn main_process(&self, container: ContainerInspectResponse) -> Option<MainProcess> {
+        let (id, config) = (i32::try_from(container.state?.pid?).ok()?, container.config?);
+        let signal = config.stop_signal.unwrap_or_default().to_ascii_uppercase();
+        let named = format!("SIG{}", signal.trim_start_matches("SIG")).parse().unwrap_or(Signal::SIGTERM);
+        let seconds =
+            config.stop_timeout.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(STOP_SECONDS);
+        Some(MainProcess {
+            id,
+            start_ticks: start_ticks(id)?,
+            stop_signal: signal.parse().unwrap_or(named as i32),
+            stop_seconds: if self.description.rules.exclusive {
+                seconds.min(STOP_TIMEOUT.as_secs())
+            } else {
+                seconds
+            },
+        })
+    }
+}

@@ -1,0 +1,59 @@
+//! The way in which a service's container is restarted and watched.
+
+use super::Builder;
+use crate::model::Problem;
+use crate::model::compose::{is_unset, nanoseconds};
+use crate::model::unit::Supervision;
+
+const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
+
+impl Builder<'_> {
+    /// Sets the declarations about restarts, and returns the settings for systemd.
+    pub(super) fn supervise(&mut self) -> Result<Supervision, Problem> {
+        let (policy, is_lasting) = (&self.service["deploy"]["restart_policy"], self.description.is_lasting);
+        // Docker's client, which release 0.4 runs, cannot distinguish a finished container from a stopped one.
+        let default = if is_lasting { "on-failure" } else { "always" };
+        let written = policy["condition"].as_str().or(self.service["restart"].as_str()).unwrap_or(default);
+        let restart = match written.split(':').next().unwrap_or_default() {
+            "always" | "any" | "unless-stopped" => "always",
+            "on-failure" => "on-failure",
+            "no" | "none" => "no",
+            _ => {
+                let fix = "use always, on-failure or \"no\"";
+                return Err(self.problem("restart", format!("`{written}` is not a policy"), fix));
+            }
+        };
+        let description = &mut self.description;
+        description.may_finish = is_lasting && (description.is_job || restart != "always");
+        // A database that recovers after a crash looks like a hung one.
+        let by_default = !description.keeps_data() && restart != "no";
+        description.restarts_unhealthy = is_lasting
+            && !description.is_job
+            && self.service["x-restart-unhealthy"].as_bool().unwrap_or(by_default);
+        let restart_seconds =
+            nanoseconds(&policy["delay"]).map_or(2, |time| time.unsigned_abs() / NANOSECONDS_PER_SECOND);
+        Ok(Supervision {
+            restart,
+            restart_seconds: restart_seconds.max(1),
+            stop_seconds: self.stop_seconds(),
+        })
+    }
+
+    pub(super) fn monitor_seconds(&self) -> u64 {
+        let time = nanoseconds(&self.service["deploy"]["update_config"]["monitor"]);
+        time.map_or(0, |time| time.unsigned_abs().div_ceil(NANOSECONDS_PER_SECOND))
+    }
+
+    /// Docker's default host name changes with each container, and RabbitMQ names its data directory after it.
+    pub(super) fn keep_host_name(&mut self) {
+        let (service, description) = (self.service, &self.description);
+        let has_other_name = !is_unset(&service["hostname"])
+            || service["network_mode"] == "host"
+            || service["uts"] == "host"
+            || description.follows.is_some();
+        if description.is_lasting && description.rules.pinned && !description.is_job && !has_other_name {
+            let name = format!("{}-{}", self.project.name(), self.name).replace(['_', '.'], "-");
+            self.container.create["Hostname"] = format!("{}-%i", name.to_ascii_lowercase()).into();
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Requests the facts about an application's containers that the scheduler's table lacks.
+
+use std::collections::BTreeMap;
+
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_host::console::Console;
+use corediscover_host::hint::causes;
+
+use super::connection::Host;
+use super::remote::Remote;
+use crate::model::data::ChangedFile;
+use crate::model::machine_request::{Reports, Request};
+use crate::model::snapshot::Snapshot;
+use crate::model::summary::label;
+use crate::model::translate::sent_directory;
+
+/// The units of an application on one connected machine.
+pub(super) struct Placed<'a> {
+    pub node: String,
+    pub host: &'a dyn Host,
+    pub units: Vec<String>,
+}
+
+pub(super) fn placed<'a>(remote: &Remote<'a>, application: &str, snapshot: &Snapshot) -> Vec<Placed<'a>> {
+    let overview = &snapshot.overview;
+    let on = |(node, host): (String, &'a dyn Host)| {
+        let units = snapshot.units(application).map(|(name, _)| name.unit());
+        let units: Vec<String> =
+            units.filter(|unit| overview.units[unit].copies.contains_key(&node)).collect();
+        (!units.is_empty()).then_some(Placed { node, host, units })
+    };
+    remote.nodes(overview).into_iter().filter_map(on).collect()
+}
+
+/// By node name.
+pub(super) fn inspect(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+) -> BTreeMap<String, anyhow::Result<Reports>> {
+    let inspect_one =
+        |Placed { node, host, units }| (node, Host::containers(host, &Request::Inspect { units }));
+    placed(remote, application, snapshot).into_iter().map(inspect_one).collect()
+}
+
+pub(super) fn changed_files(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+) -> anyhow::Result<Vec<ChangedFile>> {
+    let mut files = Vec::new();
+    for (node, reports) in inspect(remote, application, snapshot) {
+        files.extend(changed_in(&node, &reports?));
+    }
+    Ok(files)
+}
+
+pub(super) fn changed_in(node: &str, reports: &Reports) -> Vec<ChangedFile> {
+    let of_unit = |unit: &String, target: &String| {
+        let service = UnitName::parse(unit)?.service.to_owned();
+        Some(ChangedFile { unit: unit.clone(), service, node: node.to_owned(), target: target.clone() })
+    };
+    let files = reports
+        .iter()
+        .flat_map(|(unit, report)| report.changed_files.iter().map(move |target| (unit, target)));
+    files.filter_map(|(unit, target)| of_unit(unit, target)).collect()
+}
+
+pub(super) fn changed_file_warning(
+    application: &str,
+    ChangedFile { unit, service, node, target }: &ChangedFile,
+) -> String {
+    format!(
+        "WARNING: {} has changed the sent file {target}, which is not data. Its next container starts without the changes, \
+         which stay in {}/{service} on {node}",
+        label(unit),
+        sent_directory(application)
+    )
+}
+
+/// Names the changed files of the units that a command is about to replace or remove.
+pub(super) fn warn_about_changed_files(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+    is_affected: impl Fn(&ChangedFile) -> bool,
+    console: &mut dyn Console,
+) {
+    match changed_files(remote, application, snapshot) {
+        Ok(files) => {
+            for file in files.iter().filter(|file| is_affected(file)) {
+                console.note(&changed_file_warning(application, file));
+            }
+        }
+        Err(error) => console.note(&format!("WARNING: cannot check for changed files: {}", causes(&error))),
+    }
+}

@@ -1,0 +1,122 @@
+//! The commands that an operator can run against the simulated cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use corediscover_host::console::Console;
+use corediscover_scheduler::model::relocation::NamedData;
+use corediscover_scheduler::operations::relocation::Mover;
+use serde_json::{Value, json};
+
+use super::connection::{MemoryConnection, NoImages};
+use super::moves::MemoryHosts;
+use super::terminal::Terminal;
+use crate::model::compose::Project;
+use crate::model::translate::Inputs;
+use crate::operations::Reporter;
+use crate::operations::connection::Connection as _;
+use crate::operations::control::Controller;
+use crate::operations::deploy::{ImageOptions, Options, deploy};
+use crate::operations::removal::remove;
+
+const TIMEOUT: Duration = Duration::from_mins(2);
+
+#[derive(Debug, Clone)]
+pub(crate) enum Command {
+    /// The services in the form that `docker compose config` prints. They may use the volumes `data` and `other`, and
+    /// `bound`, which is `data` with driver options.
+    Deploy(Value),
+    /// A deployment with `--yes`, and optionally `--without-data`.
+    DeployConfirmed {
+        services: Value,
+        without_data: Option<&'static str>,
+    },
+    Rollback(Option<u64>),
+    Scale {
+        service: &'static str,
+        replicas: u32,
+    },
+    Restart {
+        service: &'static str,
+    },
+    Move {
+        service: &'static str,
+        kind: MoveKind,
+    },
+    Remove,
+    RemoveWithVolumes,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum MoveKind {
+    WithData(&'static str),
+    WithoutData(&'static str),
+    Cancel,
+}
+
+impl Command {
+    pub(super) fn execute(&self, terminal: &Terminal<'_>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        let (connection, application) = (&MemoryConnection::new(terminal), terminal.application);
+        let controller = Controller { connection, application, timeout: TIMEOUT };
+        match *self {
+            Self::Deploy(ref services) => run_deploy(terminal, services, options(), reporter),
+            Self::DeployConfirmed { ref services, without_data } => {
+                let without_data = without_data.into_iter().map(str::to_owned).collect();
+                run_deploy(terminal, services, Options { yes: true, without_data, ..options() }, reporter)
+            }
+            Self::Rollback(number) => controller.rollback(number, reporter),
+            Self::Scale { service, replicas } => {
+                controller.scale(&[(service.to_owned(), replicas)], reporter)
+            }
+            Self::Restart { service } => controller.restart(&[service.to_owned()], reporter),
+            Self::Move { service, kind } => {
+                let move_data = |unit: &str, output: &mut dyn Console| {
+                    let (cluster, hosts) = (&connection.cluster(), &mut MemoryHosts::new(terminal));
+                    let mut mover = Mover { cluster, hosts, wait: TIMEOUT, output };
+                    match kind {
+                        MoveKind::WithData(node) => mover.move_unit(unit, node, &NamedData::default()),
+                        MoveKind::WithoutData(node) => mover.move_without_data(unit, node),
+                        MoveKind::Cancel => mover.cancel(unit),
+                    }
+                };
+                controller.move_service(service, 1, move_data, reporter)
+            }
+            Self::Remove => remove(connection, application, false, TIMEOUT, reporter),
+            Self::RemoveWithVolumes => remove(connection, application, true, TIMEOUT, reporter),
+        }
+    }
+}
+
+fn options() -> Options {
+    Options {
+        dry_run: false,
+        images: ImageOptions::default(),
+        yes: false,
+        without_data: [].into(),
+        choices: Vec::new(),
+        timeout: TIMEOUT,
+    }
+}
+
+fn run_deploy(
+    terminal: &Terminal<'_>,
+    services: &Value,
+    options: Options,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let application = terminal.application;
+    let data = format!("{application}_data");
+    let model = json!({
+        "name": application,
+        "services": services,
+        "networks": {"default": {"name": format!("{application}_default")}},
+        "volumes": {
+            "data": {"name": data},
+            "other": {"name": format!("{application}_other")},
+            "bound": {"name": data, "driver_opts": {"type": "none", "o": "bind", "device": "/srv/2"}},
+        },
+    });
+    terminal.cluster.world().oracle.deploy();
+    let project = Project::new(Path::new("/project"), model, Value::Null);
+    deploy(&mut MemoryConnection::new(terminal), &NoImages, &project, Inputs::default(), &options, reporter)
+}

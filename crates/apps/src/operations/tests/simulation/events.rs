@@ -1,0 +1,111 @@
+//! The things that happen to the simulated cluster besides the commands of `deploy` and `app`.
+
+use std::time::Duration;
+
+use corediscover_catalog::state::Catalog;
+use corediscover_scheduler::model::unit_data::Store;
+
+use super::container::State;
+use super::{APPLICATION, TestCluster};
+
+/// The time for the leader to notice that a machine is back.
+const BOOT_TIME: Duration = Duration::from_secs(2);
+
+impl TestCluster {
+    /// The machine to which a service's first replica is pinned.
+    pub(crate) fn home(&self, service: &str) -> Option<&'static str> {
+        let pin = self.overview().pins.remove(&format!("app.{APPLICATION}.{service}@1.service"))?;
+        self.world().machines.keys().copied().find(|node| *node == pin.node)
+    }
+
+    pub(crate) fn power_off(&self, node: &str) {
+        let mut world = self.world();
+        let now = world.now;
+        world.machine(node).power_off(now);
+    }
+
+    pub(crate) fn power_on(&self, node: &str) {
+        self.world().machine(node).off_since = None;
+        self.wait(BOOT_TIME);
+    }
+
+    pub(crate) fn set_ssh(&self, node: &str, accepts_ssh: bool) {
+        self.world().machine(node).accepts_ssh = accepts_ssh;
+    }
+
+    /// Reboots a machine, after which its second disk is or is not mounted.
+    pub(crate) fn reboot(&self, node: &str, has_disk: bool) {
+        self.power_off(node);
+        self.world().machine(node).disk.set_mounted(has_disk);
+        self.power_on(node);
+    }
+
+    /// `docker system prune --volumes`. Returns whether it has deleted current data.
+    pub(crate) fn prune(&self, node: &str) -> bool {
+        let world = &mut *self.world();
+        let machine = world.machines.get_mut(node).unwrap();
+        let is_unused = |store: &&Store| matches!(store, Store::Volume { .. }) && !machine.is_in_use(store);
+        let unused: Vec<Store> = machine.disk.copies.keys().filter(is_unused).cloned().collect();
+        let mut has_lost_data = false;
+        for store in unused {
+            has_lost_data |= world.oracle.is_current(&store, &machine.disk.copies.remove(&store).unwrap());
+        }
+        has_lost_data
+    }
+
+    /// Reboots a machine with another `data-root`, or after its volumes were deleted by force.
+    pub(crate) fn lose_volumes(&self, node: &str) {
+        self.power_off(node);
+        self.world().machine(node).disk.copies.retain(|store, _| matches!(store, Store::Path(_)));
+        self.power_on(node);
+    }
+
+    /// Puts data on a machine, as `docker compose up` would have done before the cluster existed.
+    pub(crate) fn put_data(&self, node: &str, source: &str) {
+        let world = &mut *self.world();
+        let store = Store::of_source(source).unwrap();
+        let copy = world.machines.get_mut(node).unwrap().disk.copies.entry(store.clone()).or_default();
+        world.oracle.write(&store, copy, node, "Compose");
+    }
+
+    /// Records that the operator is about to pass `--without-data` for these machines.
+    pub(crate) fn accept_loss(&self, sources: &[&str], nodes: &[&str]) {
+        for store in sources.iter().filter_map(|source| Store::of_source(source)) {
+            nodes.iter().for_each(|node| self.world().oracle.accept(&store, node));
+        }
+    }
+
+    /// Makes the running containers of a service fail their healthchecks until they are restarted.
+    pub(crate) fn hang(&self, service: &str) {
+        let mut world = self.world();
+        let containers = world.machines.values_mut().flat_map(|machine| machine.containers.values_mut());
+        for container in containers.filter(|one| one.service == service && one.state == State::Healthy) {
+            container.state = State::Unhealthy;
+        }
+    }
+
+    pub(crate) fn snapshot(&self) -> Catalog {
+        self.world().servers.catalog.clone()
+    }
+
+    pub(crate) fn restore(&self, saved: &Catalog) {
+        self.world().servers.restore(saved);
+    }
+
+    /// Returns the reasons for the skipped units.
+    pub(crate) fn restore_units(&self, saved: &Catalog) -> Vec<String> {
+        self.world().servers.restore_units(saved)
+    }
+
+    pub(crate) fn delete_record(&self) {
+        self.world().servers.delete_record(APPLICATION);
+    }
+
+    /// The machines that have an image of this repository.
+    pub(crate) fn image_holders(&self, repository: &str) -> usize {
+        let has_image = |images: &std::collections::BTreeSet<String>| {
+            images.iter().any(|name| name.starts_with(repository))
+        };
+        self.world().machines.values().filter(|machine| has_image(&machine.images)).count()
+    }
+}
