@@ -69,6 +69,7 @@ mod services;
 mod settings_file;
 mod snapshot;
 mod source;
+mod sourced;
 mod spec_args;
 mod spec_key;
 mod spec_network;

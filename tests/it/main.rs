@@ -24,6 +24,7 @@ mod checks;
 mod cli;
 mod cluster;
 mod cluster_ca;
+mod cluster_selection;
 mod commands;
 mod compatibility;
 mod connect;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use corediscover_apps::operations::Access;
 use corediscover_apps::workstation::ProjectOptions;
 use corediscover_base::secret::Secret;
+use corediscover_fleet::commands::expected::ExpectedCluster;
 use corediscover_fleet::commands::machines::{
     Credentials, MACHINES_VARIABLE, MachineOptions, TOKEN_VARIABLE, parse_duration,
 };
@@ -14,6 +15,7 @@ use corediscover_fleet::commands::remembered::{CLUSTER_VARIABLE, recall};
 use corediscover_scheduler::operations::transport::AgentTransport;
 
 use crate::cli::arguments::path_or_nothing;
+use crate::cli::sourced::Sourced;
 use crate::cli::token;
 
 #[derive(clap::Args)]
@@ -53,10 +55,10 @@ impl ProjectArgs {
 pub(super) struct ClusterArgs {
     /// Name of a cluster that `fleet up` has remembered; required if there are several.
     #[arg(long, value_name = "NAME", global = true, env = CLUSTER_VARIABLE)]
-    cluster: Option<String>,
+    cluster: Option<Sourced>,
     /// Machines to use instead of a remembered cluster, as for `fleet`. One is enough.
     #[arg(long, value_name = "HOSTS|FILE", global = true, env = MACHINES_VARIABLE)]
-    machines: Option<String>,
+    machines: Option<Sourced>,
     /// User to log in as, unless the machine's entry names one.
     #[arg(long, value_name = "USER", global = true)]
     ssh_user: Option<String>,
@@ -97,9 +99,13 @@ impl Credentials for TokenFile {
 
 impl ClusterArgs {
     pub(super) fn into_access(self) -> anyhow::Result<Access> {
+        let has_machines_flag = self.machines.as_ref().is_some_and(Sourced::is_explicit);
+        let cluster = self.cluster.filter(|name| name.is_explicit() || !has_machines_flag);
+        let is_from_environment = cluster.as_ref().is_some_and(Sourced::is_from_environment);
         let options = MachineOptions {
+            expected_cluster: ExpectedCluster::from_environment(false).filter(|_| is_from_environment),
             credentials: Rc::new(TokenFile(self.token_file.clone())),
-            machines: self.machines,
+            machines: self.machines.map(Sourced::into_text),
             vagrant: false,
             user: self.ssh_user,
             identity: self.identity,
@@ -114,8 +120,7 @@ impl ClusterArgs {
             tunnel: self.tunnel,
             ssh_port: None,
         };
-        let (machines, cluster_id) =
-            recall(options, self.cluster.as_deref().filter(|name| !name.is_empty()))?;
+        let (machines, cluster_id) = recall(options, cluster.as_ref().and_then(Sourced::text))?;
         Ok(Access { machines, cluster_id })
     }
 }

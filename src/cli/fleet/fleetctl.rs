@@ -6,6 +6,7 @@ use corediscover_host::hint::fault;
 
 use crate::cli::arguments::path_or_nothing;
 use crate::cli::registrator::go_bool;
+use crate::cli::sourced::Sourced;
 use crate::cli::tls_options::TlsArgs;
 use crate::cli::{Output, Usage};
 
@@ -15,7 +16,7 @@ pub(super) const TUNNEL_VARIABLE: &str = "FLEETCTL_TUNNEL";
 pub(super) struct FleetctlArgs {
     /// A jump host, which is also the default for --machines.
     #[arg(long, hide = true, global = true, env = TUNNEL_VARIABLE)]
-    pub(super) tunnel: Option<String>,
+    pub(super) tunnel: Option<Sourced>,
     /// fleetctl's form of --user.
     #[arg(long, hide = true, global = true, env = "FLEETCTL_SSH_USERNAME")]
     pub(super) ssh_username: Option<String>,

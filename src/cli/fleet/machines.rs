@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use corediscover_base::secret::Secret;
+use corediscover_fleet::commands::expected::ExpectedCluster;
 use corediscover_fleet::commands::machines::{
     Credentials, MACHINES_VARIABLE, MachineOptions, TOKEN_VARIABLE, parse_duration,
 };
@@ -12,6 +13,7 @@ use corediscover_scheduler::operations::transport::AgentTransport;
 use super::fleetctl::{FleetctlArgs, TUNNEL_VARIABLE};
 use crate::cli::arguments::path_or_nothing;
 use crate::cli::connection::{ConnectionArgs, USUAL_ADDRESS, explain};
+use crate::cli::sourced::Sourced;
 use crate::cli::{token, uninstall};
 
 const ENDPOINT_VARIABLE: &str = "FLEETCTL_ENDPOINT";
@@ -26,7 +28,7 @@ pub(super) struct MachineArgs {
     /// `MachineMetadata=`, such as `role=web,disk=ssd`.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(long, value_name = "HOSTS|FILE", global = true, env = MACHINES_VARIABLE)]
-    machines: Option<String>,
+    machines: Option<Sourced>,
     /// Use the machines of the Vagrantfile in the current directory.
     #[arg(long, global = true)]
     vagrant: bool,
@@ -57,7 +59,7 @@ pub(super) struct MachineArgs {
     /// Use the scheduler through the HTTP API of this agent instead of SSH [default without machines: the local
     /// agent].
     #[arg(long, value_name = "URL", global = true, env = ENDPOINT_VARIABLE)]
-    endpoint: Option<String>,
+    endpoint: Option<Sourced>,
     /// Work on the units that were started over SSH, even if the cluster has the scheduler.
     #[arg(long, global = true)]
     no_scheduler: bool,
@@ -73,11 +75,14 @@ impl MachineArgs {
     /// environment, which may be meant for the original fleetctl.
     pub(super) fn with_fleetctl_flags(mut self) -> anyhow::Result<Self> {
         let is_given = |value: &String| !value.is_empty();
-        let is_overridden = self.has_list() && self.endpoint == std::env::var(ENDPOINT_VARIABLE).ok();
-        self.endpoint = self.endpoint.filter(|endpoint| is_given(endpoint) && !is_overridden);
-        let is_overridden = self.has_list() && self.fleetctl.tunnel == std::env::var(TUNNEL_VARIABLE).ok();
-        self.fleetctl.tunnel =
-            self.fleetctl.tunnel.take().filter(|tunnel| is_given(tunnel) && !is_overridden);
+        let has_list = self.has_list();
+        let applies = |value: &Sourced, variable: &str| {
+            value
+                .text()
+                .is_some_and(|text| !has_list || std::env::var(variable).ok().as_deref() != Some(text))
+        };
+        self.endpoint = self.endpoint.filter(|endpoint| applies(endpoint, ENDPOINT_VARIABLE));
+        self.fleetctl.tunnel = self.fleetctl.tunnel.take().filter(|tunnel| applies(tunnel, TUNNEL_VARIABLE));
         self.user = self.user.or(self.fleetctl.ssh_username.take().filter(is_given));
         if !self.has_list() && self.fleetctl.tunnel.is_some() {
             self.machines.clone_from(&self.fleetctl.tunnel);
@@ -97,13 +102,24 @@ impl MachineArgs {
     }
 
     fn has_list(&self) -> bool {
-        self.vagrant || self.machines.as_ref().is_some_and(|list| !list.is_empty())
+        self.vagrant || self.machines.as_ref().and_then(Sourced::text).is_some()
+    }
+
+    /// The cluster in the environment, unless a flag overrides it. `--endpoint` does not override it for a list in the
+    /// environment, because some commands use that list instead of the agent.
+    fn expected_cluster(&self) -> Option<ExpectedCluster> {
+        let has_explicit_agent = self.endpoint.as_ref().is_some_and(Sourced::is_explicit);
+        let is_overridden = self.vagrant
+            || self.machines.as_ref().is_some_and(Sourced::is_explicit)
+            || (has_explicit_agent && !self.has_list());
+        ExpectedCluster::from_environment(has_explicit_agent).filter(|_| !is_overridden)
     }
 
     pub(super) fn into_options(self) -> MachineOptions {
         MachineOptions {
             credentials: Rc::new(self.clone()),
-            machines: self.machines,
+            expected_cluster: self.expected_cluster(),
+            machines: self.machines.map(Sourced::into_text),
             vagrant: self.vagrant,
             user: self.user,
             identity: self.identity,
@@ -115,7 +131,7 @@ impl MachineArgs {
             signing_key: self.signing_key,
             no_scheduler: self.no_scheduler,
             verbose: self.verbose,
-            tunnel: self.fleetctl.tunnel,
+            tunnel: self.fleetctl.tunnel.map(Sourced::into_text),
             ssh_port: self.fleetctl.ssh_port,
         }
     }
@@ -127,8 +143,10 @@ impl Credentials for MachineArgs {
     }
 
     fn agent(&self) -> anyhow::Result<AgentTransport> {
-        let mut connection =
-            ConnectionArgs::of_environment(self.endpoint.as_deref(), self.token_file.clone())?;
+        let mut connection = ConnectionArgs::of_environment(
+            self.endpoint.as_ref().and_then(Sourced::text),
+            self.token_file.clone(),
+        )?;
         if connection.http_addr == USUAL_ADDRESS {
             connection.http_addr = uninstall::agent_address().unwrap_or(connection.http_addr);
         }

@@ -30,6 +30,7 @@ impl Fleet {
         output: &mut dyn Console,
     ) -> anyhow::Result<Self> {
         let SelectedMachines { targets, failed } = chosen;
+        options.expected_cluster.iter().try_for_each(|expected| expected.check_targets(targets))?;
         for (name, error) in failed {
             report_failure(name, error, output);
         }
@@ -53,6 +54,7 @@ impl Fleet {
                 Err(_) => fleet.failed.push(target.name.clone()),
             }
         }
+        options.expected_cluster.iter().try_for_each(|expected| expected.check_machines(&fleet.machines))?;
         Ok(fleet)
     }
 

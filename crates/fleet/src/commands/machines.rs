@@ -17,6 +17,7 @@ use corediscover_scheduler::operations::transport::AgentTransport;
 use corediscover_ssh::model::machines::{Target, parse_file, parse_list};
 use corediscover_ssh::{Config, Keys, Settings};
 
+use super::expected::ExpectedCluster;
 use super::vagrant::vagrant;
 
 /// OpenSSH's default private keys, tried in this order when no key is named.
@@ -52,6 +53,8 @@ pub struct MachineOptions {
     pub tunnel: Option<String>,
     /// The SSH port of the machines whose addresses come from the scheduler.
     pub ssh_port: Option<u16>,
+    /// The only cluster that the command may reach; `None` if a flag overrides the environment.
+    pub expected_cluster: Option<ExpectedCluster>,
     pub credentials: Rc<dyn Credentials>,
 }
 
@@ -79,7 +82,7 @@ impl MachineOptions {
         Ok(targets.pop().filter(|_| targets.is_empty()))
     }
 
-    pub(super) fn has_list(&self) -> bool {
+    pub fn has_list(&self) -> bool {
         self.vagrant || self.list().is_some()
     }
 
@@ -95,7 +98,21 @@ impl MachineOptions {
         if !self.uses_agent() {
             return Ok(None);
         }
-        self.credentials.agent().map(Some)
+        let agent = self.credentials.agent()?;
+        self.expected_cluster.iter().try_for_each(|expected| expected.check_agent(&agent))?;
+        Ok(Some(agent))
+    }
+
+    /// Lets positional hosts override `COREDISCOVER_CLUSTER`, for a command that leaves the cluster as it is.
+    pub(super) fn overridden_by(&self, hosts: &[String]) -> Self {
+        let expected_cluster = self.expected_cluster.clone().filter(|_| hosts.is_empty());
+        Self { expected_cluster, ..self.clone() }
+    }
+
+    /// Prepares the options for `fleet up`, whose flag `--cluster` overrides `COREDISCOVER_CLUSTER`.
+    pub(super) fn for_up(&self, cluster: Option<&str>) -> Self {
+        let expected = self.expected_cluster.clone().filter(|_| cluster.is_none());
+        Self { expected_cluster: expected.map(ExpectedCluster::or_new), ..self.clone() }
     }
 
     /// Selects `hosts` if there is no other way to reach the cluster.
@@ -128,7 +145,9 @@ impl MachineOptions {
                 fault("no machines were given", advice).context(Usage("fleet needs a list of machines"))
             );
         };
-        Ok(SelectedMachines { targets: Self::read(text)?, failed: Vec::new() })
+        let targets = Self::read(text)?;
+        self.expected_cluster.iter().try_for_each(|expected| expected.check_targets(&targets))?;
+        Ok(SelectedMachines { targets, failed: Vec::new() })
     }
 
     /// Builds a shell command line that runs another `fleet` command with the same flags.

@@ -12,6 +12,7 @@ mod connected;
 pub mod doctor;
 pub mod down;
 pub mod exec;
+pub mod expected;
 mod exposure;
 mod formed;
 pub mod journal;

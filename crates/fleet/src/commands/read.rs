@@ -44,6 +44,7 @@ pub fn status(
     }
     let may_be_hosts = options.units.iter().all(|word| may_be_host(word));
     if may_be_hosts && !machines.has_list() && !machines.uses_agent() {
+        let machines = &machines.overridden_by(&options.units);
         let mut fleet = Fleet::reach_these(&machines.or_hosts("status", &options.units)?, machines, output)?;
         return overview::status(&mut fleet, options.json, output);
     }

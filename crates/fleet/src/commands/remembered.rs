@@ -8,6 +8,7 @@ use corediscover_host::console::{Console, Usage};
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_at_most, write_atomic};
 use corediscover_host::hint::{causes, fault};
 use corediscover_host::versioned::Format;
+use corediscover_ssh::model::machines::{SSH_PORT, Target};
 use serde::{Deserialize, Serialize};
 
 use super::connected::Fleet;
@@ -22,10 +23,10 @@ const FIRST_NAME: &str = "default";
 /// The machines of one cluster, and the flags with which `fleet up` reached them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Entry {
+pub(super) struct Entry {
     /// The scheduler's cluster id.
     #[serde(rename = "ID")]
-    id: String,
+    pub(super) id: String,
     /// `[user@]host[:port]`, by machine-id.
     machines: BTreeMap<String, String>,
     user: Option<String>,
@@ -35,9 +36,23 @@ struct Entry {
     tunnel: Option<String>,
 }
 
+impl Entry {
+    pub(super) fn has_machine(&self, machine_id: &str) -> bool {
+        self.machines.contains_key(machine_id)
+    }
+
+    /// Whether a machine is remembered with this host and port, for any user.
+    pub(super) fn has_host(&self, target: &Target) -> bool {
+        let address = |target: &Target| (target.host.to_ascii_lowercase(), target.port.unwrap_or(SSH_PORT));
+        self.machines
+            .values()
+            .any(|known| Target::parse(known).is_ok_and(|known| address(&known) == address(target)))
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Clusters {
+pub(super) struct Clusters {
     clusters: BTreeMap<String, Entry>,
 }
 
@@ -48,7 +63,7 @@ impl Clusters {
         Ok(directory.context("HOME is not set")?.join("corediscover/clusters.json"))
     }
 
-    fn read() -> anyhow::Result<Self> {
+    pub(super) fn read() -> anyhow::Result<Self> {
         let Ok(path) = Self::path() else { return Ok(Self::default()) };
         let Some(bytes) = read_at_most(&path, FILE_BYTES_MAX)? else { return Ok(Self::default()) };
         let advice = "delete the file, and run `corediscover fleet up HOST...` again";
@@ -59,6 +74,23 @@ impl Clusters {
         let path = Self::path()?;
         path.parent().map(create_private_folder).transpose()?;
         write_atomic(&path, &FORMAT.encode(self)?, MODE_PRIVATE)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Entry> {
+        self.clusters.get(name)
+    }
+
+    pub(super) fn name_of(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<&str> {
+        self.clusters.iter().find(|(_, entry)| is_wanted(entry)).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether `entry` can be stored as `name` without renaming or replacing a remembered cluster. A variable stays in a shell
+    /// for a long time, so only the flag may do that.
+    fn is_vacant(&self, name: &str, entry: &Entry, is_restored: bool) -> bool {
+        let is_same = |old: &Entry| {
+            (old.id == entry.id && !is_restored) || entry.machines.keys().any(|id| old.has_machine(id))
+        };
+        self.get(name).is_none() && self.name_of(is_same).is_none()
     }
 
     /// Stores an entry, and returns its name. A cluster that was rebuilt on the same machines keeps its name.
@@ -119,6 +151,13 @@ impl Clusters {
     }
 }
 
+/// The value of [`CLUSTER_VARIABLE`], unless it is empty.
+pub(super) fn name_in_environment() -> Option<String> {
+    std::env::var_os(CLUSTER_VARIABLE)
+        .filter(|name| !name.is_empty())
+        .map(|name| name.to_string_lossy().into_owned())
+}
+
 /// Completes the options from a remembered cluster, unless they list machines. Also returns that cluster's id.
 pub fn recall(
     options: MachineOptions,
@@ -129,8 +168,14 @@ pub fn recall(
     }
     let clusters = Clusters::read()?;
     let Some(entry) = clusters.select(name)?.cloned() else { return Ok((options, None)) };
+    // Only a connection can show whether hosts that are not remembered belong to the cluster.
+    let needs_check = options.expected_cluster.is_some()
+        && options.has_list()
+        && !options.targets()?.targets.iter().all(|target| entry.has_host(target));
+    let remembered = entry.machines.into_values().collect::<Vec<_>>().join(",");
     let options = MachineOptions {
-        machines: Some(entry.machines.into_values().collect::<Vec<_>>().join(",")),
+        machines: if needs_check { options.machines } else { Some(remembered) },
+        expected_cluster: options.expected_cluster.filter(|_| needs_check),
         user: options.user.or(entry.user),
         identity: if options.identity.is_empty() { entry.identity } else { options.identity },
         known_hosts: options.known_hosts.or(entry.known_hosts),
@@ -147,7 +192,7 @@ pub(super) fn or_remembered(options: &MachineOptions, hosts: &[String]) -> Machi
     if !hosts.is_empty() || options.has_list() || options.uses_agent() {
         return options.clone();
     }
-    let name = std::env::var(CLUSTER_VARIABLE).ok().filter(|name| !name.is_empty());
+    let name = name_in_environment();
     recall(options.clone(), name.as_deref()).map_or_else(|_| options.clone(), |(recalled, _)| recalled)
 }
 
@@ -172,6 +217,8 @@ pub(super) fn remember(
             tunnel: options.tunnel.clone(),
         };
         let mut clusters = Clusters::read()?;
+        let variable = name_in_environment().filter(|name| clusters.is_vacant(name, &entry, is_restored));
+        let name = name.or(variable.as_deref());
         let name =
             if is_restored { clusters.insert_restored(name, entry) } else { clusters.insert(name, entry) };
         clusters.write().map(|()| name)
@@ -219,6 +266,17 @@ mod tests {
         assert!(clusters.select(None).is_err() && clusters.select(Some("other")).is_err());
         assert_eq!(clusters.insert(None, entry("rebuilt", &["a"])), "live");
         assert_eq!(clusters.select(Some("live")).unwrap(), Some(&entry("rebuilt", &["a"])));
+    }
+
+    #[test]
+    fn variable_names_a_new_cluster_but_never_renames_or_replaces_one() {
+        let mut clusters = Clusters::default();
+        clusters.insert(Some("live"), entry("one", &["a"]));
+        assert!(clusters.is_vacant("staging", &entry("two", &["x"]), false));
+        assert!(clusters.is_vacant("drill", &entry("one", &["x"]), true));
+        assert!(!clusters.is_vacant("staging", &entry("one", &["b"]), false));
+        assert!(!clusters.is_vacant("staging", &entry("rebuilt", &["a"]), false));
+        assert!(!clusters.is_vacant("live", &entry("two", &["x"]), false));
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub struct Options {
 /// Creates the token on the first machine where that succeeds. Only the secret is printed on stdout.
 pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
     let ttl = duration::format(options.ttl);
+    let machines = &machines.overridden_by(&options.hosts);
     let fleet = Fleet::reach_these(&machines.or_hosts("ui-token", &options.hosts)?, machines, output)?;
     let mut words = vec!["ui-token", "--ttl", &ttl];
     words.extend(options.read_only.then_some("--read-only"));

@@ -13,7 +13,7 @@ use crate::commands::connected::Fleet;
 use crate::commands::formed::{print_members, until_units_have_tokens, until_units_run};
 use crate::commands::machines::MachineOptions;
 use crate::commands::push::supply_new_machines;
-use crate::commands::remembered::remember;
+use crate::commands::remembered::{name_in_environment, remember};
 use crate::commands::scheduled::setup;
 use crate::commands::{acme, exposure};
 use crate::model::formation::Facts;
@@ -79,9 +79,8 @@ fn remember_machines(fleet: &Fleet, machines: &MachineOptions, options: &Options
         return;
     }
     let name = remember(fleet, machines, options.cluster.as_deref(), options.restore.is_some(), output);
-    if let Some(name) =
-        name.filter(|_| options.apps || options.restore.is_some() || options.cluster.is_some())
-    {
+    let is_named = options.cluster.is_some() || name_in_environment().is_some();
+    if let Some(name) = name.filter(|_| options.apps || options.restore.is_some() || is_named) {
         output.note(&format!(
             "this computer remembers the cluster as `{name}`; `corediscover deploy` deploys to it"
         ));

@@ -77,7 +77,7 @@ pub struct Options {
 
 pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Console) -> anyhow::Result<u8> {
     let wait = options.wait;
-
+    let machines = &machines.for_up(options.cluster.as_deref());
     let binaries = Binaries::read(&options.binary)?;
     let restore = Restore::prepare(machines, &mut options, output)?;
     let targets = machines.or_hosts("up", &options.hosts)?;
