@@ -116,6 +116,29 @@ fn failed_snapshots_and_uploads_are_reported_without_the_credentials() {
 }
 
 #[test]
+fn restricted_and_unsupported_keys_are_skipped_with_a_note() {
+    let server = server("m1");
+    let unusable = r#"ssh-keygen -q -t ed25519 -N '' -f ci; ssh-keygen -q -t ecdsa -N '' -f ec; ssh-keygen -q -t rsa -b 1024 -N '' -f weak
+        { echo "command=\"deploy --token hidden\",no-pty $(cat ci.pub)"; echo "cert-authority $(cat ci.pub)"; cat ec.pub weak.pub
+          echo sk-ssh-ed25519@openssh.com AAAAGnNrLXNzaC1lZDI1NTE5QG9wZW5zc2guY29t; } >authorized_keys"#;
+    run(&server, 0, unusable);
+    let schedule = format!(
+        "corediscover snapshot schedule --off --upload http://{}:8333/b --credentials-file s3.env --recipients-file authorized_keys",
+        loopback()
+    );
+    assert!(run(&server, 1, &schedule).contains("has no usable key"));
+    assert!(report(&server)["Settings"]["Upload"].is_null());
+
+    let notes = run(&server, 0, &format!("cat key.pub >>authorized_keys; {schedule}"));
+    assert_eq!(notes.matches("is skipped").count(), 5, "{notes}");
+    assert!(notes.contains("line 1 is skipped, because the option `command`") && !notes.contains("hidden"));
+    let key = run(&server, 0, "cut -d ' ' -f 1,2 key.pub");
+    assert_eq!(report(&server)["Settings"]["Upload"]["Recipients"], json!([key.trim()]));
+    let damaged = format!("head -c 40 key.pub >>authorized_keys; {schedule}");
+    assert!(run(&server, 1, &damaged).contains("the key is damaged"));
+}
+
+#[test]
 fn encrypted_snapshots_open_with_each_kind_of_key_and_with_age() {
     let server = server("m1");
     run(
@@ -123,7 +146,8 @@ fn encrypted_snapshots_open_with_each_kind_of_key_and_with_age() {
         0,
         "ssh-keygen -q -t rsa -b 2048 -N '' -f rsa && age-keygen -o age && age-keygen -o other && corediscover snapshot save plain",
     );
-    let recipients = parse_recipients(&run(&server, 0, "cat key.pub rsa.pub; age-keygen -y age")).unwrap();
+    let recipients =
+        parse_recipients(&run(&server, 0, "cat key.pub rsa.pub; age-keygen -y age")).unwrap().keys;
     write(
         server.home().join("sealed"),
         encrypt(&recipients, &fs::read(server.home().join("plain")).unwrap()).unwrap(),

@@ -8,9 +8,11 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use corediscover_host::files::read_text;
 use corediscover_host::hint::{causes, fault};
 
+use crate::model::key_line::KeyLine;
+
 const MAGIC: &[u8] = b"age-encryption.org/";
 const RECIPIENTS_MAX: usize = 20;
-const KEY_TYPES: &str =
+pub const KEY_TYPES: &str =
     "use a public key of the type ssh-ed25519 or ssh-rsa (2048 to 4096 bits), or one from age-keygen";
 
 /// Asks for the passphrase of the key file with this name.
@@ -27,23 +29,52 @@ fn recipient(key: &str) -> anyhow::Result<Box<dyn Recipient>> {
         .with_context(|| format!("the key is damaged or cannot encrypt: {KEY_TYPES}"))
 }
 
+/// The content of a recipients file.
+#[derive(Debug, Default)]
+pub struct Recipients {
+    pub keys: Vec<String>,
+    /// One message for each key that was skipped, with its line and the reason.
+    pub skipped: Vec<String>,
+}
+
+/// Returns the reason why an SSH key is not a recipient, if there is one.
+#[allow(deprecated, reason = "the library prefers post-quantum keys, but operators have SSH keys")]
+fn reason_to_skip(line: &KeyLine<'_>) -> Option<String> {
+    use ssh::ParseRecipientKeyError::{RsaModulusTooLarge, RsaModulusTooSmall};
+    let KeyLine { kind, blob, restriction } = line;
+    // A key that may run only one command must not get all of the cluster's secrets.
+    if let Some(option) = restriction {
+        return Some(format!("the option `{option}` restricts the key"));
+    }
+    if !["ssh-ed25519", "ssh-rsa"].contains(kind) {
+        return Some(format!("age cannot encrypt to a key of the type {kind}"));
+    }
+    matches!(format!("{kind} {blob}").parse::<ssh::Recipient>(), Err(RsaModulusTooSmall | RsaModulusTooLarge))
+        .then(|| "the RSA key does not have 2048 to 4096 bits".to_owned())
+}
+
 /// Extracts the keys from a `.pub` file, `authorized_keys`, `allowed_signers`, or a list of age recipients.
-pub fn parse_recipients(text: &str) -> anyhow::Result<Vec<String>> {
+pub fn parse_recipients(text: &str) -> anyhow::Result<Recipients> {
     ensure!(
         !text.contains("PRIVATE KEY") && !text.contains("AGE-SECRET-KEY"),
         "this is a private key: {KEY_TYPES}"
     );
     let text = text.replace("\r\n", "\n");
     let lines = (1..).zip(text.split(['\n', '\r']).map(str::trim));
-    let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(|(number, line)| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let ssh = words.windows(2).find(|pair| ["ssh-ed25519", "ssh-rsa"].contains(&pair[0]));
-        let key = ssh.map_or_else(|| words[0].to_owned(), |pair| pair.join(" "));
-        recipient(&key).with_context(|| format!("line {number}")).map(|_| key)
-    });
-    let keys = keys.collect::<anyhow::Result<Vec<_>>>()?;
-    ensure!(!keys.is_empty(), "the file contains no key: {KEY_TYPES}");
-    Ok(keys)
+    let mut found = Recipients::default();
+    for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
+        let ssh = KeyLine::parse(line);
+        if let Some(reason) = ssh.as_ref().and_then(reason_to_skip) {
+            found.skipped.push(format!("line {number} is skipped, because {reason}"));
+            continue;
+        }
+        let first_word = || line.split_whitespace().next().unwrap_or_default().to_owned();
+        let key = ssh.map_or_else(first_word, |ssh| format!("{} {}", ssh.kind, ssh.blob));
+        recipient(&key).with_context(|| format!("line {number}"))?;
+        found.keys.push(key);
+    }
+    ensure!(!found.keys.is_empty() || !found.skipped.is_empty(), "the file contains no key: {KEY_TYPES}");
+    Ok(found)
 }
 
 pub fn encrypt(keys: &[String], plain: &[u8]) -> anyhow::Result<Vec<u8>> {

@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`model`] | file names, retention, the share of the disk, and the files with credentials |
+//! | [`model`] | file names, retention, the share of the disk, and the files with credentials and keys |
 //! | [`encryption`] | the age format, with SSH or age keys |
 //! | [`directory`] | writes, verifies and deletes a server's snapshots |
 //! | [`bucket`] | uploads, lists and deletes objects |

@@ -63,7 +63,24 @@ pub(super) struct Args {
 }
 
 impl Args {
-    fn destination(&self, url: &str) -> anyhow::Result<Upload> {
+    fn recipients(&self, output: &mut Output) -> anyhow::Result<Vec<String>> {
+        let mut keys = Vec::new();
+        for path in &self.recipients_file {
+            let found = encryption::parse_recipients(&read_text_at_most(path, FILE_BYTES_MAX)?)
+                .with_context(|| path.display().to_string())?;
+            for message in found.skipped {
+                output.note(&format!("note: {}: {message}", path.display()));
+            }
+            keys.extend(found.keys);
+        }
+        if keys.is_empty() {
+            let advice = format!("{}; an SSH key must have no restricting options", encryption::KEY_TYPES);
+            return Err(fault("--recipients-file has no usable key", advice));
+        }
+        Ok(keys)
+    }
+
+    fn destination(&self, url: &str, output: &mut Output) -> anyhow::Result<Upload> {
         let credentials = match &self.credentials_file {
             Some(path) => Credentials::parse(&read_text_at_most(path, FILE_BYTES_MAX)?)
                 .map_err(|reason| anyhow!("{}: {reason}", path.display())),
@@ -72,17 +89,12 @@ impl Args {
         let credentials = credentials.hint(format!(
             "pass --credentials-file a file with the lines {KEY_ID}=... and {SECRET_KEY}=..."
         ))?;
-        let mut recipients = Vec::new();
-        for path in &self.recipients_file {
-            let keys = encryption::parse_recipients(&read_text_at_most(path, FILE_BYTES_MAX)?);
-            recipients.extend(keys.with_context(|| path.display().to_string())?);
-        }
         let upload = Upload {
             url: url.to_owned(),
             region: self.region.clone().unwrap_or_default(),
             access_key_id: credentials.key_id,
             secret_access_key: credentials.secret_key,
-            recipients,
+            recipients: self.recipients(output)?,
             ca: self.upload_ca_file.as_deref().map(read_ca).transpose()?,
             keep_all: self.keep_all_uploads,
         };
@@ -96,7 +108,7 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         interval_seconds: args.interval.map(|interval| u32::try_from(interval.as_secs()).unwrap_or(u32::MAX)),
         keep: args.keep,
         keep_daily: args.keep_daily,
-        upload: args.upload.as_deref().map(|url| args.destination(url)).transpose()?,
+        upload: args.upload.as_deref().map(|url| args.destination(url, output)).transpose()?,
         no_upload: args.no_upload,
     };
     let (client, mut query) = (args.connection.client()?, args.connection.query());
