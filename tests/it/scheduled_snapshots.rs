@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::mpsc::{self, Receiver};
 
 use corediscover_backup::encryption::{encrypt, parse_recipients};
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
@@ -113,6 +116,75 @@ fn failed_snapshots_and_uploads_are_reported_without_the_credentials() {
     for text in [failure, doctor, report(&server).to_string(), server.log()] {
         assert!(!text.contains(SECRET) && !text.contains("X-Amz"), "{text}");
     }
+}
+
+/// Serves one S3 request, and returns its first line. The access key `id` may do everything, and `writer` may only write.
+fn serve_s3(stream: &TcpStream) -> std::io::Result<String> {
+    let mut reader = BufReader::new(stream);
+    let head: Vec<String> =
+        (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;
+    let request = head.into_iter().next().unwrap_or_default();
+    let has_key = |id: &str| request.contains(&format!("X-Amz-Credential={id}%2F"));
+    let (status, body) = if has_key("id") || (has_key("writer") && request.starts_with("PUT ")) {
+        (200, "<ListBucketResult></ListBucketResult>")
+    } else {
+        (403, "<Error><Code>AccessDenied</Code></Error>")
+    };
+    let headers = format!("etag: \"1\"\r\nconnection: close\r\ncontent-length: {}", body.len());
+    write!(reader.get_mut(), "HTTP/1.1 {status} \r\n{headers}\r\n\r\n{body}")?;
+    Ok(request)
+}
+
+/// Starts a mock of S3. Returns the URL of a bucket, and the requests that arrive.
+fn mock_s3() -> (String, Receiver<String>) {
+    let listener = TcpListener::bind((loopback(), 0)).unwrap();
+    let url = format!("http://{}/backups", listener.local_addr().unwrap());
+    let (sender, requests) = mpsc::channel();
+    std::thread::spawn(move || {
+        listener
+            .incoming()
+            .filter_map(|stream| serve_s3(&stream.ok()?).ok())
+            .try_for_each(|line| sender.send(line))
+    });
+    (url, requests)
+}
+
+#[test]
+fn upload_settings_are_replaced_only_by_ones_that_work() {
+    let server = server("m1");
+    let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
+    formed(&[&server, &client], 2);
+    let (url, requests) = mock_s3();
+    let recipients = server.home().join("key.pub");
+    let schedule = |id: &str, url: &str| {
+        format!(
+            "AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={SECRET} corediscover snapshot schedule --recipients-file {} --upload {url}",
+            recipients.display()
+        )
+    };
+    run(&server, 0, &schedule("id", &url));
+    let working = report(&server)["Settings"].clone();
+    let closed = format!("http://{}:8333/backups", loopback());
+    for (machine, script, cause) in [
+        (&server, schedule("wrong", &url), "AccessDenied"),
+        (&client, schedule("wrong", &url) + " --keep 3", "AccessDenied"),
+        (&client, schedule("writer", &url), "--keep-all-uploads"),
+        (&server, schedule("id", &closed), "Connection refused"),
+    ] {
+        let failure = run(machine, 1, &script);
+        assert!(failure.contains("nothing was changed") && failure.contains(cause), "{failure}");
+        assert!(!failure.contains(SECRET) && !failure.contains("X-Amz"), "{failure}");
+        assert_eq!(report(&server)["Settings"], working);
+    }
+
+    run(&client, 0, &schedule("id", &format!("{url}/moved")));
+    let is_cleanup =
+        |line: String| line.starts_with("DELETE /backups/moved/") && line.contains("/access-test-");
+    assert!(requests.try_iter().any(is_cleanup));
+    run(&client, 0, &(schedule("writer", &url) + " --keep-all-uploads"));
+    assert_eq!(report(&server)["Settings"]["Upload"]["AccessKeyID"], "writer");
 }
 
 #[test]

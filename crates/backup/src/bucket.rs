@@ -28,6 +28,8 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// A page has up to 1,000 objects. Any further objects are deleted after later uploads.
 const PAGES_MAX: usize = 20;
 const FIELD_BYTES_MAX: usize = 512;
+/// The start of a test object's name. It sorts before the snapshots, so the last object in a listing is still a snapshot.
+const TEST_OBJECT: &str = "access-test-";
 
 /// An encrypted snapshot.
 pub struct Object {
@@ -120,12 +122,31 @@ impl Bucket {
     }
 
     pub async fn put(&self, Object { snapshot, content, md5 }: Object) -> anyhow::Result<()> {
-        let key = format!("{}{}", self.prefix, snapshot.name);
+        self.write(&snapshot.name, content, &md5).await
+    }
+
+    /// Makes the same kinds of requests as an upload, with a small object. The name contains `now`, because credentials that
+    /// may only create objects cannot replace an earlier one.
+    pub async fn test_access(&self, keep_all: bool, now: i64) -> anyhow::Result<()> {
+        let content = b"corediscover wrote this object to test its credentials. You can delete it.\n";
+        let name = format!("{TEST_OBJECT}{now}");
+        let md5 = STANDARD.encode(Md5::digest(content));
+        self.write(&name, content.to_vec(), &md5).await.context("cannot write a test object")?;
+        if !keep_all {
+            let advice = "(--keep-all-uploads needs only the permission to write)";
+            self.delete(&name).await.with_context(|| format!("cannot delete the test object {advice}"))?;
+            self.list().await.with_context(|| format!("cannot list the objects {advice}"))?;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, name: &str, content: Vec<u8>, md5: &str) -> anyhow::Result<()> {
+        let key = format!("{}{name}", self.prefix);
         let mut action = self.signer.put_object(Some(&self.credentials), &key);
-        action.headers_mut().insert("content-md5", &md5);
-        let timeout = REQUEST_TIMEOUT + Duration::from_secs(snapshot.bytes / BYTES_PER_SECOND_MIN);
+        action.headers_mut().insert("content-md5", md5);
+        let timeout = REQUEST_TIMEOUT + Duration::from_secs(content.len() as u64 / BYTES_PER_SECOND_MIN);
         let request =
-            self.client.put(action.sign(SIGNATURE_LIFETIME)).header("content-md5", &md5).timeout(timeout);
+            self.client.put(action.sign(SIGNATURE_LIFETIME)).header("content-md5", md5).timeout(timeout);
         let (has_etag, _) = send(request.body(content)).await?;
         // A web console at a mistaken port can respond to any request with status 200.
         ensure!(has_etag, "the response has no ETag, so the server is not S3-compatible storage");
