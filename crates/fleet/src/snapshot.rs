@@ -1,6 +1,5 @@
 //! Saves and restores snapshots through a machine's agent.
 
-use anyhow::ensure;
 use corediscover_ssh::Stream;
 
 use super::Machine;
@@ -21,6 +20,30 @@ const READ_SNAPSHOT: &str = r#"directory=$(mktemp -d) || exit
 trap 'rm -rf "$directory"' EXIT
 trap 'exit 1' HUP INT PIPE TERM
 cat >"$directory/snapshot" && "$@" "$directory/snapshot""#;
+
+/// The start of the line that `snapshot save` prints if the agent refuses the token. The binary on the machine may be of any
+/// release, and its exit status is 1 for every failure. The wording is Consul's, so it cannot change.
+const REFUSED: &str = "Error saving snapshot: Unexpected response code: 403 ";
+
+/// `snapshot save` has failed on a machine.
+#[derive(Debug, thiserror::Error)]
+#[error("`snapshot save` exited with status {code}: {message}")]
+pub(crate) struct SaveError {
+    code: i32,
+    message: String,
+}
+
+impl SaveError {
+    fn new(code: i32, errors: &str) -> Self {
+        // Drop the remote hint, which refers to flags that `fleet` does not have.
+        Self { code, message: errors.split("\nhint: ").next().unwrap_or_default().trim().to_owned() }
+    }
+
+    /// Whether the agent responded with status 403.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        self.message.lines().any(|line| line.starts_with(REFUSED))
+    }
+}
 
 impl Machine {
     /// Whether the machine's disk has the Raft log of a current or former server.
@@ -65,10 +88,29 @@ impl Machine {
                 Ok(())
             },
         )?;
-        let errors = String::from_utf8_lossy(&errors);
-        // Drop the remote hint, which refers to flags that `fleet` does not have.
-        let error = errors.split("\nhint: ").next().unwrap_or_default().trim();
-        ensure!(code == 0, "`snapshot save` exited with status {code}: {error}");
+        if code != 0 {
+            return Err(SaveError::new(code, &String::from_utf8_lossy(&errors)).into());
+        }
         Ok(snapshot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SaveError;
+
+    #[test]
+    fn only_status_403_from_the_agent_is_a_refused_token() {
+        let is_forbidden = |errors| SaveError::new(1, errors).is_forbidden();
+        assert!(is_forbidden(
+            "sudo: unable to resolve host a\nError saving snapshot: Unexpected response code: 403 (Permission denied)\nhint: a"
+        ));
+        for errors in [
+            "mktemp: failed to create directory via template '/tmp/tmp.XXXXXXXXXX': Permission denied",
+            "Error writing snapshot file\n -> /tmp/tmp.403/snapshot: Permission denied (os error 13)",
+            "Error saving snapshot: Unexpected response code: 500 (Permission denied (os error 13))",
+        ] {
+            assert!(!is_forbidden(errors), "{errors}");
+        }
     }
 }

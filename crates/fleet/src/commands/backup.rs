@@ -17,6 +17,7 @@ use super::connected::Fleet;
 use super::machines::MachineOptions;
 use super::remembered::recall;
 use crate::Machine;
+use crate::snapshot::SaveError;
 
 /// The number of snapshots from upgrades that the workstation keeps for each cluster.
 const UPGRADES_KEPT: usize = 5;
@@ -68,7 +69,7 @@ pub(super) fn before_upgrade(member: &Machine, output: &mut dyn Console) -> anyh
     let saved = match fetch(member) {
         Ok((bytes, catalog)) => keep(&bytes, &catalog),
         // The new binary may be the repair of a broken cluster, and an upgrade needs no management token.
-        Err(error) if causes(&error).contains("Permission denied") || !has_leader(member) => {
+        Err(error) if error.downcast_ref().is_some_and(SaveError::is_forbidden) || lacks_leader(member) => {
             output.note(&format!(
                 "warning: upgrading without a snapshot, because none can be taken: {}",
                 causes(&error)
@@ -87,10 +88,9 @@ pub(super) fn before_upgrade(member: &Machine, output: &mut dyn Console) -> anyh
     Ok(())
 }
 
-fn has_leader(member: &Machine) -> bool {
-    member
-        .cluster_status()
-        .is_ok_and(|status| status["leader"].as_str().is_some_and(|leader| !leader.is_empty()))
+/// Whether the agent is down or reports no leader. A lost SSH connection shows neither.
+fn lacks_leader(member: &Machine) -> bool {
+    member.cluster_status().is_ok_and(|status| status["leader"].as_str().is_none_or(str::is_empty))
 }
 
 fn keep(bytes: &[u8], catalog: &Catalog) -> anyhow::Result<PathBuf> {
