@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use corediscover_agent::config::{Dialect, Settings, read_paths};
+use corediscover_agent::config::{Dialect, MissingDataDir, Settings, read_paths};
 use corediscover_host::hint;
 
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
@@ -56,7 +56,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let settings = match read() {
         Ok(settings) => settings,
         Err(mut error) => {
-            if hint::causes(&error) == "data_dir cannot be empty" {
+            if error.is::<MissingDataDir>() {
                 error = hint::advise(error, DATA_DIR_HINT);
             }
             output.note(&format!("Config validation failed: {}", hint::answer(&error)));

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use corediscover_agent::config::{Dialect, Fragment, parse_file};
+use corediscover_agent::config::{ClosedWanPort, Dialect, Fragment, parse_file};
 use corediscover_host::hint::{causes, fault};
 use corediscover_provision::model::wan::{CLOSED_VARIABLE, VARIABLE, Wan};
 use serde_json::{Value, json};
@@ -67,12 +67,11 @@ impl WanFlags {
 
     /// Adds the origin of the closed port to an error about it, because the operator's files do not contain it.
     pub(super) fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        let message = causes(&error);
-        if !self.wan_closed || !message.contains("ports.serf_wan = -1") {
+        if !self.wan_closed || !error.is::<ClosedWanPort>() {
             return error;
         }
         fault(
-            message,
+            causes(&error),
             format!(
                 "-1 is the default on provisioned machines ({CLOSED_VARIABLE}); set ports.serf_wan to 8302"
             ),

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 
 use corediscover_client::ClientError;
 use corediscover_host::hint::causes;
+use corediscover_host::program::{CannotStart, TimedOut};
 
 use crate::model::coverage::{Gap, Reason};
 
@@ -36,10 +37,8 @@ pub(crate) fn gap(error: impl Into<anyhow::Error>) -> Gap {
     let reason = match (error.downcast_ref(), error.downcast_ref().map(std::io::Error::kind)) {
         (Some(error), _) => reason_of(error),
         (_, Some(ErrorKind::PermissionDenied)) if !is_root() => Reason::Root,
-        (_, Some(ErrorKind::NotFound)) if detail.starts_with("cannot start") => Reason::MissingTool,
-        _ if error.is::<tokio::time::error::Elapsed>() || detail.contains("no response within") => {
-            Reason::Timeout
-        }
+        (_, Some(ErrorKind::NotFound)) if error.is::<CannotStart>() => Reason::MissingTool,
+        _ if error.is::<tokio::time::error::Elapsed>() || error.is::<TimedOut>() => Reason::Timeout,
         _ => Reason::Failure,
     };
     reason.gap(detail)
@@ -52,7 +51,25 @@ pub(crate) fn unreadable() -> Reason {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use corediscover_host::program;
+
     use super::{ClientError, Reason, gap};
+
+    #[tokio::test]
+    async fn failures_of_programs_are_classified_by_type_and_not_by_their_output() {
+        const LONG: Duration = Duration::from_mins(1);
+        let missing = program::run("/no/such/program", &[], LONG).await.unwrap_err();
+        assert_eq!(gap(missing.context("cannot inspect")).reason, Reason::MissingTool);
+        let failed = program::run("sh", &["-c", "echo no response within 1s >&2; exit 1"], LONG).await;
+        assert_eq!(gap(failed.unwrap_err()).reason, Reason::Failure);
+        let hung = program::within("a sleep", Duration::from_millis(1), || {
+            std::thread::park_timeout(LONG);
+            Ok(())
+        });
+        assert_eq!(gap(hung.await.unwrap_err()).reason, Reason::Timeout);
+    }
 
     #[test]
     fn only_token_errors_suggest_a_token() {

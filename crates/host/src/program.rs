@@ -18,6 +18,27 @@ pub fn own_binary() -> String {
     path.strip_suffix(REPLACED).unwrap_or(&path).to_owned()
 }
 
+/// The context of an error that kept the named program from starting.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot start {0}")]
+pub struct CannotStart(pub String);
+
+/// A program has exited with a status other than 0.
+#[derive(Debug, thiserror::Error)]
+#[error("`{command}` failed: {message}")]
+pub struct Unsuccessful {
+    command: String,
+    message: String,
+}
+
+/// A call of [`within`] has exceeded its deadline.
+#[derive(Debug, thiserror::Error)]
+#[error("{what}: no response within {deadline:?}")]
+pub struct TimedOut {
+    what: String,
+    deadline: Duration,
+}
+
 /// The path of this binary, for commands shown to users. Its directory is often not in the shell's `PATH`.
 pub fn own_path() -> String {
     quote(&own_binary())
@@ -36,10 +57,10 @@ pub async fn run(program: &str, arguments: &[&str], deadline: Duration) -> anyho
     let output = tokio::time::timeout(deadline, handler::output(command))
         .await
         .with_context(|| format!("`{program} {}` took longer than {deadline:?}", arguments.join(" ")))?
-        .with_context(|| format!("cannot start {program}"))?;
+        .with_context(|| CannotStart(program.to_owned()))?;
     if !output.status.success() {
-        let message = String::from_utf8_lossy(&output.stderr);
-        bail!("`{program} {}` failed: {}", arguments.join(" "), message.trim());
+        let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        bail!(Unsuccessful { command: format!("{program} {}", arguments.join(" ")), message });
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -65,7 +86,7 @@ pub async fn within<T: Send + 'static>(
     match tokio::time::timeout(deadline, receiver).await {
         Ok(Ok(given)) => given,
         Ok(Err(_)) => bail!("{what}: the thread exited without a result"),
-        Err(_) => bail!("{what}: no response within {deadline:?}"),
+        Err(_) => bail!(TimedOut { what: what.to_owned(), deadline }),
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) fn output(program: &str, arguments: &[&str]) -> anyhow::Result<Output
         .env("SYSTEMD_LOG_COLOR", "0")
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("cannot start {program}"))
+        .with_context(|| host::program::CannotStart(program.to_owned()))
         .hint(advice(program))
 }
 

@@ -54,10 +54,11 @@ pub use self::log::LogFragment;
 pub use self::machine::HttpAddress;
 pub use self::paths::read_paths;
 pub use self::settings::{
-    DnsTtl, PEERS_FILE, PROTECTION_FILE, Ports, Settings, Soa, remember_acls, remember_protection,
+    DnsTtl, MissingDataDir, PEERS_FILE, PROTECTION_FILE, Ports, Settings, Soa, remember_acls,
+    remember_protection,
 };
 pub use self::source::Source;
 pub use self::telemetry::TelemetryFragment;
 pub use self::tls::{CheckTls, RpcTls, Tls, TlsFragment};
-pub use self::wan::{Wan, WanFragment};
+pub use self::wan::{ClosedWanPort, Wan, WanFragment};
 pub use self::watch::{PostSettings, WatchDefinition, WatchHandler};

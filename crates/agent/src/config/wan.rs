@@ -8,9 +8,14 @@ use corediscover_base::address::networks::Network;
 use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_base::names::Datacenter;
 use corediscover_catalog::federation::PORT;
-use corediscover_host::hint::{causes, fault};
+use corediscover_host::hint::{advise, causes};
 
 use crate::config::machine::{advertise_address, bind_address};
+
+/// The configuration joins other datacenters, but closes the port for that.
+#[derive(Debug, thiserror::Error)]
+#[error("'retry_join_wan' is incompatible with 'ports.serf_wan = -1'")]
+pub struct ClosedWanPort;
 
 /// Consul's default for `retry_interval_wan`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -144,10 +149,7 @@ impl WanFragment {
         let port = u16::try_from(number).ok().filter(|_| invalid.is_empty());
         if port.is_none() && !self.retry_join.is_empty() {
             anyhow::ensure!(invalid.is_empty(), "{}", invalid.join("; "));
-            return Err(fault(
-                "'retry_join_wan' is incompatible with 'ports.serf_wan = -1'",
-                "remove one of the two settings",
-            ));
+            return Err(advise(ClosedWanPort.into(), "remove one of the two settings"));
         }
         warnings.extend(invalid.iter().map(|error| format!("the WAN port stays closed: {error}")));
         warnings.extend(self.retry_join.iter().filter_map(|text| join_warning(text)));

@@ -26,9 +26,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const FIREWALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for Docker to list its containers.
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Substring of the error from `program::run` when `getent` exits with a failure, as it does for an unknown
-/// name.
-const NO_SUCH_NAME: &str = "failed:";
 
 /// Results of querying systemd-resolved.
 #[derive(Debug)]
@@ -53,7 +50,8 @@ pub(super) async fn library(settings: &Installation) -> Result<Answer, Gap> {
     let name = format!("consul.service.{}", settings.domain);
     match program::run("getent", &["ahosts", &name], RESPONSE_TIMEOUT).await {
         Ok(_) => Ok(Answer::Found),
-        Err(error) if error.to_string().contains(NO_SUCH_NAME) => Ok(Answer::Unknown),
+        // `getent` reports an unknown name only through its exit status.
+        Err(error) if error.is::<program::Unsuccessful>() => Ok(Answer::Unknown),
         Err(error) => Err(gap(error)),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use corediscover_host::hint::fault;
+use corediscover_host::program::CannotStart;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -47,7 +48,7 @@ impl Program {
         let mut command = Command::new(path);
         command.args(arguments).env("LC_ALL", "C").env_remove("NOTIFY_SOCKET").kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
+        let mut child = command.spawn().with_context(|| CannotStart(name.to_owned()))?;
         let mut stdin = child.stdin.take().expect("standard input is a pipe");
         let write = async move { stdin.write_all(input.as_bytes()).await };
         let (written, output) =

@@ -14,7 +14,7 @@ use corediscover_agent_core::telemetry;
 use corediscover_base::names::{DOMAIN_BYTES_MAX, Datacenter, hidden_from_dns};
 use corediscover_catalog::state::Autopilot;
 use corediscover_catalog::sync::servers::Mode;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::hint::{WithHint as _, advise, fault};
 use corediscover_host::log::Outputs;
 
 pub use self::protection::{PROTECTION_FILE, remember_acls, remember_protection};
@@ -353,6 +353,11 @@ fn check_node_name(node_name: &str, warnings: &mut Vec<String>) -> anyhow::Resul
     Ok(())
 }
 
+/// The configuration has no data directory, and is not for development mode.
+#[derive(Debug, thiserror::Error)]
+#[error("data_dir cannot be empty")]
+pub struct MissingDataDir;
+
 /// Returns the data directory, or `None` in development mode.
 fn resolve_data_dir(given: Option<PathBuf>, dev: bool) -> anyhow::Result<Option<PathBuf>> {
     if dev {
@@ -360,8 +365,8 @@ fn resolve_data_dir(given: Option<PathBuf>, dev: bool) -> anyhow::Result<Option<
     }
     match given.filter(|dir| !dir.as_os_str().is_empty()) {
         Some(dir) => Ok(Some(dir)),
-        None => Err(fault(
-            "data_dir cannot be empty",
+        None => Err(advise(
+            MissingDataDir.into(),
             "set `data_dir` in a configuration file; `agent` also accepts -data-dir, or -dev for testing",
         )),
     }

@@ -7,7 +7,7 @@ use corediscover_host::hint::advise;
 
 use crate::commands::connected::Fleet;
 use crate::commands::machines::{MachineOptions, SelectedMachines};
-use crate::model::formation::{Facts, NEXT_KEY_FILE, Refusal, smaller_first};
+use crate::model::formation::{Facts, NEXT_KEY_FILE, Refusal, command_to_move, smaller_first};
 
 /// Converts a planning failure to an error. If a machine has to be reset, the hint includes the command that
 /// does so.
@@ -28,6 +28,21 @@ pub(super) fn refused(
     advise(refusal.into(), format!("{advice}{}", reset.unwrap_or_default()))
 }
 
+/// The indexes of the machines in a refusal that suggests moving one of them.
+struct SuggestedMove {
+    lone: usize,
+    /// A member of the cluster that `lone` would join.
+    there: usize,
+}
+
+fn suggested_move(refusal: &Refusal, facts: &[Facts]) -> Option<SuggestedMove> {
+    let Refusal::Clusters { one, other, .. } = refusal else { return None };
+    let number = |name: &String| facts.iter().position(|facts| facts.name == *name);
+    let [lone, there] = smaller_first(&facts[number(one)?], &facts[number(other)?]);
+    command_to_move(lone, there)?;
+    Some(SuggestedMove { lone: number(&lone.name)?, there: number(&there.name)? })
+}
+
 /// If the machines belong to two clusters, copies the target cluster's key to the machine that has to move,
 /// because the command suggested in the error reads that key.
 pub(super) fn copy_next_key(
@@ -37,14 +52,9 @@ pub(super) fn copy_next_key(
     rings: &[Option<KeyRing>],
     output: &mut dyn Console,
 ) -> anyhow::Result<()> {
-    let Refusal::Clusters { one, other, how, .. } = refusal else { return Ok(()) };
-    let number = |name: &String| facts.iter().position(|facts| facts.name == *name);
-    let (Some(one), Some(other)) = (number(one), number(other)) else { return Ok(()) };
-    let [lone, there] = smaller_first(&facts[one], &facts[other]).map(|facts| &facts.name);
-    let ring = number(there).and_then(|number| rings[number].as_ref());
-    let (Some(number), Some(ring), true) = (number(lone), ring, how.contains(NEXT_KEY_FILE)) else {
-        return Ok(());
-    };
+    let Some(SuggestedMove { lone: number, there }) = suggested_move(refusal, facts) else { return Ok(()) };
+    let Some(ring) = rings[there].as_ref().filter(|_| facts[there].key.is_some()) else { return Ok(()) };
+    let lone = &facts[number].name;
     let key = ring.primary();
     let brought = fleet.on(&[number], |_, machine| machine.put_next_key(key), |()| None, output);
     ensure!(
@@ -66,11 +76,8 @@ pub(super) fn upgrade_first(
     (machines, chosen): (&MachineOptions, &SelectedMachines),
     output: &mut dyn Console,
 ) {
-    let Refusal::Clusters { one, other, how, .. } = refusal else { return };
-    let number = |name: &String| facts.iter().position(|facts| facts.name == *name);
-    let (Some(one), Some(other)) = (number(one), number(other)) else { return };
-    let [lone, _] = smaller_first(&facts[one], &facts[other]).map(|facts| &facts.name);
-    let Some(number) = number(lone).filter(|_| how.contains(" operator reset ")) else { return };
+    let Some(SuggestedMove { lone: number, .. }) = suggested_move(refusal, facts) else { return };
+    let lone = &facts[number].name;
     let results = fleet.on(&[number], |_, machine| machine.can_move(), |_| None, output);
     if results.iter().all(|(_, can)| *can) {
         return;

@@ -232,8 +232,22 @@ fn one_cluster(facts: &[Facts]) -> Result<Option<ClusterId>, Refusal> {
 /// Describes how to resolve a conflict between machines of two clusters. A machine that is alone in its
 /// cluster can move to the other.
 fn way_out(one: &Facts, other: &Facts) -> String {
-    let members = |facts: &Facts| facts.remembers.len() + 1;
     let [lone, there] = smaller_first(one, other);
+    command_to_move(lone, there).map_or_else(
+        || "Omit one of them".to_owned(),
+        |command| {
+            format!(
+                "Omit one of them, or move {} to the other cluster by running this on it as root: {command}",
+                lone.name
+            )
+        },
+    )
+}
+
+/// The command that moves `lone` to the cluster of `there`, if it can move. The command reads the key of that cluster, if
+/// there is one, from [`NEXT_KEY_FILE`].
+pub(crate) fn command_to_move(lone: &Facts, there: &Facts) -> Option<String> {
+    let members = |facts: &Facts| facts.remembers.len() + 1;
     let address = there.advertised().or(there.advertise).or(there.reached_at);
     let place = Place {
         program: BINARY_PATH.to_owned(),
@@ -246,7 +260,7 @@ fn way_out(one: &Facts, other: &Facts) -> String {
         (None, Some(_)) => Some(NO_KEY.to_owned()),
         (None, None) => None,
     };
-    let command = address.and_then(|address| {
+    address.and_then(|address| {
         let meeting = OtherCluster {
             address: SocketAddr::new(address, GOSSIP_PORT),
             cluster: there.cluster.as_ref()?.to_string(),
@@ -257,16 +271,7 @@ fn way_out(one: &Facts, other: &Facts) -> String {
             encrypt,
         };
         moving_command(&meeting, &place)
-    });
-    command.map_or_else(
-        || "Omit one of them".to_owned(),
-        |command| {
-            format!(
-                "Omit one of them, or move {} to the other cluster by running this on it as root: {command}",
-                lone.name
-            )
-        },
-    )
+    })
 }
 
 /// Orders two machines of different clusters so that the one in the smaller cluster comes first. Only that
