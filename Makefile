@@ -48,7 +48,7 @@ SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-l
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
   sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon chromium:chromium redis-server:redis-server docker-registry:docker-registry
 SLOW_TOOLS := prometheus:prometheus /usr/sbin/collectd:collectd-core \
-  patroni:patroni $(PYTHON)/consul:python3-consul $(POSTGRES):postgresql pip:python3-pip $(PYTHON)/pytest:python3-pytest \
+  patroni:patroni $(PYTHON)/consul:python3-consul pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
   $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging
 MATRIX_TOOLS := qemu-system-x86_64:qemu-system-x86 dnsmasq:dnsmasq-base
@@ -69,10 +69,10 @@ SYSTEM_TESTS := system::
 
 .PHONY: up build test test-system test-unit test-simulations test-it test-it-quick test-it-system test-cluster test-apps test-upgrade \
   test-slow test-slow-lib test-slow-it test-slow-cluster test-program link-static test-image test-package slow-tools \
-  test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program dependencies \
-  compile-tests compile-unit compile-it node-image system-images simulate simulate-mutants lint doc docs fmt \
+  test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program test-old-program dependencies \
+  compile-tests compile-unit compile-it node-image needrestart-image system-images simulate simulate-mutants lint doc docs fmt \
   release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
-  build-tools quick-tools test-tools test-clients cross-tools bench-tools bench-network-tools fuzz-tools \
+  build-tools quick-tools test-tools postgres test-clients cross-tools bench-tools bench-network-tools fuzz-tools \
   soak soak-simulations soak-storage soak-processes soak-fuzz
 
 up: build
@@ -100,8 +100,11 @@ TEST_OPTIONS := $(ARGS) $(if $(TIMES),-Zunstable-options --report-time)
 ALLOW_TIMES := $(if $(TIMES),env RUSTC_BOOTSTRAP=1)
 cargo-test = cargo test --locked --no-fail-fast $(if $(strip $(1)),--config "target.$(TRIPLE).runner='$(strip $(1))'")
 TEST := $(call cargo-test,$(ALLOW_TIMES))
+# The binary of the earlier release from which tests upgrade. `test-old-program` provides it.
+TEST_OLD_PROGRAM := target/released/old
 # Runs tests as root, against the static binary.
-PROGRAM_TEST = COREDISCOVER_PROGRAM=$(CURDIR)/$(TEST_PROGRAM) $(call cargo-test,$(ALLOW_TIMES) $(if $(SUDO),$(CURDIR)/tests/as-root))
+PROGRAM_TEST = COREDISCOVER_PROGRAM=$(CURDIR)/$(TEST_PROGRAM) COREDISCOVER_OLD=$(CURDIR)/$(TEST_OLD_PROGRAM) \
+  $(call cargo-test,$(ALLOW_TIMES) $(if $(SUDO),$(CURDIR)/tests/as-root))
 # A filter in ARGS replaces the default selection, because a test runs if it matches any filter.
 FILTER := $(filter-out -%,$(subst --skip ,--skip=,$(subst --test-threads ,--test-threads=,$(strip $(ARGS)))))
 select = $(if $(FILTER),,$(1)) $(TEST_OPTIONS)
@@ -161,14 +164,18 @@ test-it: $(SLOW_IT_NEEDS) test-image
 test-it-system: test-tools $(if $(FILTER),$(SLOW_IT_NEEDS)) test-image
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(SYSTEM_TESTS) $(call skip-slow,it))
 
+CLUSTER_NEEDS := test-tools node-image test-old-program
+SLOW_CLUSTER_NEEDS := needrestart-image
+
 # Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
 # An idle cluster needs CPU time too, so more threads would make the run longer on two cores.
-test-cluster: test-tools test-package node-image
+test-cluster: $(CLUSTER_NEEDS) $(if $(FILTER),$(SLOW_CLUSTER_NEEDS)) test-package
 	RUST_TEST_THREADS=3 $(PROGRAM_TEST) --test cluster -- $(call select,$(call skip-slow,cluster))
 
 # Deploys and updates an application on two machines. After an edit in `apps`, it compiles only that crate and the command line.
 test-apps:
-	@$(MAKE) --no-print-directory test-cluster ARGS='$(if $(FILTER),,guestbook_keeps_its_entries) $(ARGS)'
+	@$(MAKE) --no-print-directory test-cluster ARGS='$(if $(FILTER),,guestbook_keeps_its_entries) $(ARGS)' \
+	  $(if $(FILTER),,SLOW_CLUSTER_NEEDS=)
 
 # Runs the tests that tests/slow lists, with the gate's build. Every part runs, even after a failure.
 test-slow:
@@ -182,7 +189,7 @@ test-slow-lib: quick-tools
 test-slow-it: $(SLOW_IT_NEEDS) test-image
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(call slow,it))
 
-test-slow-cluster: test-tools test-package node-image
+test-slow-cluster: $(CLUSTER_NEEDS) $(SLOW_CLUSTER_NEEDS) test-package
 	RUST_TEST_THREADS=3 $(PROGRAM_TEST) --test cluster -- $(call select,$(call slow,cluster))
 
 # Runs the checks that the gate leaves out, on an x86-64 machine. Every part runs, even after a failure, and each also runs alone.
@@ -206,24 +213,29 @@ test-haproxy: test-tools test-image
 	done; [ -z "$$failed" ] || { echo "error: the tests failed with HAProxy$$failed" >&2; exit 1; }
 
 # Tests other Debian releases, a virtual machine, Podman, Swarm, aarch64 machines, and the files of `make dist`.
-test-systems: system-images dist
+test-systems: $(CLUSTER_NEEDS) system-images dist
 	RUST_TEST_THREADS=2 $(PROGRAM_TEST) --test cluster -- --ignored $(TEST_OPTIONS)
 
 # Tests the upgrades from releases 0.1, 0.2 and 0.3. OLD is cleared, because it names the binary of the last release.
 test-matrix-upgrade:
 	@failed=; for commit in 74851b6 13085a5 7dcce18c; do \
-	  $(MAKE) --no-print-directory test-upgrade LAST_RELEASE=$$commit OLD= || failed="$$failed $$commit"; \
+	  $(MAKE) --no-print-directory test-upgrade LAST_RELEASE=$$commit OLD= OLD_LINKING= || failed="$$failed $$commit"; \
 	done; [ -z "$$failed" ] || { echo "error: the upgrade tests failed for the releases at$$failed" >&2; exit 1; }
 
 # Tests a rolling upgrade from an earlier release, and the downgrade. OLD is that release's binary, optionally compressed with xz.
 # Without OLD, the commit LAST_RELEASE is built from git. The default is release 0.4; 0.3 is 7dcce18c, 0.2 is 13085a5, and 0.1 is 74851b6.
 LAST_RELEASE := 35460bd2
 OLD_PROGRAM  := target/released/$(LAST_RELEASE)/corediscover
-test-upgrade: test-tools test-program old-program
-	@mkdir -p target/released
-	@case '$(OLD)' in *.xz) xz -dc '$(OLD)' >target/released/old;; *) cp '$(or $(OLD),$(OLD_PROGRAM))' target/released/old;; esac
-	@chmod +x target/released/old
-	COREDISCOVER_OLD=$(CURDIR)/target/released/old $(PROGRAM_TEST) --test upgrade -- --test-threads=1 $(TEST_OPTIONS)
+# tests/cluster installs the binary on machines that have other libraries, so it is linked statically, like a release.
+OLD_LINKING  := OPENSSL_STATIC=1 RUSTFLAGS='-C target-feature=+crt-static -C strip=symbols'
+test-upgrade: test-tools test-program test-old-program
+	$(PROGRAM_TEST) --test upgrade -- --test-threads=1 $(TEST_OPTIONS)
+
+# Each run renews the file, because OLD or LAST_RELEASE may have changed. It is renamed, because running tests may be executing it.
+test-old-program: test-tools old-program
+	@mkdir -p $(dir $(TEST_OLD_PROGRAM))
+	@case '$(OLD)' in *.xz) xz -dc '$(OLD)';; *) cat '$(or $(OLD),$(OLD_PROGRAM))';; esac >$(TEST_OLD_PROGRAM).new
+	@chmod +x $(TEST_OLD_PROGRAM).new && mv $(TEST_OLD_PROGRAM).new $(TEST_OLD_PROGRAM)
 
 last-release:
 	@echo $(LAST_RELEASE)
@@ -237,8 +249,9 @@ $(OLD_PROGRAM): | build-tools
 	  echo 'hint: run `git fetch --unshallow`, or set OLD to the binary of that release' >&2; exit 1; }
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
 	  git archive --output="$$source/source.tar" $(LAST_RELEASE) && cd "$$source" && tar -xf source.tar && \
-	  CARGO_INCREMENTAL=0 cargo build --locked --ignore-rust-version --bin corediscover --target-dir target && \
-	  install -D target/debug/corediscover '$(abspath $@).new'
+	  CARGO_INCREMENTAL=0 $(OLD_LINKING) cargo build --locked --ignore-rust-version --bin corediscover \
+	    --target $(TRIPLE) --target-dir target && \
+	  install -D target/$(TRIPLE)/debug/corediscover '$(abspath $@).new'
 	mv '$@.new' '$@'
 
 # Builds the tests without running them.
@@ -256,6 +269,10 @@ node-image: test-tools
 	$(BUILD_NODE) $(NODE_IMAGE)
 	@# Debian 13 checks that the binary runs on a system with a different glibc version.
 	$(BUILD_NODE) $(NODE_IMAGE)-trixie trixie
+
+# The gate's images lack needrestart, because it needs Perl and binutils.
+needrestart-image: test-tools
+	$(BUILD_NODE) $(NODE_IMAGE)-needrestart bookworm needrestart
 
 PODMAN := podman,crun,netavark,aardvark-dns,catatonit,nftables
 system-images: node-image
@@ -290,7 +307,7 @@ soak-storage: test-tools
 	$(SOAK) COREDISCOVER_CRASH_RUNS=$$(($(MINUTES) * 10)) \
 	  $(TEST) --release --lib -- --skip $(SIMULATIONS) $(ARGS)
 
-soak-processes: $(SLOW_IT_NEEDS) image node-image
+soak-processes: $(SLOW_IT_NEEDS) $(CLUSTER_NEEDS) $(SLOW_CLUSTER_NEEDS) image
 	@$(MAKE) --no-print-directory test-package PROFILE=$(PROFILE)
 	$(SOAK) $(PROGRAM_TEST) --test it --test cluster -- --nocapture --test-threads=1 $(ARGS)
 
@@ -457,17 +474,20 @@ cross-tools:
 quick-tools: build-tools
 	$(call need,$(QUICK_TOOLS),--no-install-recommends)
 
-test-tools: quick-tools $(COMPOSE_INSTALLED)
+test-tools: quick-tools postgres $(COMPOSE_INSTALLED)
 	$(call need,docker:docker.io)
 	@# These packages recommend daemons that no test needs, such as libvirt and Avahi.
 	$(call need,$(SYSTEM_TOOLS),--no-install-recommends)
 
 # Without this file, installing Debian's PostgreSQL package creates a database cluster and starts it.
 NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
-slow-tools: test-tools
+postgres: quick-tools
 	@ls $(POSTGRES) >/dev/null 2>&1 || echo 'create_main_cluster = off' | $(SUDO) install -D -m 644 /dev/stdin $(NO_DATABASE)
-	$(call need,$(SLOW_TOOLS),--no-install-recommends)
+	$(call need,$(POSTGRES):postgresql,--no-install-recommends)
 	@[ ! -e $(NO_DATABASE) ] || $(SUDO) rm $(NO_DATABASE)
+
+slow-tools: test-tools
+	$(call need,$(SLOW_TOOLS),--no-install-recommends)
 
 fuzz-tools: build-tools
 	$(call need,$(FUZZ_TOOLS))
