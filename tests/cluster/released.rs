@@ -9,6 +9,11 @@ pub(crate) fn binary() -> PathBuf {
     std::env::var_os("COREDISCOVER_PROGRAM").expect("run this test with `make test-cluster`").into()
 }
 
+/// Returns the path of the last release's binary.
+pub(crate) fn old_binary() -> PathBuf {
+    std::env::var_os("COREDISCOVER_OLD").expect("run this test with `make test-cluster`").into()
+}
+
 /// Returns the path of the Debian package of [`binary`].
 pub(crate) fn package() -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/test-package");

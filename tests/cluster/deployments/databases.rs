@@ -1,5 +1,6 @@
 //! The rules that protect databases: `Pinned=true` and `Exclusive=true`.
 
+use super::project::workloads;
 use super::{Workstation, assert_has, boot, holder, main_pid, others};
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::story::import_busybox;
@@ -115,7 +116,7 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine<'
     // The machine keeps its name and machine-id, but Docker's disk is blank until it is mounted again.
     home.run(&["mount", "-t", "tmpfs", "blank", "/var/lib/docker/volumes"]);
     until_status("was wiped or is not mounted");
-    home.until(&["docker", "ps", "-q"], str::is_empty);
+    eventually(TIMEOUT, "the container stops", || workloads(home).is_empty().then_some(()));
     home.until(&["umount", "/var/lib/docker/volumes"], |_| true);
     assert_eq!(increment(home), "5");
     assert_eq!([witness, spare, removed].map(|other| other.run(&["docker", "volume", "ls", "-q"])), [""; 3]);

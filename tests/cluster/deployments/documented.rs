@@ -1,10 +1,12 @@
 //! Runs the example at the beginning of docs/fleet.md, while requests go through a proxy, and then the
 //! example in docs/secrets.md.
 
+use super::project::workloads;
 use super::{Workstation, assert_has, boot, holder, main_pid, others, signatures};
-use crate::machines::{Machine, Network};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::manual;
 use crate::story::{RequestLoop, import_busybox};
+use crate::wait::eventually;
 
 const GET: [&str; 5] = ["curl", "-fsS", "-H", "Host: web", "http://127.0.0.1/"];
 /// Serves `$VERSION`, and exits on SIGTERM as nginx does.
@@ -66,7 +68,7 @@ fn documented_web_service_survives_updates_a_drain_and_a_dead_machine() {
     victim.power_on();
     victim
         .until(&["corediscover", "fleet", "list-machines", "--no-legend"], |text| text.lines().count() == 4);
-    victim.until(&["docker", "ps", "-q"], str::is_empty);
+    eventually(TIMEOUT, "the containers stop", || workloads(victim).is_empty().then_some(()));
     assert_eq!(main_pid(victim, "web@1"), None);
 
     signatures::assert_forgeries_are_refused(&operator, victim);

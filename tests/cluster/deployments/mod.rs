@@ -6,8 +6,11 @@ mod databases;
 mod disaster;
 mod documented;
 mod failures;
+mod image_store;
 mod lifecycle;
 mod outcomes;
+mod postgres;
+mod project;
 mod signatures;
 
 use std::os::unix::fs::symlink;
