@@ -2,6 +2,7 @@
 
 mod application;
 mod compose;
+mod containers;
 mod databases;
 mod disaster;
 mod documented;

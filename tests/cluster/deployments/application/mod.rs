@@ -3,7 +3,7 @@
 
 mod moves;
 mod redis;
-mod registry;
+pub(super) mod registry;
 mod secrecy;
 mod web;
 

@@ -21,15 +21,15 @@ pub(super) fn encoded_login() -> String {
     STANDARD.encode(format!("deploy:{PASSWORD}"))
 }
 
-pub(super) struct Registry {
-    pub(super) address: String,
+pub(crate) struct Registry {
+    pub(crate) address: String,
     process: Child,
     _directory: tempfile::TempDir,
 }
 
 impl Registry {
     /// Starts a registry with the image `web:1`. Afterwards no machine has that image or a login.
-    pub(super) fn start(network: &Network, machines: &[Machine]) -> Self {
+    pub(crate) fn start(network: &Network, machines: &[Machine]) -> Self {
         let (address, directory) = (format!("{}:5443", network.host()), tempfile::tempdir().unwrap());
         let path = |name| directory.path().join(name);
         let settings = json!({
@@ -57,12 +57,12 @@ impl Registry {
         registry
     }
 
-    pub(super) fn image(&self) -> String {
+    pub(crate) fn image(&self) -> String {
         format!("{}/web:1", self.address)
     }
 
     /// The file that `docker login` writes.
-    pub(super) fn login(&self) -> String {
+    pub(crate) fn login(&self) -> String {
         json!({"auths": {&self.address: {"auth": encoded_login()}}}).to_string()
     }
 }
