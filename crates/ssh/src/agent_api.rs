@@ -26,6 +26,7 @@ impl Connection {
     /// # Errors
     /// If sshd does not forward the connection, or the server does not respond.
     pub fn get(&self, address: SocketAddr, path: &str, token: &str) -> anyhow::Result<String> {
+        let _paused = self.keepalive.pause();
         let mut channel = self
             .session
             .channel_direct_tcpip(&address.ip().to_string(), address.port(), None)

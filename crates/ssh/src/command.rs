@@ -133,7 +133,7 @@ impl Connection {
 
     /// Opens a channel for a program or a shell.
     pub(super) fn open_channel(&self) -> anyhow::Result<Channel> {
-        let begun = Instant::now();
+        let (begun, _paused) = (Instant::now(), self.keepalive.pause());
         loop {
             match self.session.channel_session() {
                 Ok(channel) => return Ok(channel),
@@ -153,6 +153,7 @@ impl Connection {
     }
 
     fn start(&self, command: &str) -> anyhow::Result<Channel> {
+        let _paused = self.keepalive.pause();
         let mut channel = self.open_channel()?;
         granted(channel.exec(command), "the machine refused to run the command")?;
         Ok(channel)

@@ -25,15 +25,13 @@ pub(super) struct Keepalive {
 
 impl Keepalive {
     pub(super) fn start(session: &Session) -> anyhow::Result<Self> {
-        // Nobody would read the replies.
-        session.set_keepalive(false, INTERVAL_SECONDS);
         let (in_use, (stop, stopped)) = (Arc::new(RwLock::new(())), channel());
         let (session, lock) = (session.clone(), Arc::clone(&in_use));
         let run = move || {
             let interval = Duration::from_secs(INTERVAL_SECONDS.into());
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 // The next command reports a lost connection.
-                if lock.try_write().is_some_and(|_idle| session.keepalive_send().is_err()) {
+                if lock.try_write().is_some_and(|_idle| send(&session).is_err()) {
                     break;
                 }
             }
@@ -45,10 +43,20 @@ impl Keepalive {
         Ok(Self { in_use, stop, thread: Some(thread) })
     }
 
-    /// Must be held during non-blocking calls, which can leave a packet partly sent.
+    /// Must be held during non-blocking calls, which can leave a packet partly sent. It also keeps [`send`] from
+    /// shortening the timeout of a blocking call.
     pub(super) fn pause(&self) -> RwLockReadGuard<'_, ()> {
         self.in_use.read()
     }
+}
+
+/// While libssh2 has an interval, each blocking call times out after it, whatever the session's timeout is.
+fn send(session: &Session) -> Result<u32, ssh2::Error> {
+    // Nobody would read the replies.
+    session.set_keepalive(false, INTERVAL_SECONDS);
+    let result = session.keepalive_send();
+    session.set_keepalive(false, 0);
+    result
 }
 
 impl Drop for Keepalive {

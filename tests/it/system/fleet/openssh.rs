@@ -222,6 +222,22 @@ fn idle_connection_outlives_the_client_alive_interval() {
 }
 
 #[test]
+fn busy_machine_has_the_whole_timeout_to_open_a_session() {
+    let user = User::new();
+    let [busy, slow] = ["host-1", "host-2"].map(|name| Machine::new(name).authorize(&user.key()));
+    // This machine's sshd stops for a while, and the command waits for the other machine until that has begun.
+    busy.configure(
+        r#"ForceCommand mkdir /run/paused 2>/dev/null && (sleep 2; kill -STOP $PPID; sleep 9; kill -CONT $PPID) >/dev/null 2>&1 & eval "$SSH_ORIGINAL_COMMAND""#,
+    );
+    slow.configure(r#"ForceCommand mkdir /run/slept 2>/dev/null && sleep 4; eval "$SSH_ORIGINAL_COMMAND""#);
+    let [busy, slow] = [busy, slow].map(Machine::start);
+    let file = user.home.path().join("all.service");
+    put(&file, "[Service]\nExecStart=/bin/sleep 1000\n[X-Fleet]\nGlobal=true\n");
+    user.run_ok(&[&busy, &slow], &["--timeout", "1m", "start", &file.display().to_string()]);
+    assert_eq!(busy.read("lib/state/all.service").trim(), "active");
+}
+
+#[test]
 fn errors_explain_sshd_settings_that_prevent_access() {
     let user = User::new();
     for (settings, expected) in [
