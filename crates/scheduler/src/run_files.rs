@@ -78,7 +78,7 @@ pub fn remove_container_record(unit: &str) -> anyhow::Result<()> {
 }
 
 /// The units that have a [`ContainerRecord`].
-pub(crate) fn units_with_containers() -> BTreeSet<String> {
+pub fn units_with_containers() -> BTreeSet<String> {
     let entries = std::fs::read_dir(records_directory()).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.ends_with(".service")).collect()

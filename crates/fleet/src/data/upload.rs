@@ -11,7 +11,7 @@ use super::location::Location;
 use super::remote::{call, stream};
 use super::request::Request;
 use super::staging::Staging;
-use super::{activation, archive, tree};
+use super::{activation, archive, tree, users};
 use crate::Machine;
 
 impl Machine {
@@ -57,6 +57,8 @@ pub(super) fn finish(store: &Store, id: &str) -> Result<()> {
     let location = Location::of(store)?;
     let is_empty_file = location.path.metadata().is_ok_and(|found| found.is_file() && found.len() == 0);
     ensure!(is_empty_file || !tree::has_data(&location.path)?, "{store} has received other data meanwhile");
+    // A running container would keep the directory that the upload replaces.
+    users::check_unused(std::slice::from_ref(&location))?;
     Staging::open(&location, id)?.mark_verified()?;
     activation::activate(&[location], id).map(drop)
 }

@@ -85,7 +85,10 @@ pub(super) fn has_anonymous_data(mount: &Mount) -> bool {
 pub(super) fn check_unused(locations: &[Location]) -> Result<()> {
     let advice = "stop it, or choose another machine";
     if let Some(name) = containers(locations)?.first() {
-        return Err(fault(format!("the container {name} uses data that the move would replace"), advice));
+        return Err(fault(
+            format!("the container {name} uses data that the move or upload would replace"),
+            advice,
+        ));
     }
     locations.iter().try_for_each(|location| check_processes(&location.path, Access::Any, advice))
 }

@@ -1,6 +1,6 @@
 //! Does the slow work around containers and their data in the background, because a disk or an engine can hang.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
@@ -44,6 +44,8 @@ pub(super) type LocalUnits = BTreeMap<String, LocalUnit>;
 struct Upkeep {
     /// The time from which each container has had no unit.
     orphans: BTreeMap<String, Instant>,
+    /// The active units whose data has been recorded since they started.
+    recorded: BTreeSet<String>,
     is_holder_removed: bool,
     data_errors: ErrorLog,
     holder_errors: ErrorLog,
@@ -69,11 +71,15 @@ pub(super) async fn run(mut units: watch::Receiver<Option<LocalUnits>>) -> Infal
 
 impl Upkeep {
     async fn protect_data(&mut self, units: LocalUnits) {
-        let active: Vec<_> =
-            units.values().filter(|unit| unit.is_active).map(|unit| unit.file.clone()).collect();
-        let recorded = spawn_blocking(move || record_data(&active)).await;
-        self.data_errors
-            .check("cannot record the data of a unit", recorded.unwrap_or_else(|error| Err(error.into())));
+        let mut active = units.clone();
+        active.retain(|_, unit| unit.is_active);
+        let (names, earlier) = (active.keys().cloned().collect(), std::mem::take(&mut self.recorded));
+        let result = spawn_blocking(move || record_data(&active, &earlier))
+            .await
+            .unwrap_or_else(|error| Err(error.into()));
+        if self.data_errors.check("cannot record the data of a unit", result).is_some() {
+            self.recorded = names;
+        }
 
         let is_idle = self.is_holder_removed;
         let hold = move || {
@@ -111,12 +117,14 @@ impl Upkeep {
 }
 
 /// Records the data that a unit's own command has created, or that a unit had before the guard existed.
-fn record_data(units: &[Arc<SignedUnit>]) -> anyhow::Result<()> {
+///
+/// A record may still name another unit, or none after a move, so each unit is recorded at least once.
+fn record_data(units: &LocalUnits, recorded: &BTreeSet<String>) -> anyhow::Result<()> {
     let (records, mut result) = (guard::read_records()?, Ok(()));
-    for unit in units {
-        let stores = GuardedStores::of(&unit.name, &unit.text);
-        if !records.is_recorded(&stores) {
-            result = result.and(guard::record(&unit.name, &stores));
+    for (name, unit) in units {
+        let stores = GuardedStores::of(name, &unit.file.text);
+        if !recorded.contains(name) || !records.is_recorded(&stores) {
+            result = result.and(guard::record(name, &stores));
         }
     }
     result

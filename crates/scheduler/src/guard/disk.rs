@@ -68,16 +68,15 @@ pub(super) fn run(engine: &str, arguments: &[&str], input: Stdio) -> anyhow::Res
 }
 
 fn locate_volume(engine: &str, name: &str) -> anyhow::Result<Location> {
-    let json = match run(engine, &["volume", "inspect", "--", name], Stdio::null()) {
-        Ok(json) => json,
-        Err(error) => {
-            let volumes = run(engine, &["volume", "ls", "--quiet"], Stdio::null())?;
-            return if volumes.lines().any(|line| line == name) {
-                Err(error)
-            } else {
-                Ok(Location::MissingVolume)
-            };
+    let inspect = || run(engine, &["volume", "inspect", "--", name], Stdio::null());
+    let json = if let Ok(json) = inspect() {
+        json
+    } else {
+        if !run(engine, &["volume", "ls", "--quiet"], Stdio::null())?.lines().any(|line| line == name) {
+            return Ok(Location::MissingVolume);
         }
+        // The volume may have been created between the two commands.
+        inspect()?
     };
     let [volume]: [Volume; 1] = serde_json::from_str(&json)
         .with_context(|| format!("cannot parse the description of the volume {name}"))?;
@@ -128,6 +127,14 @@ fn read_stamp(path: &Path) -> anyhow::Result<Option<Stamp>> {
     Ok(parse(&String::from_utf8_lossy(&value[..length])))
 }
 
+fn has_content(path: &Path) -> std::io::Result<bool> {
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_dir() {
+        return Ok(metadata.len() > 0);
+    }
+    Ok(fs::read_dir(path)?.flatten().any(|entry| entry.file_name() != "lost+found"))
+}
+
 impl Disk for MachineDisk {
     fn find(&self, store: &Store) -> anyhow::Result<Option<Found>> {
         let (path, is_prunable) = match self.locate(store)? {
@@ -135,17 +142,18 @@ impl Disk for MachineDisk {
             Location::MissingVolume => return Ok(Some(Found::default())),
             Location::Elsewhere => return Ok(None),
         };
-        let unreadable = || format!("cannot read {}", path.display());
         let mut found = Found { is_prunable, ..Found::default() };
-        match fs::metadata(&path) {
-            Ok(metadata) if metadata.is_dir() => {
-                let mut entries = fs::read_dir(&path).with_context(unreadable)?.flatten();
-                found.has_content = entries.any(|entry| entry.file_name() != "lost+found");
-                (found.exists, found.stamp) = (true, read_stamp(&path)?);
+        match has_content(&path) {
+            Ok(has_content) => {
+                (found.exists, found.has_content) = (true, has_content);
+                found.stamp = if path.is_dir() { read_stamp(&path)? } else { None };
             }
-            Ok(metadata) => (found.exists, found.has_content) = (true, metadata.len() > 0),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error).with_context(unreadable),
+            // NFS with `root_squash` hides a service's directory from root. An empty mount point would be readable.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                (found.exists, found.has_content) = (true, true);
+            }
+            Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
         // This comes last, because the access above triggers an automount.
         found.mount_point = mount_point(&resolve(&path))?.display().to_string();
@@ -159,7 +167,10 @@ impl Disk for MachineDisk {
             return Ok(false);
         }
         let failure = || format!("cannot mark {} as the current data", path.display());
-        let directory = File::open(&path).with_context(failure)?;
+        let directory = match File::open(&path) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(false),
+            result => result.with_context(failure)?,
+        };
         let value = format!("{} {}", stamp.id, stamp.generation);
         match rustix::fs::fsetxattr(&directory, ATTRIBUTE, value.as_bytes(), XattrFlags::empty()) {
             Err(Errno::NOTSUP | Errno::PERM | Errno::ACCESS | Errno::ROFS) => return Ok(false),

@@ -33,7 +33,7 @@ pub(super) fn copies_to_restart(table: &Schedule) -> Vec<HungCopy<'_>> {
             };
             match machine.state_of(unit, slot).map(|state| detail::cause(&state.detail)) {
                 Some(RESTART_DUE) => {
-                    hung.entry(service).or_default().push(HungCopy { unit, node, token: slot.token })
+                    hung.entry(service).or_default().push(HungCopy { unit, node, token: slot.token });
                 }
                 None | Some(STOPPING | NOT_STARTED | STARTING | CHECK_PENDING) => starting.push(service),
                 Some(_) => {}

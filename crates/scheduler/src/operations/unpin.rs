@@ -35,6 +35,9 @@ pub(super) struct PinChange {
     /// The unit, followed by the pinned units that share its data.
     pub(super) units: Vec<String>,
     pub(super) stores: Vec<Store>,
+    /// The stores whose old copy no unit needs any more.
+    pub(super) abandoned: Vec<Store>,
+
     pub(super) warnings: Vec<String>,
 }
 
@@ -85,8 +88,13 @@ pub(super) fn check(
             assumed.units.entry(unit.clone()).and_modify(|view| view.copies.clear());
         }
         warnings = check_move(&assumed, &files, name, to.as_deref(), options.force)?;
+        warnings.extend(shared.still_used.iter().map(|(store, other)| {
+            format!("{other} stays on {}, and keeps the copy of {store} there", pin.node)
+        }));
     }
-    Ok(PinChange { from: pin.node.clone(), to, may_move, units, stores: shared.stores, warnings })
+    let abandoned =
+        shared.stores.iter().filter(|store| !shared.still_used.contains_key(store)).cloned().collect();
+    Ok(PinChange { from: pin.node.clone(), to, may_move, units, stores: shared.stores, abandoned, warnings })
 }
 
 /// Fails if the move would leave the unit without a machine, or start another unit without its data. Otherwise

@@ -13,6 +13,8 @@ use super::health::ENDED_AT_ONCE;
 use super::{Entry, Executor, Observed};
 use crate::model::run_status::{Check, ExitCause, Obstacle, RunStatus};
 
+const CANNOT_START: &str = "its container cannot be started";
+
 /// The declarations of a unit whose container lasts as long as its version.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Lasting {
@@ -61,7 +63,7 @@ impl Entry {
             ExitCause::Status(status) => format!("it exited with status {status}"),
             ExitCause::OutOfMemory => "it ran out of memory, and was killed".to_owned(),
             ExitCause::StoppedFromOutside => "it was stopped through Docker".to_owned(),
-            ExitCause::StartFailed => "its container cannot be started".to_owned(),
+            ExitCause::StartFailed => CANNOT_START.to_owned(),
         })
     }
 
@@ -80,6 +82,10 @@ impl Entry {
             _ if observed.is_down() => return None,
             _ if status.obstacle == Some(Obstacle::DockerDown) => {
                 (Health::Pending, "Docker does not respond")
+            }
+            // This replaces the cause of an earlier crash, so that the log is read again.
+            None if status.last_exit.is_some_and(|exit| exit.cause == ExitCause::StartFailed) => {
+                (Health::Failed, CANNOT_START)
             }
             _ if self.is_restart_due() => (Health::Failed, RESTART_DUE),
             Some(Check::Unhealthy { .. }) => (Health::Failed, UNHEALTHY),

@@ -1,6 +1,7 @@
 //! Plans a move: the units that go together, their data, and whether another machine can take them.
 
 mod checks;
+mod shared_data;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::{Phase, Role, SignedUnit};
 use corediscover_catalog::schedule::transfers::Transfer;
 
+pub use self::shared_data::SharedData;
 use super::unit_data::{Store, UnitData};
 use super::volumes::{is_decided, local_data, unprotected};
 
@@ -82,12 +84,6 @@ pub fn home<'a>(overview: &'a Overview, name: &str) -> Option<&'a String> {
 
 pub fn transfer_of<'a>(overview: &'a Overview, name: &str) -> Option<(&'a String, &'a Transfer)> {
     overview.transfers.iter().find(|(_, transfer)| transfer.units.contains_key(name))
-}
-
-pub struct SharedData {
-    /// The unit for which they were searched comes first.
-    pub units: Vec<String>,
-    pub stores: Vec<Store>,
 }
 
 struct UnitFacts {
@@ -165,25 +161,6 @@ impl Layout {
             }
         }
         group
-    }
-
-    /// The pinned units on the same machine that are linked to this one by data. `MachineOf=` does not count.
-    pub fn shared_data(&self, name: &str) -> SharedData {
-        let mut units = vec![name.to_owned()];
-        let Some(pin) = self.overview.pins.get(name).filter(|_| self.facts.contains_key(name)) else {
-            return SharedData { units, stores: Vec::new() };
-        };
-        let uses =
-            |one: &String, other: &String| self.owned(other).any(|store| self.facts[one].data.uses(store));
-        let is_there =
-            |unit: &&String| self.overview.pins.get(*unit).is_some_and(|other| other.node == pin.node);
-        while let Some(next) = self.facts.keys().filter(is_there).find(|other| {
-            !units.contains(other) && units.iter().any(|unit| uses(unit, other) || uses(other, unit))
-        }) {
-            units.push(next.clone());
-        }
-        let stores: BTreeSet<&Store> = units.iter().flat_map(|unit| self.owned(unit)).collect();
-        SharedData { stores: stores.into_iter().cloned().collect(), units }
     }
 
     /// Finds everything that moves with a unit. The target is set only if the move has already begun.

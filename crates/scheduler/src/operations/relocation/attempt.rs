@@ -114,6 +114,7 @@ impl<'a, 'b> Attempt<'a, 'b> {
         }
         staged?;
         hosts.confirm_stopped(plan)?;
+        self.mover.check_source_data(plan)?;
         // The copy may have taken hours, in which other units can have arrived on either machine.
         let now = layout(cluster, cluster.poll_unless(self.is_interrupted, self.mover.wait, |_| true)?)?;
         self.check_ours(&now.overview)?;

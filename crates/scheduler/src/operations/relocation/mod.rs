@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_base::shell::command_line;
+use corediscover_catalog::schedule::application::accept_data_command;
 use corediscover_catalog::schedule::change::Change;
 
 use corediscover_catalog::schedule::overview::Overview;
@@ -118,7 +119,22 @@ impl Mover<'_> {
         for node in [&plan.transfer.from, &plan.transfer.to] {
             self.hosts.connect(&layout.overview, node, self.output)?;
         }
+        self.check_source_data(plan)?;
         self.hosts.check(plan, &layout.overview, self.output)
+    }
+
+    /// The target accepts whatever a move brings, so the source's guard must accept it first.
+    fn check_source_data(&self, plan: &MovePlan) -> anyhow::Result<()> {
+        let (from, request) = (&plan.transfer.from, guard::Request::Inspect { stores: plan.stores.clone() });
+        let reports = self.hosts.guard(from, &request)?.unwrap_or_default();
+        let Some(reason) = reports.into_iter().find_map(|report| report.obstacle) else { return Ok(()) };
+        Err(fault(
+            format!("{from} does not have the data of {}: {reason}", plan.name),
+            format!(
+                "bring the data back. To accept what {from} has, run `{}` first",
+                accept_data_command(&plan.name, from)
+            ),
+        ))
     }
 
     /// Executes the plans in order, until one fails.

@@ -51,7 +51,7 @@ impl Mover<'_> {
         name: &str,
         options: &unpin::Options,
     ) -> anyhow::Result<u8> {
-        let PinChange { from, to, may_move, units, stores, warnings } =
+        let PinChange { from, to, may_move, units, stores, abandoned, warnings } =
             unpin::check(self.cluster, overview, name, options)?;
         // Without a target, the unit may return to its old machine, whose data the operator has given up.
         let accepting = to.as_ref().or(Some(&from).filter(|_| overview.pins[name].problem.is_some()));
@@ -82,7 +82,7 @@ impl Mover<'_> {
             self.output.note(&format!("WARNING: {warning}"));
         }
         if let Some(node) = to.as_ref().filter(|_| may_move) {
-            self.retire_copy(overview, &from, &stores, node);
+            self.retire_copy(overview, &from, &abandoned, node);
         }
         let existing: Vec<String> =
             units.into_iter().filter(|unit| overview.units.contains_key(unit)).collect();
@@ -110,10 +110,10 @@ impl Mover<'_> {
         for (store, report) in stores.iter().zip(reports) {
             match report.has_content {
                 Some(true) => {
-                    self.output.note(&format!("note: {node} has data in {store}, which is used from now on"))
+                    self.output.note(&format!("note: {node} has data in {store}, which is used from now on"));
                 }
                 Some(false) => {
-                    self.output.note(&format!("WARNING: {node} has no data in {store}, so it starts empty"))
+                    self.output.note(&format!("WARNING: {node} has no data in {store}, so it starts empty"));
                 }
                 None => {}
             }
