@@ -13,6 +13,8 @@ const COLUMNS = [['Unit'], ['State', 'status wide'], ['Machine'], ['Last move', 
 const HEALTH = { ready: ['passing', 'ready'], pending: ['warning', 'not ready'], failed: ['critical', 'failed'], refused: ['critical', 'refused'] };
 // These strings are defined in the scheduler's `detail.rs` and `alarms.rs`.
 const FINISHED = 'it has finished at once, or systemd has skipped it';
+const WAITS_FOR_DATA = 'it waits for its data';
+const UNHEALTHY = 'its healthcheck fails';
 const LOG_PREFIX = '; last log lines: ';
 const COMPARE_INSTANCES = 'corediscover fleet list-unit-files';
 
@@ -21,7 +23,10 @@ function stateOf(unit, copy, machine) {
   if (machine.Presence !== 'online') return ['warning', 'unknown'];
   if (copy.Role !== 'current') return ['warning', copy.Role === 'outgoing' ? 'moving' : 'stopping'];
   if (copy.State.Health === 'failed' && copy.State.Detail.startsWith(FINISHED)) return ['passing', 'finished'];
+  if (copy.State.Health === 'failed' && copy.State.Detail.startsWith(WAITS_FOR_DATA)) return ['critical', 'waiting for data'];
+  if (copy.State.Health === 'failed' && copy.State.Detail.startsWith(UNHEALTHY)) return ['critical', 'unhealthy'];
   if (copy.State.Health === 'ready' && (copy.Held || !copy.UpToDate)) return ['warning', copy.Held ? 'old version' : 'changing'];
+  if (copy.State.Health === 'ready' && copy.State.Phase === 'launched' && copy.State.Active === 'inactive') return ['passing', 'finished'];
   return copy.State.Health === 'ready' && unit.Desired === 'loaded' ? ['passing', 'loaded'] : HEALTH[copy.State.Health];
 }
 
@@ -49,7 +54,8 @@ export function cause(text) {
 }
 
 const alarm = ({ Message, Cause, Fix }) => h('li', null,
-  Fix.startsWith(COMPARE_INSTANCES) ? state('warning', 'warning') : state('critical', 'problem'), ' ', plain(Message), ':', cause(Cause));
+  Fix.startsWith(COMPARE_INSTANCES) ? state('warning', 'warning') : state('critical', 'problem'), ' ', plain(Message), ':', cause(Cause),
+  command(plain(Fix)));
 
 /** Reads the scheduler's state for the overview, and resolves to `{ data }` or `{ error }`. */
 export const readScheduler = async attempt => (connection.leader ? attempt(PATH) : { error: new Error('there is no leader.') });
