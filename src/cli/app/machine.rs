@@ -55,7 +55,7 @@ pub(super) fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::RunContainer { unit } => return block_on_this_thread(container::run(&unit, output)),
         Command::StopContainer { unit } => block_on(container::stop(&unit))?,
         Command::Containers => {
-            output.data(&serde_json::to_string(&block_on(container::serve(read_input()?))?)?)?
+            output.data(&serde_json::to_string(&block_on(container::serve(read_input()?))?)?)?;
         }
         Command::RemoveContainer { unit } => block_on(container::remove(&unit))?,
         Command::Request(connection) => {

@@ -39,6 +39,28 @@ pub(super) async fn wait_for_networks(docker: &Docker, file: &ContainerFile) -> 
     Ok(())
 }
 
+/// Docker would use an existing volume as it is, and ignore the wanted settings.
+pub(super) async fn check_volume_settings(docker: &Docker, file: &ContainerFile) -> anyhow::Result<()> {
+    for volume in &file.volumes {
+        let name = volume["Name"].as_str().unwrap_or_default();
+        let found = docker.inspect_volume(name).await;
+        if has_status(&found, NOT_FOUND) {
+            continue;
+        }
+        let found = found.with_context(|| format!("cannot inspect the volume {name}"))?;
+        let existing = VolumeSettings { driver: found.driver, options: found.options.into_iter().collect() };
+        if VolumeSettings::of_request(volume).conflicts_with(&existing) {
+            return Err(fault(
+                format!(
+                    "the volume {name} exists on this machine with another driver or other `driver_opts`"
+                ),
+                "give the volume a new `name:`, or restore its earlier settings",
+            ));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn provide_mounts(
     docker: &Docker,
     name: &UnitName<'_>,
@@ -47,23 +69,7 @@ pub(super) async fn provide_mounts(
     for volume in &file.volumes {
         let request: VolumeCreateRequest = serde_json::from_value(volume.clone())?;
         let name = request.name.clone().unwrap_or_default();
-        let created = docker
-            .create_volume(request)
-            .await
-            .with_context(|| format!("cannot create the volume {name}"))?;
-        // Docker returns an existing volume as it is.
-        let wanted = VolumeSettings::of_request(volume);
-        if wanted.conflicts_with(&VolumeSettings {
-            driver: created.driver,
-            options: created.options.into_iter().collect(),
-        }) {
-            return Err(fault(
-                format!(
-                    "the volume {name} exists on this machine with another driver or other `driver_opts`"
-                ),
-                "remove it here with `docker volume rm`, or give the volume a new `name:`",
-            ));
-        }
+        docker.create_volume(request).await.with_context(|| format!("cannot create the volume {name}"))?;
     }
     for path in &file.directories {
         fs::create_dir_all(path).with_context(|| format!("cannot create {path}"))?;

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use bollard::Docker;
+use bollard::models::MountPoint;
+use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::model::run_status::{ExitCause, MainProcess, Run};
+use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::run_files;
 use tokio::time::{sleep, timeout};
 
-use super::{connect, now, parse};
+use super::{NOT_FOUND, connect, has_status, now, parse};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for Docker to kill a container after its grace period.
@@ -48,4 +52,37 @@ async fn until_exited(process: &MainProcess) {
     while process.is_alive() {
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Stops the containers of other units that someone has started by hand on this unit's data. The executor orders only
+/// the starts that it makes itself.
+pub(super) async fn stop_other_writers(
+    docker: &Docker,
+    unit: &str,
+    stores: &GuardedStores,
+) -> anyhow::Result<()> {
+    let is_supervised =
+        |other: &str| run_files::read_status(other).is_some_and(|status| status.run.is_some());
+    let writes = |mount: &MountPoint| {
+        let store = mount.name.as_deref().or(mount.source.as_deref()).and_then(Store::of_source);
+        mount.rw == Some(true) && store.is_some_and(|store| stores.owned.contains(&store))
+    };
+    let others = run_files::units_with_containers().into_iter().filter(|other| other != unit);
+    for other in others.filter(|other| !stores.owned.is_empty() && !is_supervised(other)) {
+        let name = parse(&other)?.container();
+        let found = docker.inspect_container(&name, None).await;
+        if has_status(&found, NOT_FOUND) {
+            continue;
+        }
+        let container = found.with_context(|| format!("cannot inspect the container {name}"))?;
+        let is_running = container.state.is_some_and(|state| state.running == Some(true));
+        // Its unit may have started it meanwhile.
+        if is_running && container.mounts.iter().flatten().any(writes) && !is_supervised(&other) {
+            docker
+                .stop_container(&name, None)
+                .await
+                .with_context(|| format!("cannot stop the container {name}"))?;
+        }
+    }
+    Ok(())
 }

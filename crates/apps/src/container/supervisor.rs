@@ -23,19 +23,18 @@ use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
 use super::output::Attachment;
-use super::stop::stop_container;
+use super::stop::{stop_container, stop_other_writers};
 use super::watch::{DRAIN_TIME, Watcher, until_connected};
 use super::{NOT_FOUND, creation, has_status, now, parse, read_file, remove_container, sent_files, sources};
 use crate::model::container::ContainerFile;
-use crate::model::unit::{Description, version_of};
+use crate::model::unit::{Description, EXIT_STOPPED, version_of};
 
 /// The label with everything that Docker cannot change in an existing container.
 const LABEL: &str = "corediscover.version";
 const DATA_INTERVAL: Duration = Duration::from_secs(2);
 /// Docker's default for `stop_grace_period`.
 const STOP_SECONDS: u64 = 10;
-/// `EX_TEMPFAIL`. With status 0, systemd would take a container that was stopped from outside for a finished one.
-const EXIT_STOPPED: u8 = 75;
+
 const EXIT_KILLED: u8 = 137;
 
 struct Supervisor<'a> {
@@ -61,7 +60,7 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
     }
     let cause = supervisor.run_until(stop).await;
     let Some(cause) = cause.inspect_err(|_| drop(report_failed_start(unit)))? else {
-        return Ok(EXIT_SUCCESS);
+        return Ok(EXIT_STOPPED);
     };
     let is_finished = cause == ExitCause::Status(0) && supervisor.description.may_finish;
     run_files::update_status(unit, |status| {
@@ -84,8 +83,10 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
     Ok(match cause {
         ExitCause::Status(status) => status,
         ExitCause::OutOfMemory => EXIT_KILLED,
-        ExitCause::StoppedFromOutside | ExitCause::StartFailed => EXIT_STOPPED,
-        ExitCause::Stopped | ExitCause::StoppedWhileUnhealthy => EXIT_SUCCESS,
+        ExitCause::StoppedFromOutside
+        | ExitCause::StartFailed
+        | ExitCause::Stopped
+        | ExitCause::StoppedWhileUnhealthy => EXIT_STOPPED,
     })
 }
 
@@ -171,7 +172,9 @@ impl<'a> Supervisor<'a> {
         self.wait_for_data().await?;
         sources::wait_for_networks(&docker, &file).await?;
         sent_files::copy_to_disk(&docker, &name, &mut file).await?;
+        sources::check_volume_settings(&docker, &file).await?;
         sources::provide_mounts(&docker, &name, &file).await?;
+        stop_other_writers(&docker, &name.unit(), &self.stores).await?;
         let stores_logs = file.create["HostConfig"]["LogConfig"]["Type"] != "none";
         // Docker creates the missing sources of mounts, so the container is created only after the guard's check.
         if let Some(container) = existing {

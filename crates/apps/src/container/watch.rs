@@ -37,7 +37,7 @@ pub(super) async fn until_connected(unit: &str) -> Docker {
         // While Docker starts, its socket accepts connections without a response.
         if let Ok(Ok(docker)) = timeout(DRAIN_TIME * 5, connect()).await {
             report(unit, |status| {
-                drop(status.obstacle.take_if(|obstacle| *obstacle == Obstacle::DockerDown))
+                drop(status.obstacle.take_if(|obstacle| *obstacle == Obstacle::DockerDown));
             });
             return docker;
         }

@@ -12,6 +12,7 @@ use corediscover_scheduler::model::unit_data::Store;
 
 use super::Problem;
 use super::exposure::Exposure;
+use super::image::repository;
 use super::plan::Plan;
 use super::snapshot::Snapshot;
 use super::target::Target;
@@ -189,7 +190,7 @@ pub fn with_other_writers(target: &Target, plan: &Plan, snapshot: &Snapshot) -> 
             own.written("1").filter(|store| matches!(store, Store::Path(path) if !own.shared.contains(path)));
         for store in paths.filter(|store| !is_written(store)) {
             if let Some((unit, node)) =
-                foreign_writers(&target.application, &store, snapshot).find(|(_, node)| starts_on(node))
+                foreign_writers(&target.application, own, &store, snapshot).find(|(_, node)| starts_on(node))
             {
                 let owner = UnitName::parse(unit).map_or_else(
                     || unit.clone(),
@@ -211,16 +212,22 @@ pub fn with_other_writers(target: &Target, plan: &Plan, snapshot: &Snapshot) -> 
 }
 
 /// The launched units outside the application that write to a path without sharing it, each with one of its machines.
+///
+/// Different programs often use nested directories on purpose, but two copies of one program would use the same files.
 fn foreign_writers<'a>(
     application: &'a str,
+    own: &'a Description,
     store: &'a Store,
     snapshot: &'a Snapshot,
 ) -> impl Iterator<Item = (&'a String, &'a String)> {
     let writes = move |unit: &String| match (snapshot.descriptions.get(unit), UnitName::parse(unit)) {
         (Some(theirs), Some(name)) => {
+            let is_same_program = repository(&own.image.source) == repository(&theirs.image.source);
             name.application != application
-                && !theirs.shared.contains(store.source())
-                && theirs.written(name.instance).any(|other| other == *store)
+                && theirs.written(name.instance).any(|other| {
+                    !theirs.shared.contains(other.source())
+                        && (other == *store || (is_same_program && other.overlaps(store)))
+                })
         }
         _ => snapshot
             .files

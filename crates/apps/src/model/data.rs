@@ -10,7 +10,7 @@ use corediscover_scheduler::model::unit_data::Store;
 use super::container::VolumeSettings;
 use super::image::repository;
 use super::snapshot::Snapshot;
-use super::target::Target;
+use super::target::{Service, Target};
 
 /// A sent file that a running container has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,6 +98,7 @@ pub enum Replacement {
     Partial,
     /// Only services with data remain. Unrelated projects often have the same database.
     AllButData,
+    /// At most the services with data remain, and nothing else resembles the application.
     All,
 }
 
@@ -107,11 +108,20 @@ impl Replacement {
             let image = repository(&old.description.image.source);
             target.services.get(*name).is_some_and(|new| repository(&new.description.image.source) == image)
         });
+        let adds_service = target.services.keys().any(|name| !before.services.contains_key(name));
+        let has_successor = |name: &String, old: &Service| {
+            let image = repository(&old.description.image.source);
+            target
+                .services
+                .iter()
+                .any(|(other, new)| other == name || repository(&new.description.image.source) == image)
+        };
         match remaining[..] {
             _ if replaced.is_empty() => Self::Partial,
             [] => Self::All,
-            _ if remaining.iter().all(|(_, service)| service.description.keeps_data()) => Self::AllButData,
-            _ => Self::Partial,
+            _ if !remaining.iter().all(|(_, service)| service.description.keeps_data()) => Self::Partial,
+            _ if adds_service && !replaced.iter().any(|(name, old)| has_successor(name, old)) => Self::All,
+            _ => Self::AllButData,
         }
     }
 }

@@ -28,6 +28,10 @@ pub struct Mount {
     pub is_writable: bool,
 }
 
+/// The exit status (`EX_TEMPFAIL`) of a unit's main process whose container was stopped. With status 0, systemd would
+/// take the container for a finished one.
+pub const EXIT_STOPPED: u8 = 75;
+
 /// The facts about a version that plans need. They are all in the unit's signed text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Description {
@@ -89,6 +93,11 @@ impl Description {
             // The start may include a pull.
             format!("Restart={restart}\nRestartSec={restart_seconds}\nTimeoutStartSec=1h")
         });
+        if self.is_lasting && !self.is_job {
+            lines.push(format!("SuccessExitStatus={EXIT_STOPPED}"));
+            lines
+                .extend((*restart == "on-failure").then(|| format!("RestartForceExitStatus={EXIT_STOPPED}")));
+        }
         let timeout =
             if self.rules.exclusive { STOP_TIMEOUT.as_secs() } else { stop_seconds + STOP_MARGIN_SECONDS };
         lines.push(format!("TimeoutStopSec={timeout}\nSyslogIdentifier={service}"));

@@ -182,12 +182,14 @@ impl DataCheck<'_> {
         let is_anchored = self.snapshot.files.contains_key(&anchor)
             && self.snapshot.overview.pins.get(&anchor).is_some_and(|pin| pin.node == node);
         let is_unrecorded = group.unrecorded(self.snapshot).any(|other| *other == store);
+        let is_lost =
+            report.obstacle.is_some() && matches!(report.state, CopyState::Current | CopyState::Outdated);
         if self.is_waived(group) {
             warnings.push(match report.has_content {
                 Some(false) => format!("WARNING: {node} has no data in {store}, so it starts empty"),
                 _ => format!("note: the data that {node} has in {store} is used from now on"),
             });
-        } else if !is_unrecorded && first_content.is_none() {
+        } else if !is_unrecorded && (first_content.is_none() || is_lost) {
             // Without an anchor here, the store belongs to a unit whose pin has selected the machine.
             let problem =
                 if is_anchored { recorded_data_problem(&store, report) } else { report.obstacle.clone() };

@@ -64,7 +64,8 @@ pub fn ps(
                 reports.insert(node, found);
             }
             Err(error) => {
-                warnings.push(format!("WARNING: cannot inspect the containers on {node}: {}", causes(&error)))
+                warnings
+                    .push(format!("WARNING: cannot inspect the containers on {node}: {}", causes(&error)));
             }
         }
     }

@@ -156,7 +156,12 @@ fn settings(container: &Value) -> BTreeMap<String, Value> {
 }
 
 /// Changes the settings of Compose's container to those that ours is meant to have.
-fn apply_intended_differences(service: &str, networks: &[String], settings: &mut BTreeMap<String, Value>) {
+fn apply_intended_differences(
+    project: &str,
+    service: &str,
+    networks: &[String],
+    settings: &mut BTreeMap<String, Value>,
+) {
     // systemd restarts the container and attaches to it, and the names of links are in the cluster's DNS.
     settings.insert("RestartPolicy".to_owned(), json!({"Name": "", "MaximumRetryCount": 0}));
     for key in ["AttachStdin", "AttachStdout", "AttachStderr"] {
@@ -173,6 +178,10 @@ fn apply_intended_differences(service: &str, networks: &[String], settings: &mut
         if !servers.is_empty() {
             settings.insert("Dns".to_owned(), json!([vec!["169.254.53.1".to_owned()], servers].concat()));
         }
+    }
+    // Programs such as RabbitMQ name their data after the host, so a pinned replica keeps its name.
+    if service == "storage" {
+        settings.insert("Hostname".to_owned(), format!("{project}-storage-1").into());
     }
     // The proxy opens this port on every machine.
     if service == "proxied" {
@@ -203,7 +212,7 @@ fn containers_have_the_same_settings_as_those_of_compose() {
         let is_same = |other: &&Value| other["Config"]["Labels"]["com.docker.compose.service"] == **service;
         let mut wanted = settings(theirs.iter().find(is_same).unwrap());
         let networks: Vec<String> = Description::parse(&translated.text).networks.into_keys().collect();
-        apply_intended_differences(service, &networks, &mut wanted);
+        apply_intended_differences(&application.name, service, &networks, &mut wanted);
         for key in ours.keys().chain(wanted.keys()).collect::<BTreeSet<_>>() {
             let (ours, wanted) = (json!(ours.get(key)), json!(wanted.get(key)));
             if ours != wanted {

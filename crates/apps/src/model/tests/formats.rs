@@ -13,6 +13,7 @@ use crate::model::unit::{Description, Supervision, version_of, without_replica_r
 const RECORD: &str = include_str!("../../../../../tests/fixtures/apps-1/record.json");
 const CONTAINER: &str = include_str!("../../../../../tests/fixtures/apps-1/container.json");
 const UNIT: &str = include_str!("../../../../../tests/fixtures/apps-1/app.shop.db@1.service");
+const LASTING_UNIT: &str = include_str!("../../../../../tests/fixtures/apps-2/app.shop.db@1.service");
 
 fn parse(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
@@ -48,4 +49,13 @@ fn a_unit_of_format_1_opens_whole_and_keeps_its_version() {
     let supervision = Supervision { restart: "always", restart_seconds: 2, stop_seconds: 10 };
     assert_eq!(Description::parse(UNIT).render("shop", "db", &supervision), without_replica_rules(UNIT));
     assert_eq!(version_of(UNIT), "v28043b1dc7");
+}
+
+#[test]
+fn a_unit_with_a_lasting_container_opens_whole() {
+    parse_unit("app.shop.db@1.service", LASTING_UNIT).unwrap();
+    let description = Description::parse(LASTING_UNIT);
+    assert!(description.is_lasting && description.may_finish && description.restarts_unhealthy);
+    let supervision = Supervision { restart: "on-failure", restart_seconds: 2, stop_seconds: 10 };
+    assert_eq!(description.render("shop", "db", &supervision), LASTING_UNIT);
 }

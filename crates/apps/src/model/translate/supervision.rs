@@ -44,7 +44,7 @@ impl Builder<'_> {
         time.map_or(0, |time| time.unsigned_abs().div_ceil(NANOSECONDS_PER_SECOND))
     }
 
-    /// Docker's default host name changes with each container, and RabbitMQ names its data directory after it.
+    /// Docker's default host name changes with each container, and some brokers name their data directory after it.
     pub(super) fn keep_host_name(&mut self) {
         let (service, description) = (self.service, &self.description);
         let has_other_name = !is_unset(&service["hostname"])

@@ -93,7 +93,7 @@ impl Container {
         }
         match self.state {
             State::Healthy | State::Unhealthy => {
-                status.set_healthy(self.state == State::Healthy, seconds(now))
+                status.set_healthy(self.state == State::Healthy, seconds(now));
             }
             _ if status.run.is_none() => {}
             State::CrashLoop | State::JobFailed => status.end_run(ExitCause::Status(3), seconds(now)),

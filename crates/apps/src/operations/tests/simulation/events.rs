@@ -71,7 +71,9 @@ impl TestCluster {
     /// Records that the operator is about to pass `--without-data` for these machines.
     pub(crate) fn accept_loss(&self, sources: &[&str], nodes: &[&str]) {
         for store in sources.iter().filter_map(|source| Store::of_source(source)) {
-            nodes.iter().for_each(|node| self.world().oracle.accept(&store, node));
+            for node in nodes {
+                self.world().oracle.accept(&store, node);
+            }
         }
     }
 

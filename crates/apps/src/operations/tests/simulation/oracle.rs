@@ -4,18 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_scheduler::model::unit_data::Store;
 
+use super::container::State;
 use super::disk::DataCopy;
 use super::machine::Machine;
 
 /// The only service in the tests that is meant to write to another service's data.
 pub(super) const CO_WRITER: &str = "worker";
 
-/// The containers that write to one store.
-struct Writers {
+/// A container that writes to a store.
+struct Writer {
     node: &'static str,
     application: String,
-    /// The one that is not a [`CO_WRITER`].
-    main: Option<String>,
+    /// Whether it is a [`CO_WRITER`].
+    is_secondary: bool,
+    /// Whether it is stopping, on a copy that the operator has given up.
+    is_leaving: bool,
+}
+
+impl Writer {
+    fn may_run_with(&self, other: &Self) -> bool {
+        let are_partners = self.application == other.application && (self.is_secondary || other.is_secondary);
+        // A move without data stops each unit before it starts that unit, but not before it starts its partner.
+        are_partners && (self.node == other.node || self.is_leaving || other.is_leaving)
+    }
 }
 
 #[derive(Clone, Default)]
@@ -51,23 +62,30 @@ impl Oracle {
 
     /// Lets each running container write.
     pub(super) fn observe(&mut self, machines: &mut BTreeMap<&'static str, Machine>) {
-        let mut writers: BTreeMap<Store, Writers> = BTreeMap::new();
+        let mut writers: BTreeMap<Store, Vec<Writer>> = BTreeMap::new();
         for (node, machine) in machines {
             for container in machine.containers.values().filter(|container| container.is_running()) {
                 for store in &container.writes {
-                    let name = &container.name;
-                    let first = || Writers { node, application: container.application.clone(), main: None };
-                    let Writers { node: place, application, main } =
-                        writers.entry(store.clone()).or_insert_with(first);
-                    let is_second = container.service != CO_WRITER && main.replace(name.clone()).is_some();
+                    // The files of a container in a crash loop can disappear between two of its runs.
+                    let (name, copy) = (&container.name, machine.disk.copies.get_mut(store));
+                    let is_given_up =
+                        self.accepted.iter().any(|(other, place)| other == store && place != node)
+                            || copy.as_ref().is_some_and(|copy| !self.is_current(store, copy));
+                    let writer = Writer {
+                        node,
+                        application: container.application.clone(),
+                        is_secondary: container.service == CO_WRITER,
+                        is_leaving: is_given_up && matches!(container.state, State::Stopping { .. }),
+                    };
+                    let others = writers.entry(store.clone()).or_default();
                     assert!(
-                        place == node && *application == container.application && !is_second,
+                        others.iter().all(|other| writer.may_run_with(other)),
                         "{name} on {node} is a second writer of {store}"
                     );
-                    // The files of a container in a crash loop can disappear between two of its runs.
-                    if let Some(copy) = machine.disk.copies.get_mut(store) {
+                    if let Some(copy) = copy.filter(|_| !writer.is_leaving) {
                         self.write(store, copy, node, name);
                     }
+                    others.push(writer);
                 }
             }
         }

@@ -168,6 +168,9 @@ impl Servers {
             Request::Get { path, .. } if path == "/v1/catalog/services" => {
                 Ok(Response { status: 200, body: "{}".to_owned() })
             }
+            Request::Get { path, .. } if path == "/v1/operator/acme" => {
+                Ok(Response { status: 404, body: String::new() })
+            }
             Request::Get { path, .. } if path == "/v1/network/topology" => {
                 let topology = self.catalog.table::<ContainerNetwork>().topology();
                 Ok(Response { status: 200, body: serde_json::to_string(&topology)? })

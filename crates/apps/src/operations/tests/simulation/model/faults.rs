@@ -20,22 +20,22 @@ fn finds_a_start_without_the_recorded_data() {
 
 #[test]
 fn finds_a_prune_that_deletes_data() {
-    assert_finds(Mutant::VolumesNotHeld, 0, "the prune has deleted");
+    assert_finds(Mutant::VolumesNotHeld, 34, "the prune has deleted");
 }
 
 #[test]
 fn finds_a_start_on_the_copy_that_a_move_has_left() {
-    assert_finds(Mutant::OldCopyTrusted, 0, "runs on stale data");
+    assert_finds(Mutant::OldCopyTrusted, 45, "runs on stale data");
 }
 
 #[test]
 fn finds_a_renamed_service_that_overlaps_with_its_predecessor() {
-    assert_finds(Mutant::WriterNotAwaited, 0, "is a second writer");
+    assert_finds(Mutant::WriterNotAwaited, 15, "is a second writer");
 }
 
 #[test]
 fn finds_services_that_a_move_separates() {
-    assert_finds(Mutant::GroupNotMoved, 0, "is a second writer");
+    assert_finds(Mutant::GroupNotMoved, 5, "is a second writer");
 }
 
 #[test]
@@ -45,10 +45,10 @@ fn finds_a_second_application_in_the_same_directory() {
 
 #[test]
 fn finds_a_command_that_trusts_an_outdated_record() {
-    assert_finds(Mutant::RecordTrusted, 0, "was not undone");
+    assert_finds(Mutant::RecordTrusted, 19, "was not undone");
 }
 
 #[test]
 fn finds_a_deployment_that_misses_the_data_of_an_unreachable_machine() {
-    assert_finds(Mutant::UnreachableMachineIgnored, 0, "runs on empty data");
+    assert_finds(Mutant::UnreachableMachineIgnored, 7, "runs on empty data");
 }

@@ -239,10 +239,14 @@ impl Histories for Model {
             Operator { cluster, snapshot: None, last_action: None, may_lose_volume: true, is_settled: false };
         let mut hasher = DefaultHasher::new();
         for step in steps {
-            story.iter_mut().for_each(|story| story.push(format!("{step:?}")));
+            if let Some(story) = &mut story {
+                story.push(format!("{step:?}"));
+            }
             let output = operator.step(*step);
             output.hash(&mut hasher);
-            story.iter_mut().for_each(|story| story.extend(output.lines().map(|line| format!("    {line}"))));
+            if let Some(story) = &mut story {
+                story.extend(output.lines().map(|line| format!("    {line}")));
+            }
         }
         operator.check_reports();
         operator.repair();

@@ -131,6 +131,13 @@ pub(super) fn plan(seed: u64) -> Vec<Step> {
                 }
                 steps.push(Step::Repair);
             }
+            // Docker itself protects the volume of a running container.
+            Step::Prune(_) if steps.len() % 2 == 0 => {
+                steps.extend([
+                    Step::Run(Action::ScaleDatabase { name: file.database, replicas: 0 }),
+                    Step::Prune(Node::Home),
+                ]);
+            }
             step => steps.push(step),
         }
     }
