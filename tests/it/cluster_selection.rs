@@ -2,7 +2,9 @@
 //! reports the machines that it has tried to reach.
 
 use std::fs;
+use std::path::PathBuf;
 
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -26,9 +28,10 @@ impl Workstation {
         }});
         let directory = home.path().join(".config/corediscover");
         fs::create_dir_all(&directory).unwrap();
-        fs::write(directory.join("clusters.json"), clusters.to_string()).unwrap();
-        fs::write(home.path().join("production.txt"), format!("{production} role=web\n")).unwrap();
-        fs::write(home.path().join("web.service"), "[Service]\nExecStart=/bin/true\n").unwrap();
+        let write = |path: PathBuf, text: &str| write_atomic(&path, text.as_bytes(), MODE_PRIVATE).unwrap();
+        write(directory.join("clusters.json"), &clusters.to_string());
+        write(home.path().join("production.txt"), &format!("{production} role=web\n"));
+        write(home.path().join("web.service"), "[Service]\nExecStart=/bin/true\n");
         Self { home, production, staging }
     }
 

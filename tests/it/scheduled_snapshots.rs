@@ -128,7 +128,7 @@ fn serve_s3(stream: &TcpStream) -> std::io::Result<String> {
     let request = head.into_iter().next().unwrap_or_default();
     let has_key = |id: &str| request.contains(&format!("X-Amz-Credential={id}%2F"));
     let (status, body) = if has_key("id") || (has_key("writer") && request.starts_with("PUT ")) {
-        (200, "<ListBucketResult></ListBucketResult>")
+        (200, r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"></ListBucketResult>"#)
     } else {
         (403, "<Error><Code>AccessDenied</Code></Error>")
     };

@@ -2,7 +2,7 @@
 
 use super::{IMAGE, exec, prepare};
 use crate::deployments::assert_has;
-use crate::deployments::project::{Project, container_of, field_has, inspect};
+use crate::deployments::project::{Project, container_of, field_has, inspect, until_reported};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, WITH_NEEDRESTART};
 use crate::wait::print_panics_at_once;
@@ -25,6 +25,7 @@ fn exits_are_told_apart_and_only_crashes_restart_a_container() {
     needrestart_spares_the_replicas(machine);
     output_is_discarded_on_request(&project, machine);
     late_crash_is_rolled_back(&project, machine);
+    failed_start_replaces_the_cause_of_a_crash(&project, machine);
     seed_scripts_run_once(&project, machine);
 }
 
@@ -60,13 +61,12 @@ fn needrestart_spares_the_replicas(machine: &Machine) {
     machine.shell(
         r#"binary=$(readlink -f "$(command -v corediscover)") && cp -p "$binary" "$binary.new" && mv "$binary.new" "$binary""#,
     );
-    let lists_a_replica = |options: &str| {
-        let report = machine.shell(&format!("needrestart -r l -b -l {options}"));
-        report.contains("NEEDRESTART-SVC: app.")
-    };
-    machine.shell("echo '1;' >/run/defaults.conf");
-    assert!(lists_a_replica("-c /run/defaults.conf"), "needrestart notices the replaced binary");
-    assert!(!lists_a_replica(""), "our settings exempt the replicas");
+    assert_has(&machine.shell("needrestart -r l -b -l"), "NEEDRESTART-SVC: app.");
+    let runs = || machine.shell("systemctl show --property=InvocationID,ActiveState 'app.crashes.*'");
+    let before = runs();
+    assert_has(&before, "ActiveState=active");
+    machine.shell("needrestart -r a -l");
+    assert_eq!(runs(), before, "needrestart leaves the replica running");
 }
 
 fn output_is_discarded_on_request(project: &Project, machine: &Machine) {
@@ -98,6 +98,25 @@ fn late_crash_is_rolled_back(project: &Project, machine: &Machine) {
     assert_has(&project.run("corediscover app history"), "rolled back");
     let [row] = &project.until_state("web", "healthy")[..] else { panic!("the service has one replica") };
     assert_eq!(exec(machine, &container_of(row), "echo $VERSION"), "good");
+    project.run("corediscover app rm");
+}
+
+fn failed_start_replaces_the_cause_of_a_crash(project: &Project, machine: &Machine) {
+    const PRUNED: &str = "localhost/pruned:1";
+    machine.run(&["docker", "tag", IMAGE, PRUNED]);
+    project.deploy(&format!(
+        "name: pruned
+services:
+  web: {{image: '{PRUNED}', init: true, command: [sh, -c, 'until [ -e /crash ]; do sleep 0.2; done; exit 3']}}"
+    ));
+    let container = container_of(&project.replicas("web")[0]);
+    machine.try_run(&["docker", "exec", &container, "sh", "-c", "touch /crash"]);
+    project.until("web", |row| field_has(row, "reason", "status 3"));
+    machine.shell(&format!("docker rmi --force {PRUNED} && docker rm --force {container}"));
+    project.until("web", |row| field_has(row, "reason", "cannot be started"));
+    until_reported(machine, "docker pull");
+    machine.run(&["docker", "tag", IMAGE, PRUNED]);
+    project.until_state("web", "healthy");
     project.run("corediscover app rm");
 }
 

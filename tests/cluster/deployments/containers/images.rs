@@ -14,7 +14,8 @@ fn spare_machine_has_a_pulled_image_until_the_application_is_removed() {
     project.form_cluster();
     project.run("mkdir .docker");
     project.workstation.write(".docker/config.json", &registry.login());
-    project.write(&format!("name: pulled\nservices: {{web: {{image: '{}'}}}}", registry.image()));
+    let service = format!("{{image: '{}', init: true, command: [sleep, 1d]}}", registry.image());
+    project.write(&format!("name: pulled\nservices: {{web: {service}}}"));
     let list = ["docker", "image", "ls", "--digests", "--format", "{{.Repository}}"];
 
     project.run("corediscover deploy --with-registry-auth");

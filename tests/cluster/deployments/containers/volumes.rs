@@ -2,8 +2,7 @@
 
 use super::{IMAGE, exec, prepare};
 use crate::deployments::project::{
-    Project, VOLUME_HOLDER, WAITS_FOR_DATA, field_has, inspect, prune_without, until_held, until_reported,
-    workloads,
+    Project, VOLUME_HOLDER, WAITS_FOR_DATA, inspect, prune_without, until_held, until_reported, workloads,
 };
 use crate::deployments::{assert_has, boot, others};
 use crate::host::Host as _;
@@ -89,17 +88,10 @@ fn restored_unit_does_not_start_on_a_stale_copy(project: &Project, machines: &[M
     assert_eq!(exec(new, CONTAINER, "echo 42 >/data/row; hostname"), "moved-db-1");
     project.run("corediscover app rm");
 
-    // The service may wait or use the current data, and `deploy` may refuse to choose.
-    let assert_not_on_the_stale_copy = || {
-        let rows =
-            project.until("db", |row| row["state"] == "healthy" || field_has(row, "reason", WAITS_FOR_DATA));
-        assert_eq!((workloads(old), old.run(&["cat", STARTS])), (Vec::new(), starts.clone()), "{rows:?}");
-        if rows[0]["state"] == "healthy" {
-            assert_eq!(exec(new, CONTAINER, "cat /data/row"), "42");
-        }
-    };
-    old.shell("corediscover snapshot restore -only-units /root/before-the-move.snap");
-    assert_not_on_the_stale_copy();
-    project.run("corediscover deploy --wait-timeout 30s || [ $? = 1 ]");
-    assert_not_on_the_stale_copy();
+    let restored =
+        old.try_run(&["corediscover", "snapshot", "restore", "-only-units", "/root/before-the-move.snap"]);
+    assert_has(&String::from_utf8_lossy(&restored.stderr), &format!("its data has moved to {}", new.name));
+    project.run("corediscover deploy");
+    assert_eq!(exec(new, CONTAINER, "cat /data/row"), "42");
+    assert_eq!((workloads(old), old.run(&["cat", STARTS])), (Vec::new(), starts));
 }

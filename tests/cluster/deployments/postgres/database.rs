@@ -49,7 +49,7 @@ impl<'a> Database<'a> {
             SELECT number FROM orders ORDER BY number"
         ));
         let rows: Vec<usize> = rows.lines().map(|row| row.parse().unwrap()).collect();
-        assert_eq!(rows, Vec::from_iter(1..=next), "the rows of {} after {event}", self.service);
+        assert_eq!(rows, (1..=next).collect::<Vec<_>>(), "the rows of {} after {event}", self.service);
         self.acknowledged = next;
     }
 
