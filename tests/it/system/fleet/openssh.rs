@@ -227,7 +227,7 @@ fn busy_machine_has_the_whole_timeout_to_open_a_session() {
     let [busy, slow] = ["host-1", "host-2"].map(|name| Machine::new(name).authorize(&user.key()));
     // This machine's sshd stops for a while, and the command waits for the other machine until that has begun.
     busy.configure(
-        r#"ForceCommand mkdir /run/paused 2>/dev/null && (sleep 2; kill -STOP $PPID; sleep 9; kill -CONT $PPID) >/dev/null 2>&1 & eval "$SSH_ORIGINAL_COMMAND""#,
+        r#"ForceCommand (mkdir /run/paused && sleep 2 && kill -STOP $PPID && sleep 9 && kill -CONT $PPID) >/dev/null 2>&1 & eval "$SSH_ORIGINAL_COMMAND""#,
     );
     slow.configure(r#"ForceCommand mkdir /run/slept 2>/dev/null && sleep 4; eval "$SSH_ORIGINAL_COMMAND""#);
     let [busy, slow] = [busy, slow].map(Machine::start);
