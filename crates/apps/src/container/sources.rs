@@ -32,6 +32,19 @@ pub(super) async fn provide_image(docker: &Docker, file: &ContainerFile) -> anyh
     Ok(())
 }
 
+/// Fails if the machine has lost an image that no registry is known to have. A pull by its tag could bring a stranger's image.
+pub(super) async fn require_local_image(docker: &Docker, reference: &str) -> anyhow::Result<()> {
+    if has_status(&docker.inspect_image(reference).await, NOT_FOUND) {
+        return Err(fault(
+            format!(
+                "the image {reference} was deleted from this machine, and it did not come from a registry"
+            ),
+            "load, build or pull it here again",
+        ));
+    }
+    Ok(())
+}
+
 pub(super) async fn wait_for_networks(docker: &Docker, file: &ContainerFile) -> anyhow::Result<()> {
     for Membership { network, .. } in &file.networks {
         wait_for_network(docker, network).await?;

@@ -167,6 +167,10 @@ impl<'a> Supervisor<'a> {
             run_files::write_container_record(&name.unit(), &self.record)?;
         }
         if existing.is_none() {
+            let has_run = run_files::read_status(&name.unit()).is_some_and(|status| status.starts > 0);
+            if has_run && self.description.image.content.is_some() {
+                sources::require_local_image(&docker, &self.description.image.reference).await?;
+            }
             sources::provide_image(&docker, &file).await?;
         }
         self.wait_for_data().await?;

@@ -114,7 +114,7 @@ services:
     project.until("web", |row| field_has(row, "reason", "status 3"));
     machine.shell(&format!("docker rmi --force {PRUNED} && docker rm --force {container}"));
     project.until("web", |row| field_has(row, "reason", "cannot be started"));
-    until_reported(machine, "docker pull");
+    until_reported(machine, "it did not come from a registry");
     machine.run(&["docker", "tag", IMAGE, PRUNED]);
     project.until_state("web", "healthy");
     project.run("corediscover app rm");
