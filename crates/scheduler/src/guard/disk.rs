@@ -186,3 +186,40 @@ impl Disk for MachineDisk {
         format!("{:032x}", rand::random::<u128>())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
+
+    use super::MachineDisk;
+    use crate::model::guard::{GuardedStores, Records};
+    use crate::model::unit_data::Store;
+
+    /// NFS with `root_squash` treats root like a thread without capabilities.
+    #[test]
+    fn directory_that_root_cannot_read_only_has_to_exist() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("pg");
+        fs::create_dir(&path).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o000)).unwrap();
+        let store = Store::Path(path.display().to_string());
+        let stores = GuardedStores { owned: [store].into(), ..GuardedStores::default() };
+        let check = move || {
+            let none = CapabilitySet::empty();
+            set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })
+                .unwrap();
+            assert!(fs::read_dir(&path).is_err());
+            let mut records = Records::default();
+            records.record("db.service", &stores, &mut MachineDisk::default()).unwrap();
+            assert_eq!(records.obstacle(&stores, &MachineDisk::default()).unwrap(), None);
+
+            fs::remove_dir(&path).unwrap();
+            let obstacle = records.obstacle(&stores, &MachineDisk::default()).unwrap();
+            assert_eq!(obstacle, Some(format!("{} does not exist", path.display())));
+        };
+        std::thread::spawn(check).join().unwrap();
+    }
+}

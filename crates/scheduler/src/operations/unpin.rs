@@ -37,7 +37,6 @@ pub(super) struct PinChange {
     pub(super) stores: Vec<Store>,
     /// The stores whose old copy no unit needs any more.
     pub(super) abandoned: Vec<Store>,
-
     pub(super) warnings: Vec<String>,
 }
 

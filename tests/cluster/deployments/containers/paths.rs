@@ -15,6 +15,7 @@ fn files_and_directories_are_neither_discarded_nor_shared_by_accident() {
     let (project, [machine]) = (prepare(&machines), &machines);
     pinned_unit_waits_for_its_disk(&project, machine);
     second_writer_needs_permission(&project, machine);
+    writer_that_was_started_by_hand_is_stopped(&project, machine);
     uploads_are_copied_once(&project, machine);
     changed_file_is_kept(&project, machine);
 }
@@ -67,6 +68,23 @@ fn second_writer_needs_permission(project: &Project, machine: &Machine) {
     project.run("corediscover app rm staging; corediscover app rm prod");
 }
 
+fn writer_that_was_started_by_hand_is_stopped(project: &Project, machine: &Machine) {
+    const SEED: &str = "app.manual.seed.1";
+    project.deploy(&format!(
+        "name: manual
+x-writer: &writer {{image: '{IMAGE}', init: true, volumes: ['/srv/manual:/data']}}
+services:
+  db: *writer
+  seed: {{<<: *writer, command: [sh, -c, '[ ! -e /data/linger ] || exec sleep 1d']}}"
+    ));
+    project.until_state("seed", "finished");
+    machine.shell(&format!("touch /srv/manual/linger && docker start {SEED}"));
+    assert_eq!(inspect(machine, SEED, "State.Running"), "true");
+    project.run("corediscover app restart db");
+    assert_eq!(workloads(machine), ["app.manual.db.1"]);
+    project.run("corediscover app rm");
+}
+
 /// Each `version` replaces the container.
 fn compose(application: &str, volumes: &str, version: u8) -> String {
     format!(
@@ -91,6 +109,11 @@ fn uploads_are_copied_once(project: &Project, machine: &Machine) {
         let found = exec(machine, &container(project), &format!("echo $VERSION; ls /site/pages; {READ}"));
         assert_eq!(found, format!("{version}\nindex\nedited\nedited"), "after `{command}`");
     }
+
+    // An upload must not take the place of data that is only missing for a while.
+    machine.shell("mv /var/lib/apps/uploads /var/lib/apps/away");
+    assert_has(&project.refusal(UPLOAD), "bring the data back");
+    machine.shell("test ! -e /var/lib/apps/uploads && mv /var/lib/apps/away /var/lib/apps/uploads");
 
     machine.run(&["ls", "/var/lib/apps/uploads"]);
     let listing = machine.try_run(&["runuser", "-u", "core", "--", "ls", "/var/lib/apps/uploads"]);

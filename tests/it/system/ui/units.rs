@@ -38,3 +38,48 @@ fn shows_the_machine_of_a_unit_and_why_the_unit_left_it() {
     page.assert_accessible("overview");
     assert_eq!(page.troubles, [""; 0]);
 }
+
+#[test]
+fn shows_why_a_unit_is_not_healthy_and_the_next_command() {
+    let _network = isolate();
+    let machine = started(&["-dev"]);
+    let mut page = page_of(&machine, "units");
+    let unit = json!({ "Name": "db.service", "Text": "[Service]\nExecStart=/bin/true" });
+    let change = json!([{ "Put": { "Unit": unit, "Desired": "launched" } }]);
+    assert!(machine.put("/v1/scheduler/changes", &change.to_string()));
+    let heartbeat = |report: Value| {
+        let body = json!({ "Report": report }).to_string();
+        let (_, _, response) = machine.request("PUT", "/v1/agent/scheduler", body.as_bytes())?;
+        serde_json::from_slice::<Value>(&response).ok()
+    };
+    let plan = eventually(TIMEOUT, "the unit is assigned", || {
+        let plan = heartbeat(json!({ "MachineID": "1" }))?;
+        plan["Units"][0].is_object().then_some(plan)
+    });
+    let mut shows = |mut state: Value, texts: &[&str]| {
+        state["Token"] = plan["Units"][0]["Token"].clone();
+        state["Version"] = plan["Units"][0]["Unit"]["Version"].clone();
+        state["Phase"] = "launched".into();
+        eventually(TIMEOUT, texts[0], || {
+            heartbeat(json!({ "MachineID": "1", "Epoch": plan["Epoch"], "Units": { "db.service": state } }));
+            let shown = page.value(r"document.querySelector('main').innerText.replace(/\s+/g, ' ')").ok()?;
+            let shown = shown.as_str()?;
+            texts.iter().all(|text| shown.contains(text)).then_some(())
+        });
+    };
+    shows(
+        json!({ "Health": "failed", "Detail": "it waits for its data: /srv/pg does not exist" }),
+        &[
+            "db.service waiting for data m1",
+            "/srv/pg does not exist",
+            "--without-data db.service m1",
+            "findmnt",
+        ],
+    );
+    shows(
+        json!({ "Health": "failed", "Detail": "its healthcheck fails" }),
+        &["db.service unhealthy m1", "its healthcheck fails", "journalctl"],
+    );
+    shows(json!({ "Health": "ready", "Active": "inactive" }), &["db.service finished m1"]);
+    assert_eq!(page.troubles, [""; 0]);
+}

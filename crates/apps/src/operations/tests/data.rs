@@ -17,6 +17,14 @@ fn database(kind: &str, sources: &[&str]) -> Value {
     json!({"image": "db:1", "volumes": mounts.collect::<Vec<_>>()})
 }
 
+/// A service with writable paths that can run only on `host-1`.
+fn on_first_machine(image: &str, paths: &[&str]) -> Value {
+    let mut service = database("bind", paths);
+    service["image"] = image.into();
+    service["deploy"] = json!({"placement": {"constraints": ["node.hostname==host-1"]}});
+    service
+}
+
 fn other_node(cluster: &TestCluster) -> &'static str {
     if cluster.home("db") == Some("host-3") { "host-2" } else { "host-3" }
 }
@@ -67,6 +75,46 @@ fn second_application_writes_to_a_path_only_if_it_declares_the_path_shared() {
 }
 
 #[test]
+fn only_another_program_may_write_below_the_path_of_an_application() {
+    let cluster = TestCluster::new();
+    cluster.run(&Command::Deploy(json!({"db": on_first_machine("db:1", &["/srv/pg"])}))).assert_success();
+    let staging = |image: &str| {
+        let services = json!({"db": on_first_machine(image, &["/srv/pg/17"])});
+        Terminal::new(&cluster).for_application("staging").run(&Command::Deploy(services))
+    };
+    staging("db:2").assert_failure().assert_prints("the service db of shop already writes to /srv/pg/17");
+    staging("web:1").assert_success();
+}
+
+#[test]
+fn move_is_refused_while_the_source_waits_for_its_data() {
+    let cluster = cluster_after(&[FIRST]);
+    let (home, target) = (cluster.home("db").unwrap(), other_node(&cluster));
+    cluster.lose_volumes(home);
+    cluster.wait(SETTLING_TIME);
+    let run = cluster.run(&Command::Move { service: "db", kind: MoveKind::WithData(target) });
+    run.assert_failure().assert_prints(&format!("{home} does not have the data of"));
+    assert_eq!(cluster.home("db"), Some(home));
+}
+
+#[test]
+fn move_without_data_leaves_the_copy_that_another_application_reads() {
+    let cluster = TestCluster::new();
+    cluster.put_data("host-1", "/srv/pg");
+    cluster.run(&Command::Deploy(json!({"db": database("bind", &["/srv/pg"])}))).assert_success();
+    let mut reader = on_first_machine("web:1", &["/srv/pg", "/srv/reports"]);
+    reader["volumes"][0]["read_only"] = true.into();
+    let reports = |command: Command| Terminal::new(&cluster).for_application("reports").run(&command);
+    reports(Command::Deploy(json!({"reader": reader}))).assert_success();
+
+    cluster.accept_loss(&["/srv/pg"], &["host-2"]);
+    let run = cluster.run(&Command::Move { service: "db", kind: MoveKind::WithoutData("host-2") });
+    run.assert_success()
+        .assert_prints("app.reports.reader@1.service stays on host-1, and keeps the copy of /srv/pg");
+    reports(Command::Restart { service: "reader" }).assert_success();
+}
+
+#[test]
 fn restored_unit_does_not_start_on_the_copy_that_a_move_has_left() {
     let cluster = cluster_after(&[FIRST]);
     let (snapshot, target) = (cluster.snapshot(), other_node(&cluster));
@@ -97,6 +145,17 @@ fn replacing_every_service_of_a_project_without_a_name_needs_a_confirmation() {
     cluster.run(&Command::Deploy(services.clone())).assert_failure().assert_prints("give it its own `name:`");
     FIRST.assert_runs_on(&cluster);
     cluster.run(&Command::DeployConfirmed { services, without_data: None }).assert_success();
+}
+
+#[test]
+fn project_that_only_has_the_same_database_needs_a_confirmation_but_a_rename_does_not() {
+    let (cluster, db) = (TestCluster::new(), database("volume", &["data"]));
+    let deploy =
+        |name: &str, image: &str| cluster.run(&Command::Deploy(json!({"db": db, name: {"image": image}})));
+    deploy("blog", "blog:1").assert_success();
+    deploy("wiki", "wiki:1").assert_failure().assert_prints("give it its own `name:`");
+    assert_eq!(cluster.containers(), ["blog:1", "db:1"]);
+    deploy("site", "blog:2").assert_success();
 }
 
 #[test]

@@ -12,7 +12,6 @@ use anyhow::Context as _;
 use corediscover_base::shell::command_line;
 use corediscover_catalog::schedule::application::accept_data_command;
 use corediscover_catalog::schedule::change::Change;
-
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
@@ -26,9 +25,8 @@ use super::pins::all_files;
 use super::report::report_failure;
 use crate::fleetctl::scheduled::is_online;
 use crate::model::guard::{self, CopyReport};
-use crate::model::unit_data::Store;
-
 use crate::model::relocation::{Layout, MovePlan, NamedData, Refusal, home, transfer_of};
+use crate::model::unit_data::Store;
 
 const MARKERS_WAIT: Duration = Duration::from_secs(10);
 const UNCHANGED: &str = "nothing was moved";
@@ -54,7 +52,6 @@ pub trait Hosts {
     fn activate(&self, plan: &MovePlan, id: &str) -> anyhow::Result<Vec<String>>;
     /// Sends a request to the guard of a connected machine. Returns `None` if its release has no guard.
     fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>>;
-
     /// Removes the staged data of all attempts.
     fn discard(&self, plan: &MovePlan) -> anyhow::Result<()>;
     /// The shell commands that delete the old copy.
