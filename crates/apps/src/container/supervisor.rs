@@ -161,20 +161,22 @@ impl<'a> Supervisor<'a> {
         file.resolve(&name);
         let docker = until_connected(&name.unit()).await;
         let label = self.label(&docker, &file).await?;
-        let existing = self.existing_container(&docker, &label).await?;
+        let has_container = self.existing_container(&docker, &label).await?.is_some();
         if self.is_new {
             sent_files::keep_changed(&docker, &name).await?;
             run_files::write_container_record(&name.unit(), &self.record)?;
         }
-        if existing.is_none() {
+        if !has_container {
             let has_run = run_files::read_status(&name.unit()).is_some_and(|status| status.starts > 0);
             if has_run && self.description.image.content.is_some() {
                 sources::require_local_image(&docker, &self.description.image.reference).await?;
             }
             sources::provide_image(&docker, &file).await?;
         }
-        self.wait_for_data().await?;
+        self.wait_for_data(&docker, &label).await?;
         sources::wait_for_networks(&docker, &file).await?;
+        // During the waits, the container may have been pruned, or started by hand on other data.
+        let existing = self.existing_container(&docker, &label).await?;
         sent_files::copy_to_disk(&docker, &name, &mut file).await?;
         sources::check_volume_settings(&docker, &file).await?;
         sources::provide_mounts(&docker, &name, &file).await?;
@@ -228,7 +230,7 @@ impl<'a> Supervisor<'a> {
         Ok(Some(container))
     }
 
-    async fn wait_for_data(&mut self) -> anyhow::Result<()> {
+    async fn wait_for_data(&mut self, docker: &Docker, label: &str) -> anyhow::Result<()> {
         let mut logged = None;
         while let Some(reason) = guard::check(&self.name.unit(), &self.stores)? {
             if logged.as_ref() != Some(&reason) {
@@ -236,6 +238,8 @@ impl<'a> Supervisor<'a> {
             }
             logged = Some(reason);
             sleep(DATA_INTERVAL).await;
+            // This stops a container that was started by hand. Docker may be down while its disk is being repaired.
+            drop(self.existing_container(docker, label).await);
         }
         Ok(())
     }

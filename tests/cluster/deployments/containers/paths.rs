@@ -14,6 +14,7 @@ fn files_and_directories_are_neither_discarded_nor_shared_by_accident() {
     let machines = boot(&network, [1]);
     let (project, [machine]) = (prepare(&machines), &machines);
     pinned_unit_waits_for_its_disk(&project, machine);
+    container_does_not_stay_on_the_root_disk(&project, machine);
     second_writer_needs_permission(&project, machine);
     writer_that_was_started_by_hand_is_stopped(&project, machine);
     uploads_are_copied_once(&project, machine);
@@ -44,6 +45,17 @@ fn pinned_unit_waits_for_its_disk(project: &Project, machine: &Machine) {
     machine.shell("mount /mnt/disk");
     assert_eq!(exec(machine, "keeper", "cat /data/row"), "42");
     project.run("fleetctl destroy keeper");
+}
+
+fn container_does_not_stay_on_the_root_disk(project: &Project, machine: &Machine) {
+    const CONTAINER: &str = "app.disk.db.1";
+    project.deploy(&compose("disk", "'/mnt/disk/x:/data'", 1));
+    machine.shell(&format!("umount /mnt/disk && docker kill {CONTAINER}"));
+    project.until_waiting_for_data("db");
+    machine.shell(&format!("docker start {CONTAINER} && mount /mnt/disk"));
+    project.until_state("db", "healthy");
+    assert_eq!(exec(machine, CONTAINER, "cat /data/row"), "42");
+    project.run("corediscover app rm");
 }
 
 fn second_writer_needs_permission(project: &Project, machine: &Machine) {
