@@ -102,7 +102,7 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
             response = json!(activation::activate(&locations, &id)?);
             // A machine without the scheduler has no records.
             if Path::new(STATE_DIRECTORY).exists() {
-                guard::serve(&GuardRequest::Accept { stores })?;
+                guard::serve(&GuardRequest::Receive { stores })?;
             }
         }
         Request::BeginUpload { id, store, is_directory } => upload::begin(&store, &id, is_directory)?,

@@ -16,6 +16,10 @@ pub enum Request {
     Accept {
         stores: Vec<Store>,
     },
+    /// Like `Accept`, after a move has replaced the stores together with all paths inside them.
+    Receive {
+        stores: Vec<Store>,
+    },
     /// Marks the copies as outdated, so that nothing starts on them.
     Retire {
         stores: Vec<Store>,
@@ -34,6 +38,7 @@ impl Request {
     pub fn stores(&self) -> &[Store] {
         let (Self::Inspect { stores }
         | Self::Accept { stores }
+        | Self::Receive { stores }
         | Self::Retire { stores, .. }
         | Self::Release { stores }
         | Self::MarkDeleted { stores }) = self;
@@ -68,7 +73,9 @@ impl Records {
         for store in request.stores() {
             match request {
                 Request::Inspect { .. } => {}
-                Request::Accept { .. } => self.accept(store, disk)?,
+                // The paths inside it keep their records, because they belong to other units.
+                Request::Accept { .. } => drop(self.0.insert(store.clone(), self.accepted(store, disk)?)),
+                Request::Receive { .. } => self.replace(store, self.accepted(store, disk)?),
                 Request::Retire { current_node, .. } => {
                     self.replace(store, Record::Outdated { current_node: current_node.clone() });
                 }
@@ -89,18 +96,16 @@ impl Records {
         self.0.insert(store.clone(), record);
     }
 
-    fn accept(&mut self, store: &Store, disk: &mut dyn Disk) -> anyhow::Result<()> {
+    fn accepted(&self, store: &Store, disk: &mut dyn Disk) -> anyhow::Result<Record> {
         let held_for = match self.0.get(store) {
             Some(Record::Current { held_for, .. }) => held_for.clone(),
             _ => None,
         };
         // An empty directory gets its stamp at the first start, because its disk may not be mounted yet.
-        let record = match disk.find(store)?.filter(|found| found.has_content) {
+        Ok(match disk.find(store)?.filter(|found| found.has_content) {
             Some(found) => Record::Current { evidence: next_generation(store, &found, disk)?, held_for },
             None => Record::New,
-        };
-        self.replace(store, record);
-        Ok(())
+        })
     }
 
     fn report(&self, store: &Store, found: Option<&Found>) -> CopyReport {

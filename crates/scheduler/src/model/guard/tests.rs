@@ -86,6 +86,16 @@ fn retired_copy_starts_only_after_it_is_accepted_as_a_new_generation() {
 }
 
 #[test]
+fn only_a_move_replaces_the_record_of_a_path_inside_a_directory() {
+    let (mut records, mut disk) = with_data(true);
+    let parent = vec![Store::Path("/mnt".into())];
+    records.serve(&Request::Accept { stores: parent.clone() }, &mut disk).unwrap();
+    assert_eq!(obstacle(&records, Found::default()), "/mnt/disk/pg does not exist");
+    records.serve(&Request::Receive { stores: parent }, &mut disk).unwrap();
+    assert_eq!(obstacle(&records, Found::default()), "");
+}
+
+#[test]
 fn only_lasting_data_of_a_pinned_unit_is_recorded() {
     let owned = |rule: &str| -> Vec<String> {
         let text = format!(

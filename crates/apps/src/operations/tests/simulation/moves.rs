@@ -76,7 +76,7 @@ impl Hosts for MemoryHosts<'_> {
             let target = world.machine(&plan.transfer.to);
             ensure!(!plan.stores.iter().any(|store| target.is_written(store)), "a container uses the data");
             target.disk.copies.extend(plan.stores.iter().cloned().zip(self.staged.take()));
-            target.guard(&guard::Request::Accept { stores: plan.stores.clone() });
+            target.guard(&guard::Request::Receive { stores: plan.stores.clone() });
             Ok(Vec::new())
         })
     }
