@@ -114,8 +114,7 @@ impl DataCheck<'_> {
                 let is_outdated =
                     report.state == CopyState::Outdated || (report.state == CopyState::Current && has_moved);
                 match (findings.get_mut(store).and_then(|copies| copies.get_mut(&node)), report.obstacle) {
-                    (Some(copy), _) => copy.is_outdated = is_outdated && !injected!(OldCopyTrusted),
-                    (None, Some(reason))
+                    (_, Some(reason))
                         if report.state == CopyState::Current
                             && !is_outdated
                             && group.meets_constraints(self.snapshot, &node) =>
@@ -125,6 +124,7 @@ impl DataCheck<'_> {
                             group.problem(format!("{node} has had this data, but {reason}"), fix),
                         ));
                     }
+                    (Some(copy), _) => copy.is_outdated = is_outdated && !injected!(OldCopyTrusted),
                     (None, _) => {}
                 }
             }

@@ -98,6 +98,33 @@ fn move_is_refused_while_the_source_waits_for_its_data() {
 }
 
 #[test]
+fn move_is_refused_while_a_path_inside_the_moved_directory_is_missing() {
+    let cluster = TestCluster::new();
+    let services =
+        json!({"db": database("bind", &["/srv/shop/pg"]), "backup": database("bind", &["/srv/shop"])});
+    cluster.run(&Command::Deploy(services)).assert_success();
+    let (home, target) = (cluster.home("db").unwrap(), other_node(&cluster));
+    cluster.lose_path(home, "/srv/shop/pg");
+    cluster.wait(SETTLING_TIME);
+    let run = cluster.run(&Command::Move { service: "db", kind: MoveKind::WithData(target) });
+    run.assert_failure().assert_prints("/srv/shop/pg does not exist");
+}
+
+#[test]
+fn removed_application_does_not_return_on_other_files_at_its_path() {
+    let (cluster, deploy) =
+        (TestCluster::new(), Command::Deploy(json!({"db": database("bind", &["/srv/pg"])})));
+    cluster.run(&deploy).assert_success();
+    let home = cluster.home("db").unwrap();
+    cluster.run(&Command::RemoveWithVolumes).assert_success();
+    cluster.replace_path(home, "/srv/pg");
+    cluster
+        .run(&deploy)
+        .assert_failure()
+        .assert_prints("/srv/pg is not the data with which the unit last ran");
+}
+
+#[test]
 fn move_without_data_leaves_the_copy_that_another_application_reads() {
     let cluster = TestCluster::new();
     cluster.put_data("host-1", "/srv/pg");

@@ -6,6 +6,7 @@ mod repin;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -24,7 +25,7 @@ use super::interruption::Interruption;
 use super::pins::all_files;
 use super::report::report_failure;
 use crate::fleetctl::scheduled::is_online;
-use crate::model::guard::{self, CopyReport};
+use crate::model::guard::{self, CopyReport, GuardedStores};
 use crate::model::relocation::{Layout, MovePlan, NamedData, Refusal, home, transfer_of};
 use crate::model::unit_data::Store;
 
@@ -122,7 +123,11 @@ impl Mover<'_> {
 
     /// The target accepts whatever a move brings, so the source's guard must accept it first.
     fn check_source_data(&self, plan: &MovePlan) -> anyhow::Result<()> {
-        let (from, request) = (&plan.transfer.from, guard::Request::Inspect { stores: plan.stores.clone() });
+        // The plan lists only the outermost directories, but a path inside one of them can be missing too.
+        let owned = plan.units.values().flat_map(|file| GuardedStores::of(&file.name, &file.text).owned);
+        let stores: BTreeSet<Store> = owned.chain(plan.stores.iter().cloned()).collect();
+        let (from, request) =
+            (&plan.transfer.from, guard::Request::Inspect { stores: Vec::from_iter(stores) });
         let reports = self.hosts.guard(from, &request)?.unwrap_or_default();
         let Some(reason) = reports.into_iter().find_map(|report| report.obstacle) else { return Ok(()) };
         Err(fault(

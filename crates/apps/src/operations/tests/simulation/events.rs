@@ -6,6 +6,7 @@ use corediscover_catalog::state::Catalog;
 use corediscover_scheduler::model::unit_data::Store;
 
 use super::container::State;
+use super::disk::DataCopy;
 use super::{APPLICATION, TestCluster};
 
 /// The time for the leader to notice that a machine is back.
@@ -58,6 +59,19 @@ impl TestCluster {
         self.power_off(node);
         self.world().machine(node).disk.copies.retain(|store, _| matches!(store, Store::Path(_)));
         self.power_on(node);
+    }
+
+    /// Reboots a machine after a directory was deleted.
+    pub(crate) fn lose_path(&self, node: &str, path: &str) {
+        self.power_off(node);
+        self.world().machine(node).disk.copies.remove(&Store::Path(path.to_owned()));
+        self.power_on(node);
+    }
+
+    /// Replaces a directory with another one that has files, as an unmounted disk can.
+    pub(crate) fn replace_path(&self, node: &str, path: &str) {
+        let other = DataCopy { last_write: 1, stamp: None };
+        self.world().machine(node).disk.copies.insert(Store::Path(path.to_owned()), other);
     }
 
     /// Puts data on a machine, as `docker compose up` would have done before the cluster existed.
