@@ -62,7 +62,10 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
     let Some(cause) = cause.inspect_err(|_| drop(report_failed_start(unit)))? else {
         return Ok(EXIT_STOPPED);
     };
-    let is_finished = cause == ExitCause::Status(0) && supervisor.description.may_finish;
+    // A database exits with status 0 after `kill PID`, and Docker does not report that signal.
+    let is_server = !supervisor.description.is_job
+        && run_files::read_status(unit).is_some_and(|status| status.is_server(now()));
+    let is_finished = cause == ExitCause::Status(0) && supervisor.description.may_finish && !is_server;
     run_files::update_status(unit, |status| {
         status.end_run(cause, now());
         (status.obstacle, status.is_finished) = (None, is_finished);
@@ -81,6 +84,7 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
         }
     }
     Ok(match cause {
+        ExitCause::Status(0) if is_server => EXIT_STOPPED,
         ExitCause::Status(status) => status,
         ExitCause::OutOfMemory => EXIT_KILLED,
         ExitCause::StoppedFromOutside

@@ -159,6 +159,11 @@ impl RunStatus {
         (uptime < SERIES_SECONDS.min(2 * exit.run_seconds)).then_some(exit.cause)
     }
 
+    /// Whether the container has passed its healthcheck for so long that it is a server and not a script.
+    pub fn is_server(&self, now: i64) -> bool {
+        matches!(self.run, Some(Run { check: Check::Healthy { since }, .. }) if now - since >= SERIES_SECONDS)
+    }
+
     /// Whether the container was healthy once, and has now been unhealthy for long enough to restart it.
     pub fn is_hung(&self, now: i64) -> bool {
         let Some(Run { check: Check::Unhealthy { since }, .. }) = self.run else { return false };

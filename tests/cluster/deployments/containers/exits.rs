@@ -26,6 +26,7 @@ fn exits_are_told_apart_and_only_crashes_restart_a_container() {
     output_is_discarded_on_request(&project, machine);
     late_crash_is_rolled_back(&project, machine);
     failed_start_replaces_the_cause_of_a_crash(&project, machine);
+    server_returns_after_a_signal_from_the_machine(&project, machine);
     seed_scripts_run_once(&project, machine);
 }
 
@@ -117,6 +118,19 @@ services:
     until_reported(machine, "it did not come from a registry");
     machine.run(&["docker", "tag", IMAGE, PRUNED]);
     project.until_state("web", "healthy");
+    project.run("corediscover app rm");
+}
+
+fn server_returns_after_a_signal_from_the_machine(project: &Project, machine: &Machine) {
+    project.deploy(&format!(
+        "name: signalled\nservices: {{db: {{image: '{IMAGE}', healthcheck: {{test: 'true', interval: 1s, timeout: 1m}}}}}}"
+    ));
+    let row = &project.replicas("db")[0];
+    let process = inspect(machine, &container_of(row), "State.Pid");
+    // This stands for ten minutes of passing the healthcheck.
+    let status = format!("/run/corediscover-runs/{}", row["unit"].as_str().unwrap());
+    machine.shell(&format!(r#"sed -i -E 's/"since": *[0-9]+/"since": 0/' {status} && kill {process}"#));
+    project.until("db", |row| row["state"] == "healthy" && row["restarts"] == 1);
     project.run("corediscover app rm");
 }
 
