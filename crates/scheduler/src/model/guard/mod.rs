@@ -121,7 +121,8 @@ impl Records {
             Some(Record::Outdated { .. }) if injected!(OldCopyTrusted) => return None,
             Some(Record::Outdated { current_node }) => {
                 return Some(format!(
-                    "{store} is outdated here, because the data has moved to {current_node}"
+                    "{store} is outdated here, because the data has moved to {current_node} \
+                     (`move --without-data` to {current_node} uses the data there)"
                 ));
             }
             Some(Record::Deleted) => return Some(format!("{store} was deleted with its application")),
