@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use corediscover_catalog::schedule::HEARTBEAT_INTERVAL;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_host::files::{MODE_PUBLIC, read_if_there, write_atomic};
@@ -40,12 +42,16 @@ pub(super) struct LocalUnit {
 /// By unit name.
 pub(super) type LocalUnits = BTreeMap<String, LocalUnit>;
 
+type Recording = Pin<Box<dyn Future<Output = anyhow::Result<BTreeSet<String>>> + Send>>;
+
 #[derive(Default)]
 struct Upkeep {
     /// The time from which each container has had no unit.
     orphans: BTreeMap<String, Instant>,
     /// The active units whose data has been recorded since they started.
     recorded: BTreeSet<String>,
+    /// A recording that has not ended, because a file system hangs. Its result is the next value of `recorded`.
+    recording: Option<Recording>,
     is_holder_removed: bool,
     data_errors: ErrorLog,
     holder_errors: ErrorLog,
@@ -60,7 +66,8 @@ pub(super) async fn run(mut units: watch::Receiver<Option<LocalUnits>>) -> Infal
         upkeep.needrestart_errors.check("cannot configure needrestart", configure_needrestart());
         let current = units.borrow_and_update().clone();
         if let Some(current) = current {
-            upkeep.protect_data(current).await;
+            upkeep.record_data(current.clone()).await;
+            upkeep.hold_volumes(current).await;
             let removed = upkeep.remove_orphans(&units).await;
             upkeep.removal_errors.check("cannot remove an unused container", removed);
         }
@@ -70,17 +77,22 @@ pub(super) async fn run(mut units: watch::Receiver<Option<LocalUnits>>) -> Infal
 }
 
 impl Upkeep {
-    async fn protect_data(&mut self, units: LocalUnits) {
-        let mut active = units.clone();
-        active.retain(|_, unit| unit.is_active);
-        let (names, earlier) = (active.keys().cloned().collect(), std::mem::take(&mut self.recorded));
-        let result = spawn_blocking(move || record_data(&active, &earlier))
-            .await
-            .unwrap_or_else(|error| Err(error.into()));
-        if self.data_errors.check("cannot record the data of a unit", result).is_some() {
-            self.recorded = names;
-        }
+    /// Returns after [`INTERVAL`] at the latest, so that one hung file system does not leave all volumes unprotected.
+    async fn record_data(&mut self, mut units: LocalUnits) {
+        units.retain(|_, unit| unit.is_active);
+        let earlier = std::mem::take(&mut self.recorded);
+        let work = move || record_data(&units, &earlier).map(|()| units.into_keys().collect());
+        let mut recording =
+            self.recording.take().unwrap_or_else(|| Box::pin(async { spawn_blocking(work).await? }));
+        let result = timeout(INTERVAL, &mut recording).await.unwrap_or_else(|_| {
+            self.recording = Some(recording);
+            Err(anyhow!("a file system or the container engine does not respond"))
+        });
+        self.recorded =
+            self.data_errors.check("cannot record the data of a unit", result).unwrap_or_default();
+    }
 
+    async fn hold_volumes(&mut self, units: LocalUnits) {
         let is_idle = self.is_holder_removed;
         let hold = move || {
             let is_installed = |unit: &str| units.contains_key(unit);
