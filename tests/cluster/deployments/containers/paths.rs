@@ -50,7 +50,7 @@ fn pinned_unit_waits_for_its_disk(project: &Project, machine: &Machine) {
 fn container_does_not_stay_on_the_root_disk(project: &Project, machine: &Machine) {
     const CONTAINER: &str = "app.disk.db.1";
     project.deploy(&compose("disk", "'/mnt/disk/x:/data'", 1));
-    machine.shell(&format!("umount /mnt/disk && docker kill {CONTAINER}"));
+    machine.shell(&format!("umount /mnt/disk && {{ docker kill {CONTAINER} || true; }}"));
     project.until_waiting_for_data("db");
     machine.shell(&format!("docker start {CONTAINER} && mount /mnt/disk"));
     project.until_state("db", "healthy");
