@@ -160,9 +160,14 @@ SLOW_IT_NEEDS := slow-tools docs $(PY_CONSUL)
 test-it: $(SLOW_IT_NEEDS) test-image
 	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(TEST_OPTIONS)
 
+# The floods run alone. If other tests take the processor from an unoptimised server, a flood costs it its leadership.
+FLOODS := system::faults::floods::
+floods-alone = $(if $(FILTER),,$(PROGRAM_TEST) --test it -- --test-threads=1 $(1) $(TEST_OPTIONS))
+
 # Runs the tests in modules named `system`. A filter can also select a slow test.
 test-it-system: test-tools $(if $(FILTER),$(SLOW_IT_NEEDS)) test-image
-	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(SYSTEM_TESTS) $(call skip-slow,it))
+	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(SYSTEM_TESTS) --skip=$(FLOODS) $(call skip-slow,it))
+	$(call floods-alone,$(FLOODS) $(call skip-slow,it))
 
 CLUSTER_NEEDS := test-tools node-image test-old-program
 SLOW_CLUSTER_NEEDS := needrestart-image
@@ -187,7 +192,8 @@ test-slow-lib: quick-tools
 	COREDISCOVER_SOAK_MINUTES=1 $(TEST) --lib -- $(call select,operations::tests::interruptions::)
 
 test-slow-it: $(SLOW_IT_NEEDS) test-image
-	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(call slow,it))
+	RUST_TEST_THREADS=8 $(PROGRAM_TEST) --test it -- $(call select,$(call slow,it) --skip=$(FLOODS))
+	$(call floods-alone,$(filter $(FLOODS)%,$(call slow,it)))
 
 test-slow-cluster: $(CLUSTER_NEEDS) $(SLOW_CLUSTER_NEEDS) test-package
 	RUST_TEST_THREADS=3 $(PROGRAM_TEST) --test cluster -- $(call select,$(call slow,cluster))
