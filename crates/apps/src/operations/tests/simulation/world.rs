@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corediscover_catalog::schedule::GRACE;
+use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_scheduler::model::liveness::Assessment;
@@ -60,7 +61,8 @@ impl World {
             observations: Observations::default(),
         };
         for node in NODES {
-            let machine = Machine::new(world.random(), signer.clone());
+            let mut machine = Machine::new(world.random(), signer.clone());
+            machine.report.metadata.insert(HOSTNAME_KEY.to_owned(), node.to_owned());
             world.servers.join(node, &machine.report);
             world.machines.insert(node, machine);
         }
