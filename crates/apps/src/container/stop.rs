@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bollard::Docker;
 use bollard::models::MountPoint;
+use bollard::query_parameters::KillContainerOptions;
 use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::model::run_status::{ExitCause, MainProcess, Run};
 use corediscover_scheduler::model::unit_data::Store;
@@ -51,6 +52,14 @@ pub(super) async fn stop_container(container: &str, process: Option<&MainProcess
 async fn until_exited(process: &MainProcess) {
     while process.is_alive() {
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Errors are ignored, because Docker may be down while its disk is being repaired, and the caller tries again.
+pub(super) async fn kill_if_running(docker: &Docker, container: &str) {
+    let state = docker.inspect_container(container, None).await.ok().and_then(|found| found.state);
+    if state.is_some_and(|state| state.running == Some(true)) {
+        drop(docker.kill_container(container, None::<KillContainerOptions>).await);
     }
 }
 

@@ -23,7 +23,7 @@ use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
 use super::output::Attachment;
-use super::stop::{stop_container, stop_other_writers};
+use super::stop::{kill_if_running, stop_container, stop_other_writers};
 use super::watch::{DRAIN_TIME, Watcher, until_connected};
 use super::{NOT_FOUND, creation, has_status, now, parse, read_file, remove_container, sent_files, sources};
 use crate::model::container::ContainerFile;
@@ -164,23 +164,23 @@ impl<'a> Supervisor<'a> {
         let (name, mut file) = (self.name, read_file(&self.name)?);
         file.resolve(&name);
         let docker = until_connected(&name.unit()).await;
+        self.wait_for_data(&docker).await?;
         let label = self.label(&docker, &file).await?;
-        let has_container = self.existing_container(&docker, &label).await?.is_some();
+        let existing = self.existing_container(&docker, &label).await?;
         if self.is_new {
             sent_files::keep_changed(&docker, &name).await?;
             run_files::write_container_record(&name.unit(), &self.record)?;
         }
-        if !has_container {
+        if existing.is_none() {
             let has_run = run_files::read_status(&name.unit()).is_some_and(|status| status.starts > 0);
             if has_run && self.description.image.content.is_some() {
                 sources::require_local_image(&docker, &self.description.image.reference).await?;
             }
             sources::provide_image(&docker, &file).await?;
+            // A pull can take hours.
+            self.wait_for_data(&docker).await?;
         }
-        self.wait_for_data(&docker, &label).await?;
         sources::wait_for_networks(&docker, &file).await?;
-        // During the waits, the container may have been pruned, or started by hand on other data.
-        let existing = self.existing_container(&docker, &label).await?;
         sent_files::copy_to_disk(&docker, &name, &mut file).await?;
         sources::check_volume_settings(&docker, &file).await?;
         sources::provide_mounts(&docker, &name, &file).await?;
@@ -234,16 +234,19 @@ impl<'a> Supervisor<'a> {
         Ok(Some(container))
     }
 
-    async fn wait_for_data(&mut self, docker: &Docker, label: &str) -> anyhow::Result<()> {
-        let mut logged = None;
+    /// Kills the container if it is started by hand meanwhile. It has the wrong data, so it must not serve for a grace period.
+    async fn wait_for_data(&mut self, docker: &Docker) -> anyhow::Result<()> {
+        let (container, mut logged) = (self.name.container(), None);
         while let Some(reason) = guard::check(&self.name.unit(), &self.stores)? {
             if logged.as_ref() != Some(&reason) {
                 self.console.note(&format!("waiting for the data: {reason}"));
             }
             logged = Some(reason);
+            kill_if_running(docker, &container).await;
             sleep(DATA_INTERVAL).await;
-            // This stops a container that was started by hand. Docker may be down while its disk is being repaired.
-            drop(self.existing_container(docker, label).await);
+        }
+        if logged.is_some() {
+            kill_if_running(docker, &container).await;
         }
         Ok(())
     }

@@ -49,9 +49,23 @@ fn pinned_unit_waits_for_its_disk(project: &Project, machine: &Machine) {
 
 fn container_does_not_stay_on_the_root_disk(project: &Project, machine: &Machine) {
     const CONTAINER: &str = "app.disk.db.1";
-    project.deploy(&compose("disk", "'/mnt/disk/x:/data'", 1));
+    // Without its data, the container ignores SIGTERM, as an entry point does while it creates a database.
+    project.deploy(&format!(
+        "name: disk
+services:
+  db:
+    image: {IMAGE}
+    command: [sh, -c, '[ -e /data/row ] && trap exit TERM; sleep 1d & wait']
+    stop_grace_period: 10m
+    volumes: ['/mnt/disk/x:/data']"
+    ));
     machine.shell(&format!("umount /mnt/disk && {{ docker kill {CONTAINER} || true; }}"));
     project.until_waiting_for_data("db");
+    machine.shell(&format!("docker start {CONTAINER} && touch /mnt/disk/x/debris"));
+    machine.until(&["docker", "ps", "--format", "{{.Names}}"], |names| !names.contains(CONTAINER));
+
+    let accept = format!("corediscover app move --without-data db {}", machine.name);
+    assert_has(&project.refusal(&accept), "which is not mounted");
     machine.shell(&format!("docker start {CONTAINER} && mount /mnt/disk"));
     project.until_state("db", "healthy");
     assert_eq!(exec(machine, CONTAINER, "cat /data/row"), "42");
