@@ -117,7 +117,8 @@ impl Records {
         let unmounted =
             found.unmounted.as_ref().map(|point| format!("{store} belongs on {point}, which is not mounted"));
         let evidence = match self.get(store) {
-            None | Some(Record::New) => return unmounted.filter(|_| !found.has_content),
+            None => return unmounted.filter(|_| !found.has_content),
+            Some(Record::New) => return unmounted,
             Some(Record::Outdated { .. }) if injected!(OldCopyTrusted) => return None,
             Some(Record::Outdated { current_node }) => {
                 return Some(format!(

@@ -101,8 +101,8 @@ impl Records {
             Some(Record::Current { held_for, .. }) => held_for.clone(),
             _ => None,
         };
-        // An empty directory gets its stamp at the first start, because its disk may not be mounted yet.
-        Ok(match disk.find(store)?.filter(|found| found.has_content) {
+        // The stamp waits for the first start if the disk may not be mounted yet. Files below its mount point are not the data.
+        Ok(match disk.find(store)?.filter(|found| found.has_content && found.unmounted.is_none()) {
             Some(found) => Record::Current { evidence: next_generation(store, &found, disk)?, held_for },
             None => Record::New,
         })

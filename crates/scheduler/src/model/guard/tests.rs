@@ -73,6 +73,16 @@ fn first_start_waits_for_a_disk_in_fstab() {
 }
 
 #[test]
+fn files_below_the_mount_point_of_a_missing_disk_are_never_accepted() {
+    let (mut records, mut disk) = with_data(true);
+    let mounted = disk.found.clone();
+    disk.found = Found { stamp: None, unmounted: Some("/mnt/disk".into()), ..disk.found };
+    records.serve(&Request::Accept { stores: vec![store()] }, &mut disk).unwrap();
+    assert!(obstacle(&records, disk.found).contains("/mnt/disk, which is not mounted"));
+    assert_eq!(obstacle(&records, mounted), "");
+}
+
+#[test]
 fn retired_copy_starts_only_after_it_is_accepted_as_a_new_generation() {
     let (mut records, mut disk) = with_data(true);
     let earlier = disk.found.clone();

@@ -108,6 +108,12 @@ impl Mover<'_> {
             }
         };
         for (store, report) in stores.iter().zip(reports) {
+            if let Some(reason) = report.obstacle {
+                self.output.note(&format!(
+                    "WARNING: on {node}, {reason}. Mount the disk, or remove it from /etc/fstab if it is gone for good"
+                ));
+                continue;
+            }
             match report.has_content {
                 Some(true) => {
                     self.output.note(&format!("note: {node} has data in {store}, which is used from now on"));
