@@ -15,7 +15,7 @@ use corediscover_host::hint::causes;
 use corediscover_host::signals::stop_request;
 use corediscover_scheduler::main_process::start_ticks;
 use corediscover_scheduler::model::guard::GuardedStores;
-use corediscover_scheduler::model::run_status::{Check, ExitCause, MainProcess, Run};
+use corediscover_scheduler::model::run_status::{Check, ExitCause, MainProcess, Run, RunStatus};
 use corediscover_scheduler::run_files::{self, ContainerRecord};
 use corediscover_scheduler::{guard, installed_assignment};
 use jiff::Timestamp;
@@ -259,7 +259,7 @@ impl<'a> Supervisor<'a> {
         run_files::update_status(&unit, |status| status.begin_run(run))?;
         let started = docker.start_container(&name, None).await;
         if matches!(started, Err(bollard::errors::Error::DockerResponseServerError { .. })) {
-            run_files::update_status(&unit, |status| status.run = None)?;
+            run_files::update_status(&unit, RunStatus::cancel_run)?;
         }
         started.context("cannot start the container")?;
         let container = docker.inspect_container(&name, None).await.unwrap_or_default();

@@ -121,6 +121,18 @@ impl RunStatus {
         self.run = Some(run);
     }
 
+    /// Reverts [`Self::begin_run`], after Docker has refused to start the container.
+    pub fn cancel_run(&mut self) {
+        self.starts = self.starts.saturating_sub(1);
+        self.run = None;
+    }
+
+    /// Whether the last start has failed, and no later one has succeeded.
+    pub fn cannot_start(&self) -> bool {
+        self.last_exit.is_some_and(|exit| exit.cause == ExitCause::StartFailed)
+            && self.run.as_ref().is_none_or(|run| run.check == Check::Starting && run.process.is_none())
+    }
+
     pub fn set_healthy(&mut self, is_healthy: bool, now: i64) {
         let Some(run) = &mut self.run else { return };
         self.was_healthy |= is_healthy;
@@ -174,7 +186,7 @@ impl RunStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::{ExitCause, Run, RunStatus};
+    use super::{Check, ExitCause, MainProcess, Run, RunStatus};
 
     fn start(status: &mut RunStatus, started: i64) {
         status.begin_run(Run { started, ..Run::default() });
@@ -191,6 +203,19 @@ mod tests {
         }
         start(&mut status, 300);
         assert_eq!(status.repeated_crash(420), None);
+    }
+
+    #[test]
+    fn failed_start_is_reported_until_an_attempt_has_succeeded() {
+        let (mut status, attempt) = (RunStatus::default(), Run { check: Check::Starting, ..Run::default() });
+        status.begin_run(attempt.clone());
+        status.cancel_run();
+        status.end_run(ExitCause::StartFailed, 0);
+        status.begin_run(attempt.clone());
+        assert!(status.cannot_start());
+        status.run = Some(Run { process: Some(MainProcess::default()), ..attempt });
+        assert!(!status.cannot_start());
+        assert_eq!(status.starts, 1);
     }
 
     #[test]

@@ -84,9 +84,7 @@ impl Entry {
                 (Health::Pending, "Docker does not respond")
             }
             // This replaces the cause of an earlier crash, so that the log is read again.
-            None if status.last_exit.is_some_and(|exit| exit.cause == ExitCause::StartFailed) => {
-                (Health::Failed, CANNOT_START)
-            }
+            _ if status.cannot_start() => (Health::Failed, CANNOT_START),
             _ if self.is_restart_due() => (Health::Failed, RESTART_DUE),
             Some(Check::Unhealthy { .. }) => (Health::Failed, UNHEALTHY),
             _ if self.runs.failure.is_some() => return None,
