@@ -197,7 +197,7 @@ pub fn with_other_writers(target: &Target, plan: &Plan, snapshot: &Snapshot) -> 
                     |name| format!("the service {} of {}", name.service, name.application),
                 );
                 let fix = format!(
-                    "use another path. If both programs can share its files, add `x-shared: [{store}]` to the service"
+                    "use another path. If both programs can share its files, which two databases cannot, add `x-shared: [{store}]` to the service"
                 );
                 problems.push(Problem::in_service(
                     service,

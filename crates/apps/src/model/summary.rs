@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corediscover_base::table::lay_out;
 use corediscover_base::table::visible;
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName, accept_data_command};
-use corediscover_catalog::schedule::detail::{self, WAITS_FOR_DATA};
+use corediscover_catalog::schedule::detail::{self, UNHEALTHY, WAITS_FOR_DATA};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::progress::{Progress, progress};
@@ -123,14 +123,20 @@ impl ReplicaRow {
             return None;
         }
         let Self { service, unit, reason, .. } = self;
+        let logs = format!("`corediscover app -p {application} logs --tail 50 {service}` shows its output");
+        let is_running = self.container.as_ref().is_some_and(|container| container.uptime_seconds.is_some());
         let advice = match &self.machine {
             Some(node) if reason.starts_with(WAITS_FOR_DATA) => format!(
                 "it starts by itself when the data is back on {node}. To start it with what is there now, run `{}`",
                 accept_data_command(unit, node)
             ),
-            Some(_) => {
-                format!("`corediscover app -p {application} logs --tail 50 {service}` shows its output")
+            Some(_) if reason.starts_with(UNHEALTHY) => {
+                format!("{logs}. If it hangs, run `corediscover app -p {application} restart {service}`")
             }
+            Some(_) if self.state == "failed" && is_running => {
+                format!("it runs again, and counts as healthy once it has stayed up. {logs}")
+            }
+            Some(_) => logs,
             None => "`corediscover fleet status` shows the state of the machines".to_owned(),
         };
         let output = self.container.as_ref().and_then(|container| container.check_output.as_deref());

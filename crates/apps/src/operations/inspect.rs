@@ -12,7 +12,7 @@ use super::ledger::{self, Ledger};
 use super::remote::Remote;
 use super::ssh::connect;
 use super::{Access, Reporter, containers, https, unknown_application};
-use crate::model::summary::{HistoryRow, ReplicaRow, table};
+use crate::model::summary::{HistoryRow, ReplicaRow, label, table};
 use crate::model::unit::application_of;
 
 pub fn list(access: &Access, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
@@ -69,6 +69,12 @@ pub fn ps(
             }
         }
     }
+    let stopping = snapshot.overview.stopping.iter().filter(|unit| {
+        UnitName::parse(unit).is_some_and(|name| name.application == application && services.is_empty())
+    });
+    warnings.extend(
+        stopping.map(|unit| format!("WARNING: {} was removed, but it is still stopping", label(unit))),
+    );
     for row in &mut rows {
         let report = row.machine.as_ref().and_then(|node| reports.get(node)?.get(&row.unit));
         row.container = Some(report.cloned().unwrap_or_default());

@@ -137,8 +137,8 @@ fn note_leftovers(
     {
         let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
         reporter.console.note(&format!(
-            "WARNING: {store} still exists on {nodes}. Delete it there, or a new deployment will use it, unless a move has \
-             left it behind"
+            "WARNING: {store} still exists on {nodes}. Delete it there if you do not need it. A new deployment uses \
+             the current copy, but never one that a move has left behind"
         ));
     }
     Ok(())

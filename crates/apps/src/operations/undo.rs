@@ -93,7 +93,6 @@ impl Checked {
             .filter(|name| !kept.contains(*name) && self.plan.services[*name].action != Action::Run)
             .cloned()
             .collect();
-        driver.reporter.line(&format!("rolling back to revision {}", previous.number));
         let request = Request {
             action: String::new(),
             target,
@@ -104,6 +103,9 @@ impl Checked {
         };
         let mut back = request.plan(previous.clone(), snapshot)?;
         back.plan.services.retain(|_, part| part.action != Action::Keep);
+        if newer.is_empty() || !back.plan.services.is_empty() {
+            driver.reporter.line(&format!("rolling back to revision {}", previous.number));
+        }
         back.place(remote)?;
         let (signed, begin) =
             (back.sign(remote, &Sealer::default(), driver.reporter)?, remote.process.timestamp().as_second());

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::{IMAGE, exec, prepare};
-use crate::deployments::boot;
 use crate::deployments::project::{container_of, field_has, inspect, until_reported};
+use crate::deployments::{assert_has, boot};
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::wait::eventually;
 
@@ -85,6 +85,7 @@ fn hung_replicas_are_restarted_one_at_a_time_unless_they_have_data() {
     db[0].hang();
     project.until("db", is_hung);
     until_reported(db[0].machine, HUNG);
+    assert_has(&project.run("corediscover app ps 2>&1"), " restart db`");
     project.run("corediscover app scale worker=2");
     assert_eq!(project.until_state("worker", "healthy").len(), 2);
 

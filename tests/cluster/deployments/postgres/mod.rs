@@ -162,6 +162,10 @@ impl Shop<'_> {
             until grep -qs 'removing db' first && {ssh} test -e {directory}/stopping; do kill -0 $!; sleep 0.2; done
             kill -KILL $!"
         ));
+        assert_has(
+            &self.project.run("corediscover app ps 2>&1"),
+            "db-1 was removed, but it is still stopping",
+        );
         // The old container stops only after the second command has had to wait for a replica, or has ended.
         self.project.run(&format!(
             "trap 'cat second' EXIT
