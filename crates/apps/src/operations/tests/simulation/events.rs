@@ -11,6 +11,7 @@ use super::{APPLICATION, TestCluster};
 
 /// The time for the leader to notice that a machine is back.
 const BOOT_TIME: Duration = Duration::from_secs(2);
+const FIRST_WRITE: u64 = 1;
 
 impl TestCluster {
     /// The machine to which a service's first replica is pinned.
@@ -80,6 +81,16 @@ impl TestCluster {
         let store = Store::of_source(source).unwrap();
         let copy = world.machines.get_mut(node).unwrap().disk.copies.entry(store.clone()).or_default();
         world.oracle.write(&store, copy, node, "Compose");
+    }
+
+    /// Reverts [`Self::put_data`], unless a deployment has adopted the data.
+    pub(crate) fn take_back_data(&self, node: &str, source: &str) {
+        let (world, store) = (&mut *self.world(), Store::of_source(source).unwrap());
+        let copies = &mut world.machines.get_mut(node).unwrap().disk.copies;
+        if copies.get(&store).is_some_and(|copy| copy.stamp.is_none() && copy.last_write == FIRST_WRITE) {
+            copies.remove(&store);
+            world.oracle.delete(&store);
+        }
     }
 
     /// Records that the operator is about to pass `--without-data` for these machines.

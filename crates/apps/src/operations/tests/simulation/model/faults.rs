@@ -45,7 +45,7 @@ fn finds_a_second_application_in_the_same_directory() {
 
 #[test]
 fn finds_a_command_that_trusts_an_outdated_record() {
-    assert_finds(Mutant::RecordTrusted, 19, "was not undone");
+    assert_finds(Mutant::RecordTrusted, 25, "was not undone");
 }
 
 #[test]

@@ -36,7 +36,7 @@ struct Operator {
     last_action: Option<Action>,
     /// Whether the volume may be unprotected, because the application was removed or has not started on it yet.
     may_lose_volume: bool,
-    /// Whether the last deployment has succeeded, and no command has failed since.
+    /// Whether the last deployment has succeeded, and no command has failed or removed the application since.
     is_settled: bool,
 }
 
@@ -94,7 +94,11 @@ impl Operator {
         };
         self.check_replicas(action, &run, fault.is_none(), &before);
         let has_succeeded = run.status == Some(EXIT_SUCCESS);
-        self.is_settled = has_succeeded && (self.is_settled || matches!(action, Action::Deploy(_)));
+        self.is_settled = match action {
+            Action::Deploy(_) => has_succeeded,
+            Action::Remove | Action::RemoveWithVolumes => false,
+            _ => has_succeeded && self.is_settled,
+        };
         self.may_lose_volume = match action {
             Action::Deploy(_) if has_succeeded && run.output.contains("is healthy, at revision") => false,
             Action::Deploy(_) | Action::ScaleWeb(_) | Action::ScaleDatabase { .. } | Action::Rollback => {
@@ -147,6 +151,10 @@ impl Operator {
     /// Returns the output of a command.
     fn step(&mut self, step: Step) -> String {
         let cluster = &self.cluster;
+        // No command can protect data that is lost before the cluster has seen it. `deploy` only warns about a dead machine.
+        if let Step::PowerOff(node) | Step::LoseVolumes(node) | Step::Prune(node) = step {
+            cluster.take_back_data(self.node(node), VOLUME);
+        }
         match step {
             Step::Run(action) => return self.run(action, None),
             Step::Interrupt(action, fault) => return self.run(action, Some(fault)),
