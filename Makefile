@@ -26,6 +26,7 @@ TEST_PROGRAM := $(if $(filter file,$(origin PROFILE)),$(UNOPTIMISED),$(RELEASE))
 NODE_IMAGE := corediscover-node
 PYTHON   := /usr/lib/python3/dist-packages
 POSTGRES := /usr/lib/postgresql/*/bin/postgres
+NGINX    := target/nginx/usr/sbin/nginx
 
 # Cargo runs as the user. Installing packages, Docker and the system tests need root.
 SUDO := $(if $(filter 0,$(shell id -u)),,sudo)
@@ -46,7 +47,8 @@ QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:h
   git:git hostname:hostname /bin/kill:procps pebble:pebble age:age
 SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
-  sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon chromium:chromium redis-server:redis-server docker-registry:docker-registry
+  sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon chromium:chromium redis-server:redis-server docker-registry:docker-registry \
+  musl-gcc:musl-tools
 SLOW_TOOLS := prometheus:prometheus /usr/sbin/collectd:collectd-core \
   patroni:patroni $(PYTHON)/consul:python3-consul pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
@@ -480,10 +482,16 @@ cross-tools:
 quick-tools: build-tools
 	$(call need,$(QUICK_TOOLS),--no-install-recommends)
 
-test-tools: quick-tools postgres $(COMPOSE_INSTALLED)
+test-tools: quick-tools postgres $(NGINX) $(COMPOSE_INSTALLED)
 	$(call need,docker:docker.io)
 	@# These packages recommend daemons that no test needs, such as libvirt and Avahi.
 	$(call need,$(SYSTEM_TOOLS),--no-install-recommends)
+
+# The package is only unpacked, because installing it would start a web server.
+$(NGINX): | quick-tools
+	rm -rf target/nginx && mkdir -p target/nginx
+	cd target/nginx && { apt-get -qq download nginx || { $(SUDO) apt-get -qq update && apt-get -qq download nginx; }; }
+	dpkg-deb --extract target/nginx/nginx_*.deb target/nginx
 
 # Without this file, installing Debian's PostgreSQL package creates a database cluster and starts it.
 NO_DATABASE := /etc/postgresql-common/createcluster.d/corediscover.conf
@@ -502,5 +510,5 @@ fuzz-tools: build-tools
 bench-tools:
 	$(call need,$(BENCH_TOOLS))
 
-bench-network-tools: node-image
+bench-network-tools: node-image $(COMPOSE_INSTALLED)
 	$(call need,iperf3:iperf3 wg:wireguard-tools,--no-install-recommends)

@@ -26,7 +26,7 @@ const UNCHANGED_GOAL_SECONDS: f64 = 2.0;
 const RECOVERY_GOAL_SECONDS: f64 = GRACE_SECONDS + 10.0;
 const COMPOSE_UP: &str = "docker-compose -p peer up --wait";
 /// With access to a local Docker, `deploy` would push that image instead of using the one that the machines have.
-const DEPLOY: &str = "DOCKER_HOST=unix:///nonexistent corediscover deploy";
+pub(crate) const DEPLOY: &str = "DOCKER_HOST=unix:///nonexistent corediscover deploy";
 
 pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     if !machine::has_image() {
@@ -40,6 +40,10 @@ pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
     ];
     form_cluster(&machines).await?;
     let [workstation, _, victim] = &machines;
+    let service =
+        json!({"image": "tools", "command": ["/tools/busybox", "sleep", "1d"], "stop_grace_period": "0s"});
+    write_project(workstation, (0..SERVICES).map(|number| (format!("s{number}"), service.clone())).collect())
+        .await?;
     let mut rows = compare(workstation).await?;
     rows.push(recover(workstation, victim).await?);
     Ok(rows)
@@ -52,7 +56,8 @@ fn pack_tools(place: &Sandbox) -> Result<PathBuf> {
     Ok(dir)
 }
 
-async fn form_cluster(machines: &[Machine; 3]) -> Result<()> {
+/// The first machine becomes the workstation.
+pub(crate) async fn form_cluster(machines: &[Machine]) -> Result<()> {
     let workstation = &machines[0];
     let key =
         workstation.run("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/*.pub").await?;
@@ -60,13 +65,12 @@ async fn form_cluster(machines: &[Machine; 3]) -> Result<()> {
         machine.run_with(r#"echo "$1" >>~core/.ssh/authorized_keys"#, &[&key], TIMEOUT).await?;
         machine.run("systemctl start ssh").await?;
     }
-    let addresses = machines.each_ref().map(|machine| machine.address.as_str()).join(",");
+    let addresses = machines.iter().map(|machine| machine.address.as_str()).collect::<Vec<_>>().join(",");
     let fleet = format!("corediscover fleet --accept-new --user core --machines {addresses}");
-    workstation.run(&format!("{fleet} up --apps; {fleet} grace {GRACE_SECONDS}s")).await?;
+    workstation.run(&format!("{fleet} up --apps; {fleet} grace {GRACE_SECONDS}s")).await.map(drop)
+}
 
-    let service =
-        json!({"image": "tools", "command": ["/tools/busybox", "sleep", "1d"], "stop_grace_period": "0s"});
-    let services: Map<_, _> = (0..SERVICES).map(|number| (format!("s{number}"), service.clone())).collect();
+pub(crate) async fn write_project(workstation: &Machine, services: Map<String, Value>) -> Result<()> {
     let file = json!({"name": "bench", "services": services}).to_string();
     let install = r#"ln -s /tools/docker-compose /usr/local/bin; echo "$1" >compose.yaml"#;
     workstation.run_with(install, &[&file], TIMEOUT).await.map(drop)

@@ -4,16 +4,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
 use corediscover_catalog::acl::MachineToken;
 use corediscover_host::hint::WithHint as _;
-use corediscover_host::tasks::Tasks;
+use corediscover_host::process::successor_can_take_over;
+use corediscover_host::tasks::{StopRequest, Tasks};
 use corediscover_provision::model::SpecError;
 use corediscover_provision::model::in_force::VARIABLE;
-use corediscover_provision::model::proxy::ONLY_ROUTES_VARIABLE;
+use corediscover_provision::model::proxy::{HAND_OVER_VARIABLE, IPV6_VARIABLE, ONLY_ROUTES_VARIABLE};
 use corediscover_provision::model::spec::Domain;
-use corediscover_proxy::{Routing, Settings};
+use corediscover_proxy::{Options, Routing, Settings};
 use tokio::sync::Notify;
 
 use super::acme_flags::ClusterAcmeFlags;
@@ -41,6 +43,9 @@ pub(crate) struct Args {
     /// Addresses to listen on; `::` also accepts IPv4.
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', default_value = "0.0.0.0")]
     bind: Vec<IpAddr>,
+    /// Also listen on IPv6, unless --bind is set or the KV entry service/haproxy/ipv6 is `false`.
+    #[arg(long, env = IPV6_VARIABLE)]
+    ipv6: bool,
     /// Port for HTTP, and HTTP/2 without TLS.
     #[arg(long, value_name = "PORT", default_value_t = 80, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: u16,
@@ -75,6 +80,9 @@ pub(crate) struct Args {
     /// This machine's settings file, which provides the agent's address.
     #[arg(long, hide = true, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,
+    /// At SIGINT, which the unit's restart sends, leave HAProxy running for the next process.
+    #[arg(long, hide = true, env = HAND_OVER_VARIABLE)]
+    hand_over: bool,
     /// Exit when the parent process exits.
     #[arg(long, hide = true)]
     end_with_parent: bool,
@@ -106,19 +114,25 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
         Some(dir) => (dir, false),
         None => (temporary_directory()?, true),
     };
-    let launcher = corediscover_lock::ending_with_us();
+    let hands_over = args.hand_over && !is_temporary;
+    let launcher = if hands_over { Vec::new() } else { corediscover_lock::ending_with_us() };
     let settings = Settings { site, image: args.image, folder: dir.clone(), launcher, options };
-    let routing = if args.only_routes { Routing::OnlyTags } else { Routing::NamesAndTags };
+    let mut options = Options::default();
+    options.routing = if args.only_routes { Routing::OnlyTags } else { Routing::NamesAndTags };
+    (options.acme, options.ipv6) = (acme, args.ipv6);
+    let is_restarting = options.is_restarting.clone();
     let ended = block_on(async {
         let tasks = Tasks::default();
         let reread = Arc::new(Notify::new());
         let hangup = Arc::clone(&reread);
         let stop_request = signals::stop_request(move || hangup.notify_one())?;
-        tasks.start(
-            "proxy",
-            corediscover_proxy::run_with(settings, routing, acme, client, reread, tasks.spawner()),
-        );
-        tasks.run_until(stop_request).await
+        tasks.start("proxy", corediscover_proxy::serve(settings, options, client, reread, tasks.spawner()));
+        let stop = async {
+            if stop_request.await == StopRequest::Interrupt && hands_over {
+                is_restarting.store(successor_can_take_over().await, Ordering::SeqCst);
+            }
+        };
+        tasks.run_until(stop).await
     });
     if is_temporary && let Err(error) = std::fs::remove_dir_all(&dir) {
         tracing::warn!("cannot remove {}: {error}", dir.display());

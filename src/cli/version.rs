@@ -16,6 +16,9 @@ pub(crate) struct Args {
     /// Print the version as Consul does; set when the binary is invoked as `consul`.
     #[arg(long, hide = true)]
     as_consul: bool,
+    /// Has no effect. A unit that restarts tests with it whether the installed binary can take over its work.
+    #[arg(long, hide = true)]
+    can_take_over: bool,
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {

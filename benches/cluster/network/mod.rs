@@ -10,6 +10,8 @@
 //! Both machines share the same cores, so only the ratio is meaningful. Both tunnels exist throughout the
 //! run, so the peer also pays for our idle daemons, and for the firewall rules that every packet passes.
 
+mod stable;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -56,7 +58,10 @@ pub(crate) async fn measure(place: &Sandbox, seconds: Duration) -> Result<Vec<Ro
             say(&machine.journal().await);
         }
     }
-    Ok(vec![row?])
+    drop(machines);
+    let mut rows = vec![row?];
+    rows.extend(stable::measure(&network, &tools, seconds.max(SHORTEST_TRANSFER)).await?);
+    Ok(rows)
 }
 
 fn pack_tools(place: &Sandbox) -> Result<PathBuf> {
@@ -77,12 +82,8 @@ async fn compare(machines: &[Machine; 2], seconds: Duration) -> Result<Row> {
         transfer(sender, network, &server, SHORTEST_TRANSFER).await?;
         servers.push(server);
     }
-    let mut rates = [[0.0; ROUNDS]; 2];
-    for (round, order) in [[0, 1], [1, 0]].into_iter().cycle().take(ROUNDS).enumerate() {
-        for side in order {
-            rates[side][round] = transfer(sender, NETWORKS[side], &servers[side], seconds).await?;
-        }
-    }
+    let mut rates =
+        alternate(sender, [0, 1].map(|side| (NETWORKS[side], servers[side].as_str())), seconds).await?;
     let peer = Figure::median("WireGuard by hand", &mut rates[1]);
     let Device { implementation, mtu } = device;
     Ok(Row {
@@ -95,6 +96,22 @@ async fn compare(machines: &[Machine; 2], seconds: Duration) -> Result<Row> {
         goal: Some(peer.value * GOAL),
         peers: vec![peer],
     })
+}
+
+/// Measures two sides in turns. Each is a network and a server's address.
+async fn alternate(
+    sender: &Machine,
+    sides: [(&str, &str); 2],
+    seconds: Duration,
+) -> Result<[[f64; ROUNDS]; 2]> {
+    let mut rates = [[0.0; ROUNDS]; 2];
+    for (round, order) in [[0, 1], [1, 0]].into_iter().cycle().take(ROUNDS).enumerate() {
+        for side in order {
+            let (network, server) = sides[side];
+            rates[side][round] = transfer(sender, network, server, seconds).await?;
+        }
+    }
+    Ok(rates)
 }
 
 /// Starts a server and a client agent, each with `network run`, and waits until both machines have the network.

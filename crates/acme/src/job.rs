@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_catalog::acme::{
-    Account, AcmeCommand, Certificate, Host, HostName, OrderKind, Progress, Settings,
+    Account, AcmeCommand, Certificate, Host, HostName, OrderKind, PROBE_TOKEN, Progress, Settings,
 };
 use corediscover_host::{clock, web};
+use futures_util::FutureExt as _;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -17,6 +18,7 @@ use crate::{model, probe};
 /// The time that proxies get to learn of a new name or account, before each of the first probes.
 const PROPAGATION: Duration = Duration::from_secs(2);
 const FIRST_PROBES: usize = 2;
+const TOKEN_PROBES: usize = 5;
 /// The interval between the probes of a name that needs a certificate.
 const PROBE_INTERVAL: Duration = Duration::from_secs(20);
 const OUTAGE_DELAY: Duration = Duration::from_mins(5);
@@ -95,7 +97,7 @@ impl Job<'_> {
             if is_first {
                 sleep(PROPAGATION).await;
             }
-            unreachable = probe::obstacle(&self.name, &self.account.thumbprint).await;
+            unreachable = probe::obstacle(&self.name, PROBE_TOKEN, &self.account.thumbprint).await;
             if unreachable.is_none() {
                 break;
             }
@@ -103,6 +105,21 @@ impl Job<'_> {
         let progress = self.host().progress;
         if progress.unreachable != unreachable {
             self.record(model::probed(progress, unreachable, clock::now()), None, None).await;
+        }
+    }
+
+    /// Makes the proxies respond to a challenge, and gives them time to learn of it.
+    async fn announce(&self, token: String) {
+        if !self.cluster.records_tokens() {
+            return;
+        }
+        self.cluster.write(AcmeCommand::SetToken { name: self.name.clone(), token: token.clone() }).await;
+        let can_probe = self.host().progress.unreachable.is_none();
+        for _ in 0..TOKEN_PROBES {
+            sleep(PROPAGATION).await;
+            if !can_probe || probe::obstacle(&self.name, &token, &self.account.thumbprint).await.is_none() {
+                return;
+            }
         }
     }
 
@@ -129,7 +146,8 @@ impl Job<'_> {
         }
         drop(admission);
         tracing::info!("ordering a certificate for {}", self.name);
-        match authority.order(&session, &self.name, host.certificate.as_ref()).await {
+        let announce = |token| self.announce(token).boxed();
+        match authority.order(&session, &self.name, host.certificate.as_ref(), &announce).await {
             Ok(certificate) => {
                 tracing::info!("received a certificate for {}", self.name);
                 let progress =

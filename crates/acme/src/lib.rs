@@ -13,12 +13,12 @@
 //! # A certificate
 //!
 //! A route appears → the leader adds a row → proxies respond to challenges for the name → `probe` → the order is
-//! recorded in the log → the CA validates and signs → the certificate is stored in the log → proxies load it.
+//! recorded in the log, and then its token → the CA validates and signs → the certificate is stored in the log → proxies load it.
 //!
 //! # Design decisions
 //!
-//! - A challenge's response is its token and the thumbprint of the account's key. Every proxy can therefore respond without
-//!   knowing the order, and the account's key stays on the servers.
+//! - A challenge's response is its token and the thumbprint of the account's key. The account's key therefore stays on the
+//!   servers. The token goes through the log, so that proxies can pass other tokens to a service with its own ACME client.
 //! - Each name has its own certificate, so a name that fails validation affects no other.
 //! - An order counts as failed before it begins. The rate limits therefore hold even if leaders crash repeatedly.
 //! - The probe never prevents an order, because many networks cannot reach their own public address. It explains

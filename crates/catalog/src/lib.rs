@@ -11,6 +11,7 @@
 //! | [`acl`] | ACL rules and policies, evaluated by [`acl::Permissions::allows`] |
 //! | [`schedule`] | the scheduler's table, its changes and its messages |
 //! | [`network`] | the container network's settings, addresses, table and messages |
+//! | [`applications`] | the names, stable addresses and routes of the services of applications |
 //! | [`acme`], [`backups`] | the settings, tables and reports of ACME certificates and of scheduled snapshots |
 //! | [`state`] | the replicated state machine, [`state::Catalog::apply`]; a catalog is cheap to clone |
 //! | [`acl_explain`] | the rule that decides a request, and its source |
@@ -49,6 +50,7 @@ pub mod acl;
 pub mod acl_explain;
 pub mod acme;
 pub mod api;
+pub mod applications;
 pub mod backups;
 pub mod cost;
 pub mod encoding;

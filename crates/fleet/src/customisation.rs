@@ -1,8 +1,9 @@
-//! Reads the changes that an operator has made to corediscover's units on a machine, and sets the proxy's mode.
+//! Reads the changes that an operator has made to corediscover's units on a machine, and adds our own drop-ins.
 
 use corediscover_doctor::model::proxy_exposure::ProxyCommand;
 use corediscover_host::hint::fault;
-use corediscover_provision::model::proxy::{ONLY_ROUTES_DROP_IN, PROXY, only_routes_drop_in};
+use corediscover_provision::model::proxy::{IPV6_KEY, ONLY_ROUTES_DROP_IN, PROXY, only_routes_drop_in};
+use corediscover_provision::model::upgrade::{DROP_IN, UPGRADES};
 use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
@@ -39,6 +40,34 @@ impl Machine {
         }
         let path = format!("{SYSTEM}/{PROXY}.d/{ONLY_ROUTES_DROP_IN}");
         self.put_file_if_other(&path, only_routes_drop_in().as_bytes(), "0644").map(drop)
+    }
+
+    /// Makes all proxies of the machine's cluster listen on IPv6, unless the operator has decided otherwise.
+    pub(crate) fn enable_proxy_ipv6(&self) -> anyhow::Result<()> {
+        let script = r#""$1" kv get "$2" >/dev/null 2>&1 || "$1" kv put "$2" true"#;
+        let output = self.run_api_client(&["sh", "-c", script, "sh", self.program(), IPV6_KEY], &[])?;
+        output.expect_success("turning on IPv6 for the proxy").map(drop)
+    }
+
+    /// Adds a drop-in to each of these units that an earlier release has written. Returns the units that have changed.
+    pub(crate) fn upgrade_units(&self, installed: &[&str]) -> anyhow::Result<Vec<&'static str>> {
+        let mut changed = Vec::new();
+        for upgrade in UPGRADES.iter().filter(|upgrade| installed.contains(&upgrade.unit)) {
+            let unit = format!("{SYSTEM}/{}", upgrade.unit);
+            // grep exits with 2 if the file is missing, as the units of a package are here.
+            if self.run_as_root(&["grep", "-q", upgrade.marker, &unit], &[])?.code != 1 {
+                continue;
+            }
+            let drop_in =
+                upgrade.drop_in(&self.run_as_root(&["systemctl", "cat", upgrade.unit], &[])?.text());
+            if self.put_file_if_other(&format!("{unit}.d/{DROP_IN}"), drop_in.as_bytes(), "0644")? {
+                changed.push(upgrade.unit);
+            }
+        }
+        if !changed.is_empty() {
+            self.systemctl(&["daemon-reload"], &[])?;
+        }
+        Ok(changed)
     }
 
     /// Reads the operator's drop-ins and optional units.

@@ -184,6 +184,11 @@ impl Machine {
                     self.enable(units, "start")?;
                 }
                 done.to_restart = facts.runs && !keeps && (done.binary || facts.stale);
+                let upgraded = if done.keeps { Vec::new() } else { self.upgrade_units(&facts.units)? };
+                done.units += upgraded.len();
+                if !upgraded.is_empty() && !done.to_restart {
+                    self.systemctl(&["--no-block", "try-restart"], &upgraded)?;
+                }
                 if facts.runs {
                     done.starting.clone_from(&facts.starting);
                     done.revived.clone_from(&facts.down);

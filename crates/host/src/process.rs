@@ -40,6 +40,28 @@ pub fn open_files() -> (usize, u64) {
     (open, getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
 }
 
+/// The position of `starttime` among the fields of `/proc/ID/stat` that follow the program's name.
+const START_TIME_FIELD: usize = 19;
+
+/// The start time of a process that has not exited.
+pub fn start_ticks(id: i32) -> Option<u64> {
+    let stat = std::fs::read(format!("/proc/{id}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    fields.get(START_TIME_FIELD).filter(|_| fields[0] != "Z")?.parse().ok()
+}
+
+/// The hidden flag of `version` that every binary accepts if its units can take over from their predecessors.
+const TAKE_OVER_FLAG: &str = "--can-take-over";
+
+/// Whether the binary that a restart will run can take over this process's sockets or children. After a downgrade,
+/// nothing would serve them.
+pub async fn successor_can_take_over() -> bool {
+    crate::program::run(&crate::program::own_binary(), &["version", TAKE_OVER_FLAG], Duration::from_secs(10))
+        .await
+        .is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::{kilobytes, memory, open_files};

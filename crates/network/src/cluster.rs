@@ -6,6 +6,8 @@ use anyhow::Context as _;
 use corediscover_base::duration;
 use corediscover_catalog::network::{JoinRequest, Topology};
 use corediscover_client::{Client, ClientError, Query, Reply, escape};
+use corediscover_registration::directory::{self, Directory};
+use serde::de::DeserializeOwned;
 
 const TOPOLOGY: &str = "/v1/network/topology";
 const PEER: &str = "/v1/network/peer";
@@ -20,10 +22,28 @@ pub(crate) async fn next_topology(
     index: u64,
     wait: Duration,
 ) -> Result<(Topology, u64), ClientError> {
+    next(client, TOPOLOGY, index, wait).await
+}
+
+/// Like [`next_topology`], for the directory of applications.
+pub(crate) async fn next_directory(
+    client: &Client,
+    index: u64,
+    wait: Duration,
+) -> Result<(Directory, u64), ClientError> {
+    next(client, directory::PATH, index, wait).await
+}
+
+async fn next<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    index: u64,
+    wait: Duration,
+) -> Result<(T, u64), ClientError> {
     let (index, timeout) = (index.to_string(), duration::format(wait));
     let reply =
-        client.get_blocking(TOPOLOGY, &[("index", &index), ("wait", &timeout)], wait).await?.accepted()?;
-    Ok((reply.json(TOPOLOGY)?, reply.index().unwrap_or_default()))
+        client.get_blocking(path, &[("index", &index), ("wait", &timeout)], wait).await?.accepted()?;
+    Ok((reply.json(path)?, reply.index().unwrap_or_default()))
 }
 
 pub(crate) async fn join(client: &Client, request: &JoinRequest) -> Result<(), ClientError> {

@@ -1,9 +1,10 @@
 //! `network run`: applies the plan to the kernel and to Docker whenever it changes, and repairs both at intervals.
 //!
-//! The follower, the kernel and Docker each have a loop, so that a Docker that hangs cannot delay the firewall rules.
+//! The followers, the kernel and Docker each have a loop, so that a Docker that hangs cannot delay the firewall rules.
 
 use std::convert::Infallible;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -11,17 +12,21 @@ use corediscover_catalog::network::{DEVICE, RequestedSettings};
 use corediscover_client::Client;
 use corediscover_host::files::{create_private_folder, read_if_there};
 use corediscover_host::hint::causes;
+use corediscover_host::signals::{ignore_hangup, stop_request};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
+use crate::configuration::Kernel;
+use crate::directory::{self, Listing};
 use crate::docker::Docker;
 use crate::follower::{Follower, Target};
-use crate::kernel::{self, wireguard};
 use crate::machine::{Machine, Report, State, require_root};
 use crate::model::docker::{name_is_taken, still_in_use};
-use crate::model::plan::{Key, Plan};
-use crate::model::routing::Link;
+use crate::model::plan::Plan;
+use crate::model::stable;
 use crate::model::status::{Problem, ProblemKind};
-use crate::problem;
+use crate::resolver::{self, Resolver};
+use crate::{kernel, problem};
 
 /// iptables does not report changes, so a reload of the firewall is only noticed by polling.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,24 +48,38 @@ struct KernelRound {
 }
 
 /// Runs until the process is terminated, which leaves the network working.
-pub async fn run(client: &Client, machine: &Machine, options: Options) -> anyhow::Result<Infallible> {
+pub async fn run(client: &Client, machine: &Machine, options: Options) -> anyhow::Result<()> {
+    let sockets = resolver::inherited();
+    let stop = stop_request(ignore_hangup)?;
     require_root()?;
     create_private_folder(&machine.state_dir)?;
     let _lock = machine.lock().await?;
     let state = load_or_generate(machine)?;
-    let (private_key, public_key) = (state.private_key()?, state.public_key()?);
-    let (target, targets) = watch::channel(Target { plan: state.plan()?, problem: None });
+    let (private_key, public_key, plan) = (state.private_key()?, state.public_key()?, state.plan()?);
+    let (listing, listings) = watch::channel(Listing::new(machine.load_directory()));
+    let mut resolver = Resolver::start(machine, listings.clone());
+    if let Some(plan) = &plan {
+        resolver.take_over(plan, sockets);
+    }
+    let (target, targets) = watch::channel(Target { plan, problem: None });
     let (round, rounds) = watch::channel(KernelRound::default());
     let follower = Follower { client, machine, requested: options.settings, state, public_key, target };
-    Ok(tokio::select! {
-        never = follower.run() => never,
-        never = maintain_kernel(targets, round, private_key, options.mtu) => never,
-        never = maintain_docker(machine, rounds) => never,
-    })
+    let mut kernel = Kernel { private_key, mtu: options.mtu, forwarded: None };
+    tokio::select! {
+        _ = stop => {}
+        never = follower.run() => match never {},
+        never = directory::follow(client, listing) => match never {},
+        never = directory::store(machine, listings.clone()) => match never {},
+        never = maintain_kernel(machine, &mut kernel, &mut resolver, targets, listings, round) => match never {},
+        never = maintain_docker(machine, rounds) => match never {},
+    }
+    resolver.hand_over().await;
+    Ok(())
 }
 
 /// Configures the kernel once from the stored state, for a unit that cannot start [`run`].
 pub async fn restore(machine: &Machine) -> anyhow::Result<()> {
+    drop(resolver::inherited());
     if machine.load()?.is_none() {
         return Ok(());
     }
@@ -69,7 +88,9 @@ pub async fn restore(machine: &Machine) -> anyhow::Result<()> {
     let Some(plan) = state.plan()? else { return Ok(()) };
     // An existing device may have an MTU that the operator chose.
     let mtu = kernel::routing().await?.link(DEVICE).map(|device| device.mtu);
-    configure_kernel(&plan, state.private_key()?, mtu).await.map(drop).map_err(problem::into_error)
+    let mut kernel = Kernel { private_key: state.private_key()?, mtu, forwarded: None };
+    let targets = stable::targets(&plan, &machine.load_directory());
+    kernel.configure(&plan, targets, &mut Vec::new()).await.map(drop).map_err(problem::into_error)
 }
 
 fn load_or_generate(machine: &Machine) -> anyhow::Result<State> {
@@ -89,18 +110,28 @@ fn load_or_generate(machine: &Machine) -> anyhow::Result<State> {
 }
 
 async fn maintain_kernel(
+    machine: &Machine,
+    kernel: &mut Kernel,
+    resolver: &mut Resolver,
     mut targets: watch::Receiver<Target>,
+    mut listings: watch::Receiver<Arc<Listing>>,
     rounds: watch::Sender<KernelRound>,
-    private_key: Key,
-    mtu: Option<u32>,
 ) -> Infallible {
     let mut is_starting = true;
     loop {
         let Target { plan, problem } = targets.borrow_and_update().clone();
         let mut round = KernelRound { problems: Vec::from_iter(problem), ..KernelRound::default() };
-        if let Some(plan) = plan {
-            match configure_kernel(&plan, private_key, mtu).await {
-                Ok(bridges) => (round.applied, round.bridges) = (Some(plan), bridges),
+        if let Some(plan) = &plan {
+            let forwards = stable::targets(plan, &listings.borrow_and_update().directory);
+            match kernel.configure(plan, forwards, &mut round.problems).await {
+                Ok(bridges) => {
+                    (round.applied, round.bridges) = (Some(plan.clone()), bridges);
+                    let listening = resolver.follow(plan);
+                    let recorded = machine.set_has_resolver(listening.is_ok());
+                    round.problems.extend(
+                        listening.and(recorded).err().map(problem::of_kind(ProblemKind::Applications)),
+                    );
+                }
                 Err(problem) => round.problems.push(problem),
             }
         }
@@ -111,37 +142,21 @@ async fn maintain_kernel(
         {
             tracing::warn!(%error, "cannot notify systemd");
         }
-        tokio::select! {
-            Ok(()) = targets.changed() => {}
-            () = tokio::time::sleep(REPAIR_INTERVAL) => {}
+        let next_repair = Instant::now() + REPAIR_INTERVAL;
+        loop {
+            tokio::select! {
+                Ok(()) = targets.changed() => break,
+                () = sleep_until(next_repair) => break,
+                Ok(()) = listings.changed() => {}
+            }
+            let Some(plan) = &plan else { continue };
+            let forwards = stable::targets(plan, &listings.borrow_and_update().directory);
+            // A whole round tries again, and reports the error.
+            if kernel.forward(plan, forwards).await.is_err() {
+                break;
+            }
         }
     }
-}
-
-/// Returns the bridges that existed before.
-async fn configure_kernel(plan: &Plan, private_key: Key, mtu: Option<u32>) -> Result<Vec<String>, Problem> {
-    let rules = kernel::change_rules(|rules| rules.changes(plan)).await;
-    let links = async {
-        let routing = kernel::routing().await?;
-        // No tunnel is opened without the isolation, but an open one still follows the plan.
-        anyhow::ensure!(
-            rules.is_ok() || routing.link(DEVICE).is_some_and(Link::is_up),
-            "the firewall rules are missing"
-        );
-        if routing.link(DEVICE).is_none() {
-            wireguard::create(plan.settings.port).await?;
-        }
-        if let Some(update) = wireguard::Device::read().await?.update_for(plan, private_key) {
-            update.apply().await?;
-        }
-        let mtu = mtu.or_else(|| routing.fitting_mtu(plan.advertised));
-        let changed = kernel::change_routing(&routing.changes(plan, mtu)).await;
-        changed.and(kernel::enable_proxy_arp(plan))?;
-        Ok(routing.bridges().map(str::to_owned).collect())
-    }
-    .await;
-    rules.map_err(problem::of_kind(ProblemKind::Firewall))?;
-    links.map_err(problem::of_kind(ProblemKind::Device))
 }
 
 async fn maintain_docker(machine: &Machine, mut rounds: watch::Receiver<KernelRound>) -> Infallible {

@@ -1,14 +1,19 @@
-//! Lists, creates and removes Docker's networks.
+//! Lists, creates and removes Docker's networks, and finds the containers in them.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::Context as _;
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkDisconnectRequest};
-use bollard::query_parameters::ListContainersOptionsBuilder;
+use bollard::query_parameters::{EventsOptions, ListContainersOptionsBuilder};
 use corediscover_catalog::network::DOCKER_LABEL;
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_host::docker_client;
 use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_registration::application::{LABEL, Registration};
+use corediscover_registration::directory::Asker;
+use futures_util::StreamExt as _;
 
 use crate::model::docker::DockerNetwork;
 use crate::model::plan::{Network, is_own_bridge};
@@ -18,6 +23,7 @@ const BRIDGE_OPTION: &str = "com.docker.network.bridge.name";
 const PODMAN_COMPONENT: &str = "Podman Engine";
 const PODMAN_ADVICE: &str = "install Docker 20.10 or later, or turn the network off on this machine";
 
+#[derive(Clone)]
 pub(crate) struct Docker(bollard::Docker);
 
 impl Docker {
@@ -138,6 +144,39 @@ impl Docker {
             .collect();
         names.sort();
         Ok(names)
+    }
+
+    /// Describes the container with this address. A container that is still starting is not in Docker's list of
+    /// containers, but its network already has it.
+    pub(crate) async fn asker(&self, network: &str, address: Ipv4Addr) -> anyhow::Result<Asker> {
+        let endpoints = self.0.inspect_network(network, None).await?.containers.unwrap_or_default();
+        let prefix = format!("{address}/");
+        let mut endpoints = endpoints.into_iter();
+        let found = endpoints
+            .find(|(_, endpoint)| endpoint.ipv4_address.as_ref().is_some_and(|own| own.starts_with(&prefix)));
+        let (id, _) = found.with_context(|| format!("no container has the address {address}"))?;
+        let container = self.0.inspect_container(&id, None).await?;
+        let name = container.name.as_deref().unwrap_or_default().trim_start_matches('/');
+        let label = container.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL));
+        let networks = container.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+        let addresses = networks
+            .into_iter()
+            .filter_map(|(name, endpoint)| Some((name, endpoint.ip_address?.parse().ok()?)));
+        Ok(Asker {
+            addresses: addresses.collect(),
+            registration: label.and_then(|label| Registration::of_label(name, label)),
+            number: UnitName::of_container(name).and_then(|name| name.replica()).map(|(_, number)| number),
+        })
+    }
+
+    /// Calls `on_change` whenever a container joins or leaves a network, until the connection is lost.
+    pub(crate) async fn follow_networks(&self, on_change: impl Fn()) {
+        let filters = HashMap::from([("type".to_owned(), vec!["network".to_owned()])]);
+        let mut events =
+            self.0.events(Some(EventsOptions { filters: Some(filters), ..EventsOptions::default() }));
+        while let Some(Ok(_)) = events.next().await {
+            on_change();
+        }
     }
 
     pub(crate) async fn disconnect(&self, network: &DockerNetwork, container: &str) -> anyhow::Result<()> {

@@ -11,9 +11,12 @@ use crate::machine::{Machine, require_root};
 use crate::model::docker::{full_block, name_is_taken};
 use crate::model::plan::{Key, Plan, RemotePeer};
 use crate::model::status::{DeviceStatus, NetworkStatus, PeerStatus, Problem, ProblemKind, Status};
-use crate::{UNIT, problem};
+use crate::model::{essential_chains, stable};
+use crate::{UNIT, problem, resolver};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The stored directory and the rules differ for a moment whenever a replica changes.
+const RULE_COMPARISONS: u32 = 3;
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Needs root, changes nothing, and also works while the unit is stopped.
@@ -31,9 +34,17 @@ pub async fn inspect(machine: &Machine) -> anyhow::Result<Status> {
         status.settings = Some(plan.settings);
         let results = [
             (ProblemKind::Device, inspect_links(&plan, state.private_key()?, &mut status).await),
-            (ProblemKind::Firewall, inspect_rules(&plan).await),
+            (ProblemKind::Firewall, inspect_rules(machine, &plan).await),
             (ProblemKind::Docker, inspect_docker(machine, &plan, &mut status).await),
         ];
+        stable::describe(&machine.load_directory(), &mut status);
+        if !status.stable_addresses.is_empty() && !resolver::has_upstream() {
+            status.problems.push(Problem {
+                kind: ProblemKind::Applications,
+                message: "names do not resolve to stable addresses here, because systemd-resolved does not serve the containers".to_owned(),
+                fix: "install systemd-resolved, and run `corediscover fleet up` again".to_owned(),
+            });
+        }
         for (kind, result) in results {
             // If the daemon has failed to repair a difference, its own error is the better explanation.
             if !status.problems.iter().any(|problem| problem.kind == kind) {
@@ -164,11 +175,25 @@ fn peer_status(peer: &RemotePeer, device: &wireguard::Device) -> PeerStatus {
     }
 }
 
-async fn inspect_rules(plan: &Plan) -> anyhow::Result<()> {
-    if kernel::with_rules(|rules| rules.changes(plan).is_empty()).await? {
-        return Ok(());
+async fn inspect_rules(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
+    for attempt in 0..RULE_COMPARISONS {
+        tokio::time::sleep(POLL_INTERVAL * attempt).await;
+        let chains = essential_chains(plan, &stable::targets(plan, &machine.load_directory()));
+        if kernel::with_rules(|rules| rules.changes(&chains)).await??.is_empty() {
+            return inspect_forwarding();
+        }
     }
     Err(needs_repair("the container network's firewall rules are missing or were changed".to_owned()))
+}
+
+fn inspect_forwarding() -> anyhow::Result<()> {
+    if kernel::is_forwarding() {
+        return Ok(());
+    }
+    Err(fault(
+        "IP forwarding is off, so containers reach neither other machines nor the internet",
+        "run `sysctl net.ipv4.ip_forward=1`, and remove any contrary setting from /etc/sysctl.conf and /etc/sysctl.d",
+    ))
 }
 
 async fn inspect_docker(machine: &Machine, plan: &Plan, status: &mut Status) -> anyhow::Result<()> {

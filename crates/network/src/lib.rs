@@ -9,7 +9,9 @@
 //! | `machine`, `problem` | The machine's files, and the conversion of errors into problems. |
 //! | `kernel`, `docker` | Reading and changing the kernel's configuration and Docker's networks. |
 //! | [`cluster`] | Requests to the agent. |
-//! | `follower`, `daemon` | Joining and following the cluster, and the loop that applies the plan. |
+//! | `follower`, `directory` | Joining the cluster, and following its topology and the directory of applications. |
+//! | `resolver` | The DNS server for containers. |
+//! | `configuration`, `daemon` | Applying a plan to the kernel, and the loops that do so. |
 //! | `inspection`, `removal` | `network status` and `network leave`. |
 //!
 //! # From one container to another
@@ -17,6 +19,12 @@
 //! The container sends an ARP request for the remote address → the bridge responds (proxy ARP) → the firewall accepts the
 //! packet if both addresses are in the bridge's network → WireGuard selects the peer by the destination's block → the peer
 //! checks that the source is in one of the sender's blocks → its firewall repeats the check → its bridge.
+//!
+//! # From a name to a container
+//!
+//! The container queries Docker's embedded server → `resolver` finds the container's application and networks → it responds
+//! with stable addresses → the container connects to one → DNAT on its own machine replaces the address with that of a
+//! container → the path above.
 //!
 //! # Design decisions
 //!
@@ -32,7 +40,9 @@
 //!   without ending its session, so every new network would interrupt all others.
 
 pub mod cluster;
+mod configuration;
 mod daemon;
+mod directory;
 mod docker;
 mod follower;
 mod inspection;
@@ -41,6 +51,7 @@ mod machine;
 pub mod model;
 mod problem;
 mod removal;
+mod resolver;
 
 pub use self::cluster::release;
 pub use self::daemon::{Options, restore, run};

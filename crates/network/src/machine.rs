@@ -9,9 +9,12 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corediscover_catalog::network::Topology;
-use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, read_if_there, remove_if_there, write_atomic};
-use corediscover_host::hint::fault;
+use corediscover_host::files::{
+    MODE_PRIVATE, MODE_PUBLIC, read_at_most, read_if_there, remove_if_there, write_atomic,
+};
+use corediscover_host::hint::{causes, fault};
 use corediscover_host::versioned::Format;
+use corediscover_registration::directory::Directory;
 use openssl::pkey::{Id, PKey};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,10 @@ pub const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 const STATE_FILE: &str = "state.json";
 const REPORT_FILE: &str = "report.json";
+const DIRECTORY_FILE: &str = "directory.json";
+const DIRECTORY_BYTES_MAX: u64 = 64 << 20;
+/// This empty file exists while the daemon is able to resolve names. Unlike the report, it outlasts a restart.
+const RESOLVER_FILE: &str = "has-resolver";
 const FORMAT: Format = Format::new(1);
 const DAMAGE_ADVICE: &str = "delete the file; the machine then publishes a new key, and keeps its blocks";
 
@@ -108,6 +115,36 @@ impl Machine {
         write_atomic(&self.state_dir.join(STATE_FILE), &FORMAT.encode(state)?, MODE_PRIVATE)
     }
 
+    /// A damaged file counts as empty, because the agent's first response replaces it.
+    pub(crate) fn load_directory(&self) -> Directory {
+        let path = self.state_dir.join(DIRECTORY_FILE);
+        let load = || match read_at_most(&path, DIRECTORY_BYTES_MAX)? {
+            Some(bytes) => FORMAT.decode(&bytes).map_err(|error| error.about(&path, "delete the file")),
+            None => Ok(Directory::default()),
+        };
+        load().inspect_err(|error| tracing::warn!("{}", causes(error))).unwrap_or_default()
+    }
+
+    pub(crate) fn store_directory(&self, directory: &Directory) -> anyhow::Result<()> {
+        write_atomic(&self.state_dir.join(DIRECTORY_FILE), &FORMAT.encode(directory)?, MODE_PRIVATE)
+    }
+
+    /// Whether new containers can rely on the daemon for the names of applications. Needs root.
+    pub fn has_resolver(&self) -> bool {
+        self.state_dir.join(RESOLVER_FILE).exists() && crate::resolver::has_upstream()
+    }
+
+    pub(crate) fn set_has_resolver(&self, has_resolver: bool) -> anyhow::Result<()> {
+        let path = self.state_dir.join(RESOLVER_FILE);
+        match (path.exists(), has_resolver) {
+            (false, true) => write_atomic(&path, b"", MODE_PRIVATE),
+            (true, false) => {
+                remove_if_there(&path).with_context(|| format!("cannot remove {}", path.display()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn report(&self) -> anyhow::Result<Option<Report>> {
         let path = self.runtime_dir.join(REPORT_FILE);
         let report = read_if_there(&path)?.map(|bytes| FORMAT.decode(&bytes)).transpose();
@@ -151,13 +188,16 @@ impl Machine {
 
     /// Removes only our own files, because a flag could name a directory with other contents.
     pub(crate) fn remove_files(&self) -> anyhow::Result<()> {
-        for (directory, name) in [(&self.runtime_dir, REPORT_FILE), (&self.state_dir, STATE_FILE)] {
+        for directory in [&self.runtime_dir, &self.state_dir] {
             let remove = || {
                 for entry in std::fs::read_dir(directory)? {
                     let entry = entry?;
                     let found = entry.file_name();
                     // A crash can leave a temporary file of `write_atomic`.
-                    if found == name || found.to_string_lossy().starts_with(&format!(".{name}.")) {
+                    let is_file = |name: &str| {
+                        found == name || found.to_string_lossy().starts_with(&format!(".{name}."))
+                    };
+                    if [REPORT_FILE, STATE_FILE, DIRECTORY_FILE, RESOLVER_FILE].into_iter().any(is_file) {
                         remove_if_there(&entry.path())?;
                     }
                 }
@@ -205,6 +245,16 @@ mod tests {
         // Another name would make an upgrade treat Docker's existing network as obsolete.
         assert_eq!(plan.networks[1].bridge, "br-core01b792b8");
         assert_eq!(plan.peers[0].address.to_string(), "10.188.0.65");
+    }
+
+    #[test]
+    fn directory_of_format_1_yields_the_same_targets() {
+        let state_dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/network-2").into();
+        let directory = Machine { state_dir, ..Machine::default() }.load_directory();
+        let forwards = directory.forwards().into_iter();
+        let pairs: Vec<_> =
+            forwards.map(|one| format!("{} {}", one.address, one.target.unwrap().address)).collect();
+        assert_eq!(pairs, ["10.188.32.63 10.188.32.66", "10.188.32.64 10.188.32.66"]);
     }
 
     #[test]

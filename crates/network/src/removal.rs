@@ -44,7 +44,9 @@ pub async fn remove(machine: &Machine) -> anyhow::Result<()> {
         clippy::redundant_closure_for_method_calls,
         reason = "the method is not generic over the lifetime"
     )]
-    needed_after_joining(machine, kernel::change_rules(|rules| rules.removal()).await)?;
+    if let Some(script) = needed_after_joining(machine, kernel::with_rules(|rules| rules.removal()).await)? {
+        kernel::change_rules(&script).await?;
+    }
     machine.remove_files()
 }
 

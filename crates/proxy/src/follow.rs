@@ -1,10 +1,12 @@
-//! Watches the catalog with blocking queries: one for the list of service names, and one per service.
+//! Watches the catalog with blocking queries: one for the list of service names, one per service, one for the settings,
+//! and one for the routes of applications.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_catalog::applications::{ROUTES_PATH, Routes};
 use corediscover_catalog::watch::Question;
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::hint::causes;
@@ -12,7 +14,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 
-use crate::model::{Instance, LIMIT_KEYS, Limits, Services, instances};
+use crate::model::{Instance, LIMIT_KEYS, Limits, Preferences, Services, instances};
 
 /// Initial and maximum backoff after a failure. The backoff doubles each time.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
@@ -42,16 +44,19 @@ pub enum Routing {
 pub(super) struct Catalog {
     pub(super) services: Services,
     pub(super) limits: Limits,
+    pub(super) preferences: Preferences,
+    pub(super) routes: Routes,
     /// Errors in the KV entries that set limits.
     pub(super) faults: Vec<String>,
 }
 
 /// The resource that a query watches.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Names,
     Service(String),
     Limits,
+    Routes,
 }
 
 /// A blocking query, which waits until the index changes.
@@ -97,6 +102,7 @@ impl Query {
             Subject::Names => ("/v1/catalog/services", ""),
             Subject::Service(name) => ("/v1/health/service/*", name.as_str()),
             Subject::Limits => ("/v1/kv/*", LIMIT_KEYS),
+            Subject::Routes => (ROUTES_PATH, ""),
         };
         let mut query = Vec::new();
         if self.subject == Subject::Limits {
@@ -120,7 +126,7 @@ pub(super) async fn follow(
 ) {
     let mut known = WatchState { routing, ..WatchState::default() };
     let mut open = FuturesUnordered::new();
-    for subject in [Subject::Names, Subject::Limits] {
+    for subject in [Subject::Names, Subject::Limits, Subject::Routes] {
         open.push(Query::new(subject).fetch(client, options));
     }
     while let Some((mut query, response)) = open.next().await {
@@ -170,7 +176,8 @@ struct WatchState {
     names: Option<BTreeSet<String>>,
     /// The services with an open query.
     followed: BTreeSet<String>,
-    has_limits: bool,
+    /// The subjects other than services that have had a response.
+    answered: BTreeSet<Subject>,
     /// The last logged error about the agent.
     complaint: Option<String>,
     /// The last logged warning about services hidden by ACLs.
@@ -219,10 +226,20 @@ impl WatchState {
             Subject::Limits => {
                 let body = if has_no_keys { &b"[]"[..] } else { &reply.body[..] };
                 (self.catalog.limits, self.catalog.faults) = Limits::read(body)?;
-                (self.has_limits, self.has_news) = (true, true);
+                self.catalog.preferences = Preferences::read(body, &mut self.catalog.faults)?;
+                self.mark_answered(Subject::Limits);
+            }
+            Subject::Routes => {
+                self.catalog.routes = serde_json::from_slice(&reply.body)?;
+                self.mark_answered(Subject::Routes);
             }
         }
         Ok(index)
+    }
+
+    fn mark_answered(&mut self, subject: Subject) {
+        self.answered.insert(subject);
+        self.has_news = true;
     }
 
     /// Logs once that limits may be missing. The agent filters a list of KV entries instead of rejecting the query.
@@ -254,11 +271,16 @@ impl WatchState {
                 self.has_news = true;
             }
             // Without permission to read the limits, use the defaults.
-            Subject::Limits if !self.has_limits && is_refused(error) => {
+            Subject::Limits if !self.answered.contains(&Subject::Limits) && is_refused(error) => {
                 tracing::warn!("cannot read the KV entries that set limits: {}", causes(error));
-                (self.has_limits, self.has_news) = (true, true);
+                self.mark_answered(Subject::Limits);
             }
-            Subject::Service(_) | Subject::Limits => {}
+            // Consul and earlier releases lack this route.
+            Subject::Routes if !self.answered.contains(&Subject::Routes) && !is_transient(error) => {
+                tracing::debug!("cannot read the routes of applications: {}", causes(error));
+                self.mark_answered(Subject::Routes);
+            }
+            Subject::Service(_) | Subject::Limits | Subject::Routes => {}
         }
     }
 
@@ -283,8 +305,15 @@ impl WatchState {
 
     fn is_complete(&self) -> bool {
         let is_known = |name: &String| self.catalog.services.contains_key(name);
-        self.has_limits && self.names.as_ref().is_some_and(|names| names.iter().all(is_known))
+        [Subject::Limits, Subject::Routes].iter().all(|subject| self.answered.contains(subject))
+            && self.names.as_ref().is_some_and(|names| names.iter().all(is_known))
     }
+}
+
+fn is_transient(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref::<ClientError>()
+        .is_some_and(|error| error.is_unreachable() || error.code() >= Some(500))
 }
 
 fn is_refused(error: &anyhow::Error) -> bool {
@@ -331,6 +360,9 @@ mod tests {
         known.learn(&names, filtered).unwrap();
         assert!(known.hidden.is_some_and(|text| text.contains("lacks `service`")));
         known.learn(&names, reply(200, "{}")).unwrap();
+        let routes = Query::new(Subject::Routes);
+        let error = known.learn(&routes, reply(404, "")).unwrap_err();
+        known.complain(&routes, &error);
         let limits = Query::new(Subject::Limits);
         let error = known.learn(&limits, reply(403, "Permission denied")).unwrap_err();
         assert!(!known.is_complete());

@@ -12,17 +12,23 @@
 //! - **Proxying a request:** HAProxy looks up `HOST./PATH/` in a map → backend → server.
 //! - **Updating the proxy:** catalog → `groups` → `Site::change` → commands on HAProxy's socket. If the runtime API
 //!   cannot apply the change: `config` → `haproxy -c` → a new process that takes over the old one's sockets (`-x`).
+//! - **Restarting the proxy:** systemd sends SIGINT instead of SIGTERM → the proxy exits and leaves HAProxy running → the next
+//!   one finds it (`masters`) → an update as above.
 
 mod certificates;
 mod follow;
+mod masters;
 pub mod model;
 mod process;
 mod program;
 mod supervisor;
 
-use std::path::PathBuf;
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::Context as _;
 use corediscover_catalog::acme::{ProxyFlags, ProxyRegistration, SettingsChange};
 use corediscover_client::Client;
 use corediscover_host::descriptors;
@@ -51,6 +57,20 @@ pub struct Settings {
     pub options: Vec<(String, String)>,
 }
 
+/// The choices beyond [`Settings`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Options {
+    pub routing: Routing,
+    /// A change to the cluster's ACME settings.
+    pub acme: SettingsChange,
+    /// Whether the ports on `0.0.0.0` are also opened for IPv6, unless the cluster's setting says otherwise.
+    pub ipv6: bool,
+    /// If this is set when the proxy stops, HAProxy keeps running for the next proxy with the same directory. The
+    /// launcher must be empty.
+    pub is_restarting: Arc<AtomicBool>,
+}
+
 /// Serves the catalog's services until stopped. `reread` triggers a new configuration, for example after a
 /// certificate change.
 ///
@@ -77,6 +97,21 @@ pub async fn run_with(
     reread: Arc<Notify>,
     spawner: Spawner,
 ) -> anyhow::Result<()> {
+    serve(settings, Options { routing, acme, ..Options::default() }, client, reread, spawner).await
+}
+
+/// Like [`run`], with all choices.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn serve(
+    settings: Settings,
+    options: Options,
+    client: Client,
+    reread: Arc<Notify>,
+    spawner: Spawner,
+) -> anyhow::Result<()> {
+    let Options { routing, acme, ipv6, is_restarting } = options;
     // Each service needs a connection to the agent.
     descriptors::raise_limit();
     let dir = settings.folder.display().to_string();
@@ -88,6 +123,7 @@ pub async fn run_with(
         ));
     }
     create_private_folder(&settings.folder)?;
+    let _lock = lock(&settings.folder)?;
     let certificate = settings.site.certificate.as_deref();
     let program = Program::find(settings.image.as_deref(), &settings.folder, certificate).await?;
     let flags = ProxyFlags {
@@ -114,8 +150,27 @@ pub async fn run_with(
         }
         Ok(())
     });
-    let mut supervisor = Supervisor::new(settings, program);
+    let mut supervisor = Supervisor::new(settings, program, ipv6);
+    supervisor.adopt().await?;
     let kept = supervisor.keep(updates, bundles, &reload, &stop).await;
-    supervisor.end().await;
+    if is_restarting.load(Ordering::SeqCst) {
+        supervisor.release();
+    } else {
+        supervisor.end().await;
+    }
     kept
+}
+
+/// Keeps a second proxy from taking over the processes of this one, until the returned file is dropped.
+fn lock(directory: &Path) -> anyhow::Result<File> {
+    let failure = || format!("cannot lock {}", directory.display());
+    let file = File::open(directory).with_context(failure)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(fault(
+            format!("another proxy uses {}", directory.display()),
+            "stop that proxy, or choose another --run-dir",
+        )),
+        Err(TryLockError::Error(error)) => Err(error).with_context(failure),
+    }
 }

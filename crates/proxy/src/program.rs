@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::program;
 use rustix::process::geteuid;
+use rustix::thread::{CapabilitySet, capability_is_in_bounding_set};
 
 use crate::model::Build;
 
@@ -22,9 +23,10 @@ const SYSTEM_DIRECTORIES: [&str; 2] = ["/usr/sbin", "/usr/local/sbin"];
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for pulling an image.
 const FETCH_WAIT: Duration = Duration::from_mins(10);
-/// HAProxy's capabilities in a container: to bind low ports, drop to an unprivileged user and signal the
+/// HAProxy's capabilities in a container: to bind low ports, connect with a client's address, drop to an unprivileged user and signal the
 /// process that did so. The others let it use files owned by the user who runs the proxy.
-const CAPABILITIES: [&str; 6] = ["NET_BIND_SERVICE", "SETUID", "SETGID", "KILL", "CHOWN", "DAC_OVERRIDE"];
+const CAPABILITIES: [&str; 7] =
+    ["NET_BIND_SERVICE", "NET_RAW", "SETUID", "SETGID", "KILL", "CHOWN", "DAC_OVERRIDE"];
 
 /// How HAProxy is started.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +35,8 @@ pub(super) struct Program {
     pub(super) words: Vec<String>,
     /// Whether it is started as root.
     pub(super) is_root: bool,
+    /// Whether it can connect with a client's address after it has dropped its other privileges.
+    pub(super) is_transparent: bool,
     pub(super) build: Build,
 }
 
@@ -57,7 +61,16 @@ impl Program {
             let output = program::run(&found, &["-v"], RESPONSE_TIMEOUT).await?;
             match Build::parse(&output) {
                 Some(build) if build.version >= Build::OLDEST.version => {
-                    return Ok(Self { words: vec![found], is_root: geteuid().is_root(), build });
+                    let (words, is_root) = (vec![found], geteuid().is_root());
+                    // The units of earlier releases withhold the capability.
+                    let may =
+                        is_root && capability_is_in_bounding_set(CapabilitySet::NET_RAW).unwrap_or(false);
+                    return Ok(Self {
+                        is_transparent: may && can_be_transparent(&words).await,
+                        words,
+                        is_root,
+                        build,
+                    });
                 }
                 Some(build) => reason = too_old(&found, build),
                 None => reason = format!("`{found} -v` prints no version"),
@@ -78,8 +91,19 @@ impl Program {
             .hint(format!("{install}, or name an image that Docker has with --image"))?;
         let words = container(&docker, image, dir, certificate);
         let build = build_in_image(&words, image).await?;
-        Ok(Self { words, is_root: true, build })
+        Ok(Self { is_transparent: can_be_transparent(&words).await, words, is_root: true, build })
     }
+
+    pub(super) fn is_container(&self) -> bool {
+        self.words.len() > 1
+    }
+}
+
+/// Without `setcap`, which came with version 2.8, HAProxy would have to keep running as root.
+async fn can_be_transparent(words: &[String]) -> bool {
+    let arguments: Vec<&str> = words[1..].iter().map(String::as_str).chain(["-vv"]).collect();
+    let features = program::run(&words[0], &arguments, RESPONSE_TIMEOUT).await.unwrap_or_default();
+    ["+LINUX_CAP", "+LINUX_TPROXY"].iter().all(|feature| features.contains(feature))
 }
 
 fn too_old(name: &str, build: Build) -> String {

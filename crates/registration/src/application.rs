@@ -4,8 +4,11 @@
 //! matches, and the `SERVICE_*` keys of such a container do not count at all.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use corediscover_base::container::facts::{Facts, NetworkMode, Port, Protocol, State};
+use corediscover_base::duration;
 use corediscover_catalog::schedule::application::UnitName;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +22,21 @@ use crate::service::{DesiredService, META_CONTAINER, META_HOSTNAME, META_OWNER, 
 pub const LABEL: &str = "corediscover.application";
 /// The tag of all services of applications. No other container can have it.
 pub const TAG: &str = "corediscover-app";
+
+/// The tag with which the proxy replaces the forwarding headers of clients.
+pub const REPLACE_FORWARDED: &str = "replace-forwarded";
+/// The tag with which the proxy never appears as the client on the service's TCP ports and on the route `/`.
+pub const KEEP_CLIENT: &str = "keep-client-address";
+
+/// The range of a route's timeout. HAProxy accepts no longer one.
+const ROUTE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(576);
+
+/// Parses the timeout of one of the proxy's routes.
+pub fn route_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = duration::parse_positive(text).ok().filter(|timeout| ROUTE_TIMEOUTS.contains(timeout));
+    timeout
+        .ok_or_else(|| format!("the timeout {text:?} is not a duration from 1s to 576h, such as 90s or 10m"))
+}
 
 /// The service whose tags are the names of the containers in a network.
 pub fn names_service(network: &str) -> String {
@@ -47,14 +65,20 @@ pub struct Endpoint {
     pub is_checked: bool,
 }
 
+impl Registration {
+    /// Parses the label of a container. Returns `None` if it does not match the container's name.
+    pub fn of_label(container: &str, label: &str) -> Option<Self> {
+        let found: Self = serde_json::from_str(label).ok()?;
+        let unit = UnitName { application: &found.application, service: &found.service, instance: "" };
+        (!found.application.is_empty() && container.starts_with(&unit.container())).then_some(found)
+    }
+}
+
 /// Returns `None` for a container that belongs to no application.
 pub(crate) fn services(facts: &Facts, rules: &Rules) -> Option<Vec<(Port, DesiredService)>> {
     let Registration { application, service, names, endpoints } =
-        serde_json::from_str(facts.labels.get(LABEL)?).ok()?;
+        Registration::of_label(&facts.name, facts.labels.get(LABEL)?)?;
     let unit = UnitName { application: &application, service: &service, instance: "" };
-    if application.is_empty() || !facts.name.starts_with(&unit.container()) {
-        return None;
-    }
     let host = rules.machine_address.as_deref().filter(|_| facts.network == NetworkMode::Host);
     let address = network::default_address(facts).or(host).unwrap_or_default();
     let base = Service {

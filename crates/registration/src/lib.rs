@@ -15,7 +15,7 @@
 //!
 //! systemd units are treated as containers on the host network ([`corediscover_base::container::unit`]).
 //! Containers in the cluster's networks are registered with their own addresses ([`network`]).
-//! The containers of `corediscover deploy` have their own rules ([`application`]).
+//! The containers of `corediscover deploy` have their own rules ([`application`]), and [`directory`] resolves their names.
 //! In secure mode, [`confinement`] restricts the services and checks that a container may register.
 //!
 //! This crate is pure: it uses no async code, I/O, clock, environment, random source or log. Time, randomness and
@@ -27,6 +27,7 @@ pub mod check_keys;
 pub mod checks;
 pub mod confinement;
 pub mod diff;
+pub mod directory;
 pub mod drain;
 pub mod keys;
 pub mod metadata;

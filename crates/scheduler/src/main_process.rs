@@ -1,19 +1,9 @@
 //! Signals the first process of a container without Docker. With `live-restore`, it keeps running while Docker is down.
 
+use corediscover_host::process::start_ticks;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::model::run_status::MainProcess;
-
-/// The position of `starttime` among the fields of `/proc/ID/stat` that follow the program's name.
-const START_TIME_FIELD: usize = 19;
-
-/// The start time of a process that has not exited.
-pub fn start_ticks(id: i32) -> Option<u64> {
-    let stat = std::fs::read(format!("/proc/{id}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    fields.get(START_TIME_FIELD).filter(|_| fields[0] != "Z")?.parse().ok()
-}
 
 impl MainProcess {
     pub fn is_alive(&self) -> bool {

@@ -1,6 +1,5 @@
 //! `corediscover network run`: the command of corediscover-network.service.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -47,7 +46,7 @@ pub(super) struct Args {
     settings: Option<PathBuf>,
 }
 
-pub(super) fn run(args: Args) -> anyhow::Result<Infallible> {
+pub(super) fn run(args: Args) -> anyhow::Result<()> {
     logging::start("info")?;
     warn_of_unknown_variables();
     let machine = args.machine.clone().into();

@@ -71,7 +71,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             output.data(&format!("Deleted the network {name}\n"))?;
         }
         Command::Status(args) => return status::run(args, output),
-        Command::Run(args) => match daemon::run(args)? {},
+        Command::Run(args) => daemon::run(args)?,
         Command::Leave(args) => local::leave(args, output)?,
     }
     Ok(EXIT_SUCCESS)

@@ -1,4 +1,4 @@
-//! `corediscover network status`: prints this machine's blocks, peers and problems.
+//! `corediscover network status`: prints this machine's blocks, peers, stable addresses and problems.
 
 use std::time::Duration;
 
@@ -73,6 +73,18 @@ fn sections(status: &Status) -> Vec<String> {
             [peer.node.clone(), peer.endpoint.to_string(), peer.address.to_string(), handshake]
         }));
         sections.push(table::lay_out(&peers));
+    }
+    if !status.stable_addresses.is_empty() {
+        let mut rows = vec![["Replica", "Network", "Stable address", "Container"].map(str::to_owned)];
+        rows.extend(status.stable_addresses.iter().map(|row| {
+            let target = row
+                .target
+                .as_ref()
+                .map(|one| format!("{} at {} on {}", one.container, one.address, one.node));
+            let replica = format!("{}-{}-{}", row.application, row.service, row.replica);
+            [replica, row.network.clone(), row.address.to_string(), target.unwrap_or_else(|| "-".to_owned())]
+        }));
+        sections.push(table::lay_out(&rows));
     }
     sections
 }

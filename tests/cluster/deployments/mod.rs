@@ -13,6 +13,7 @@ mod outcomes;
 mod postgres;
 mod project;
 mod signatures;
+mod traffic;
 
 use std::os::unix::fs::symlink;
 use std::process::Command;

@@ -140,6 +140,8 @@ fn only_names_with_certificates_are_redirected(proxy: &Proxy) {
     assert_eq!(redirect("a.example.localhost:8080"), "308 https://a.example.localhost:8443/a?b=c");
     proxy.answers("a-broken.example.localhost", "/", "web");
     proxy.answers("notexample.localhost", "/.well-known/acme-challenge/token", "web");
+    // The service may have its own ACME client.
+    proxy.answers("a.example.localhost", "/.well-known/acme-challenge/token", "web");
 }
 
 fn failure_is_reported(proxy: &Proxy) {

@@ -4,6 +4,8 @@
 
 mod acme;
 mod fabio;
+mod forwarding;
+mod hand_over;
 mod listing;
 mod peers;
 mod ports;
@@ -90,6 +92,12 @@ impl Proxy {
     #[track_caller]
     fn deregister(&self, id: &str) {
         assert!(self.machine.put(&format!("/v1/agent/service/deregister/{id}"), ""));
+    }
+
+    /// Sets one of the proxy's KV entries.
+    #[track_caller]
+    fn configure(&self, key: &str, value: &str) {
+        assert!(self.machine.put(&format!("/v1/kv/service/haproxy/{key}"), value));
     }
 
     fn get(&self, host: &str, path: &str) -> Option<(u16, String)> {

@@ -6,6 +6,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
+use super::hand_over::survives_restarts;
 use super::peers::{instance, serve};
 use super::{Proxy, refused};
 use crate::manual::lines;
@@ -46,10 +47,19 @@ fn haproxy_runs_from_a_docker_image() {
     let address = proxy.machine.address;
     proxy.register("web", "web", instance(address, "web"), json!({}));
     proxy.answers("web", "/", "web");
+    // Docker's client also exits if Docker restarts with `live-restore`.
+    eventually(TIMEOUT, "HAProxy has started", || proxy.log().contains("HAProxy serves").then_some(()));
+    proxy.settle();
+    nix::sys::signal::kill(proxy.haproxy().unwrap(), Signal::SIGKILL).unwrap();
     proxy.register("new", "new", instance(address, "new"), json!({}));
     proxy.answers("new", "/", "new");
+    let running = ["ps", "--quiet", "--filter", &format!("ancestor={}", image.0)];
+    eventually(TIMEOUT, "the old container has ended", || {
+        (docker(&running).lines().count() == 1).then_some(())
+    });
     proxy.process.signal(Signal::SIGTERM);
     assert_eq!(proxy.process.exit_code(TIMEOUT), Some(0), "{}", proxy.log());
+    survives_restarts(tempfile::tempdir().unwrap().path(), &["--image", &image.0]);
     let containers = ["ps", "--all", "--quiet", "--filter", &format!("ancestor={}", image.0)];
     eventually(TIMEOUT, "no container is left", || docker(&containers).is_empty().then_some(()));
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
-use corediscover_catalog::acme::{Certificate, HostName};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use corediscover_catalog::acme::{Certificate, HostName, is_token};
+use futures_util::future::BoxFuture;
 use hyper::StatusCode;
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error, Identifier,
@@ -21,10 +22,14 @@ const POLL_MAX: i64 = 60;
 /// The delay after a failed request for an order that has been finalized.
 const DOWNLOAD_RETRY: Duration = Duration::from_secs(5);
 
+/// Completes when the proxies respond to the challenge with this token.
+type Announce<'a> = dyn Fn(String) -> BoxFuture<'a, ()> + Sync + 'a;
+
 /// The state that survives a failed step. Each step reads the rest from the CA, so it can be repeated.
 struct Attempt<'a> {
     account: &'a Account,
     name: &'a HostName,
+    announce: &'a Announce<'a>,
     /// The certificate that is being renewed. Naming it exempts the order from Let's Encrypt's limits.
     replaces: Option<CertificateIdentifier<'static>>,
     url: Option<String>,
@@ -36,17 +41,19 @@ struct Attempt<'a> {
 }
 
 impl Authority {
-    pub(crate) async fn order(
+    pub(crate) async fn order<'a>(
         &self,
-        account: &Account,
-        name: &HostName,
+        account: &'a Account,
+        name: &'a HostName,
         old: Option<&Certificate>,
+        announce: &'a Announce<'a>,
     ) -> anyhow::Result<Certificate> {
         let directory = &self.settings.directory;
         let replaces = old.filter(|old| old.directory == *directory).and_then(certificate::identifier);
         let mut attempt = Attempt {
             account,
             name,
+            announce,
             replaces,
             url: None,
             has_responded: false,
@@ -111,6 +118,8 @@ impl Attempt<'_> {
                         let challenge = authorization.challenge(ChallengeType::Http01);
                         let mut challenge = challenge.context("the CA offers no HTTP-01 challenge")?;
                         if challenge.status == ChallengeStatus::Pending {
+                            ensure!(is_token(&challenge.token), "the CA's challenge has an invalid token");
+                            (self.announce)(challenge.token.clone()).await;
                             challenge.set_ready().await.context("the CA cannot validate the name")?;
                         }
                     }

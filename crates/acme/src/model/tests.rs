@@ -84,7 +84,7 @@ fn many_failing_names_neither_exhaust_the_account_nor_delay_a_working_name() {
 fn retry_after_of_the_ca_is_respected() {
     let progress =
         fail(begin(&Host::default(), START), Failure { retry_after: Some(DAY), ..Failure::default() }, START);
-    let host = Host { routed: true, certificate: None, progress };
+    let host = Host { token: None, routed: true, certificate: None, progress };
     assert_eq!([DAY - 1, DAY].map(|time| may_order(&table(0), &host, START + time).is_some()), [false, true]);
 }
 

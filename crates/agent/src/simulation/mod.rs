@@ -17,6 +17,7 @@ mod promotions;
 mod ruin;
 mod scheduling;
 mod slow_disks;
+mod stable_addresses;
 mod tests;
 mod workload;
 

@@ -29,7 +29,7 @@ use crate::keys::https::Https;
 use crate::keys::{auto_encrypt, check_certificates};
 use crate::sockets::Sockets;
 use crate::tasks::backups::BackupTask;
-use crate::tasks::leader::{AcmeTask, CaSettings, CaTask};
+use crate::tasks::leader::{AcmeTask, ApplicationsTask, CaSettings, CaTask};
 use crate::tasks::leadership::agent_leads;
 use crate::watches::{self, Watches};
 use crate::{Agent, Birth, data_dir, protection, tasks};
@@ -173,6 +173,8 @@ fn start_upkeep(
     spawner.start_cancellable("cluster CA", ca.run(leading.clone()));
     let acme = AcmeTask { replica: replica.clone(), consensus: consensus.clone() };
     spawner.start_cancellable("ACME", acme.run(leading.clone()));
+    let applications = ApplicationsTask { replica: replica.clone(), consensus: consensus.clone() };
+    spawner.start_cancellable("applications", applications.run(leading.clone()));
     let directory = settings.data_dir.as_ref().map(|path| path.join(corediscover_backup::directory::NAME));
     let backups = BackupTask {
         node: settings.node_name.clone(),

@@ -13,6 +13,13 @@ fn endpoint(membership: &Membership) -> Value {
     json!({"Aliases": membership.aliases})
 }
 
+/// The networks must exist, because the machine's resolver starts with them.
+pub(super) fn choose_resolver(file: &mut ContainerFile) {
+    if corediscover_network::Machine::default().has_resolver() {
+        file.use_resolver();
+    }
+}
+
 pub(super) async fn create(
     docker: &Docker,
     name: &UnitName<'_>,

@@ -6,6 +6,7 @@
 
 mod creation;
 mod data_directory;
+mod draining;
 mod images;
 mod output;
 mod requests;
@@ -82,6 +83,7 @@ pub async fn create(unit: &str, one_off: Option<OneOff>) -> anyhow::Result<()> {
     remove_with(&docker, &name).await?;
     sources::provide_image(&docker, &file).await?;
     sources::wait_for_networks(&docker, &file).await?;
+    creation::choose_resolver(&mut file);
     if let Ok(assignment) = installed_assignment(unit) {
         guard::require(unit, &GuardedStores::of(unit, &assignment.unit.text))?;
     }

@@ -12,8 +12,8 @@ use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::causes;
+use corediscover_host::process::start_ticks;
 use corediscover_host::signals::stop_request;
-use corediscover_scheduler::main_process::start_ticks;
 use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::model::run_status::{Check, ExitCause, MainProcess, Run, RunStatus};
 use corediscover_scheduler::run_files::{self, ContainerRecord};
@@ -22,6 +22,7 @@ use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
+use super::draining::drain;
 use super::output::Attachment;
 use super::stop::{kill_if_running, stop_container, stop_other_writers};
 use super::watch::{DRAIN_TIME, Watcher, until_connected};
@@ -145,6 +146,9 @@ impl<'a> Supervisor<'a> {
         let stopping = async {
             stop.await;
             is_stopping.set(true);
+            if let Some(process) = &process {
+                drain(&unit, process, &self.description, self.console).await;
+            }
             stop_container(&container, process.as_ref()).await?;
             // The watcher normally ends first, with the container's last output.
             sleep(DRAIN_TIME).await;
@@ -181,6 +185,7 @@ impl<'a> Supervisor<'a> {
             self.wait_for_data(&docker).await?;
         }
         sources::wait_for_networks(&docker, &file).await?;
+        creation::choose_resolver(&mut file);
         sent_files::copy_to_disk(&docker, &name, &mut file).await?;
         sources::check_volume_settings(&docker, &file).await?;
         sources::provide_mounts(&docker, &name, &file).await?;

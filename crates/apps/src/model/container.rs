@@ -13,6 +13,7 @@ use super::compose::{items, text_map, texts};
 pub const FILE: &str = "container.json";
 /// The number of the file's format.
 pub const FORMAT: u64 = 1;
+pub const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The sources of mounts may contain systemd's specifiers `%n` and `%i`, and the host name may contain `%i`. Nothing else
 /// is expanded.
@@ -37,6 +38,19 @@ pub struct ContainerFile {
     pub required: BTreeSet<String>,
     /// Whether the image may come from a registry.
     pub may_pull: bool,
+    /// The settings for a machine whose network unit resolves names. `create` has those for the other machines.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolver: Option<Resolver>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Resolver {
+    pub servers: Vec<String>,
+    pub search: Vec<String>,
+    pub options: Vec<String>,
+    /// The file to mount as [`RESOLV_CONF`], so that the queries bypass Docker's server.
+    pub file: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,8 +146,25 @@ impl ContainerFile {
         if let Some(Value::String(host)) = self.create.get_mut("Hostname") {
             *host = host.replace("%i", name.instance);
         }
-        for path in &mut self.directories {
+        for path in self.directories.iter_mut().chain(self.resolver.iter_mut().flat_map(|own| &mut own.file))
+        {
             *path = resolve(path);
+        }
+    }
+
+    /// Applies [`Self::resolver`]. Docker would resolve an alias itself, to the containers on the same machine.
+    pub fn use_resolver(&mut self) {
+        let Some(Resolver { servers, search, options, file }) = self.resolver.take() else { return };
+        let host = &mut self.create["HostConfig"];
+        for (field, values) in [("Dns", servers), ("DnsSearch", search), ("DnsOptions", options)] {
+            host[field] = json!(values);
+        }
+        if let Some(file) = file {
+            host["Binds"] =
+                texts(&host["Binds"]).into_iter().chain([format!("{file}:{RESOLV_CONF}:ro,z")]).collect();
+        }
+        for membership in &mut self.networks {
+            membership.aliases.clear();
         }
     }
 

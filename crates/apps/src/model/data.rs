@@ -11,6 +11,7 @@ use super::container::VolumeSettings;
 use super::image::repository;
 use super::snapshot::Snapshot;
 use super::target::{Service, Target};
+use super::unit::Description;
 
 /// A sent file that a running container has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,4 +136,14 @@ pub fn upgraded_services<'a>(target: &'a Target, snapshot: &'a Snapshot) -> BTre
         .filter(|(name, old)| !old.is_lasting && becomes_lasting(name))
         .map(|(name, _)| name.service)
         .collect()
+}
+
+/// The services whose lasting replicas are replaced because their units do not declare their names yet.
+pub fn services_that_gain_draining<'a>(target: &'a Target, snapshot: &'a Snapshot) -> BTreeSet<&'a str> {
+    let has_names = |name: &UnitName<'_>| {
+        target.services.get(name.service).is_some_and(|new| !new.description.names.is_empty())
+    };
+    let is_earlier = |old: &Description| old.is_lasting && old.names.is_empty() && !old.networks.is_empty();
+    let replicas = snapshot.replicas(&target.application);
+    replicas.filter(|(name, old)| is_earlier(old) && has_names(name)).map(|(name, _)| name.service).collect()
 }

@@ -51,6 +51,12 @@ impl Exposure {
         }
     }
 
+    /// The container's port.
+    pub fn target(&self) -> u16 {
+        let (Self::Route { target, .. } | Self::Port { target, .. } | Self::Host { target, .. }) = self;
+        *target
+    }
+
     /// The fixed port that it occupies on a machine, with the protocol.
     pub fn socket(&self) -> Option<(u16, &str)> {
         match self {

@@ -64,6 +64,10 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
     ("network_mode", Used("`host`, `none`, `bridge` and `service:NAME` work.")),
     ("ipc pid", Used("They cannot name another service or container.")),
     ("scale deploy.replicas deploy.mode", Used("Replicas are spread over the machines.")),
+    (
+        "deploy.endpoint_mode",
+        Used("With `dnsrr`, the service's names resolve to its containers instead of stable addresses."),
+    ),
     ("deploy.placement.constraints", Used("`node.hostname == NAME` and `node.labels.KEY == VALUE` work.")),
     ("deploy.placement.max_replicas_per_node", Used("The only supported value is 1.")),
     (
@@ -80,10 +84,13 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
         Used("By default, one new replica starts before an old one stops."),
     ),
     ("deploy.update_config.monitor", Used("An update is undone if a new replica fails within this time.")),
-    ("x-routes x-job x-pinned x-restart-unhealthy x-shared", Used("These are corediscover's extensions.")),
+    (
+        "x-routes x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-shared",
+        Used("These are corediscover's extensions."),
+    ),
     ("attach develop", Ignored("it is for development with `docker compose up`")),
     (
-        "deploy.labels deploy.endpoint_mode deploy.placement.preferences deploy.resources.reservations.cpus",
+        "deploy.labels deploy.placement.preferences deploy.resources.reservations.cpus",
         Ignored("only Swarm applies it"),
     ),
     (

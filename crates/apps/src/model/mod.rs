@@ -2,6 +2,7 @@
 
 pub mod clashes;
 pub mod compose;
+pub mod connections;
 pub mod container;
 pub mod data;
 pub mod exposure;
@@ -11,8 +12,10 @@ pub mod keys;
 pub mod machine_request;
 pub mod plan;
 pub mod record;
+pub mod restart;
 pub mod rollout;
 pub mod running;
+pub mod shared_names;
 pub mod snapshot;
 pub mod summary;
 pub mod target;
@@ -25,7 +28,7 @@ use std::fmt;
 
 pub const SERVICES_MAX: usize = 64;
 /// The number of replicas in one application.
-pub const REPLICAS_MAX: u32 = 256;
+pub const REPLICAS_MAX: u32 = corediscover_catalog::schedule::application::REPLICAS_MAX;
 /// The number of mounts in one application. A plan compares each mount with all others.
 pub const MOUNTS_MAX: usize = 1024;
 

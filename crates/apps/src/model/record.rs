@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use corediscover_catalog::schedule::application::RECORD_PREFIX as PREFIX;
 use serde::{Deserialize, Serialize};
 
-/// The key of an application is this prefix and its name.
-pub const PREFIX: &str = "corediscover/apps/";
 /// The number of the entry's format.
 pub const FORMAT: u64 = 1;
 /// The number of successful revisions to which an application can return.

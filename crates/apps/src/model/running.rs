@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
 use super::record::{Outcome, Record, Revision, ServiceState};
+use super::restart::STAND_IN;
 use super::snapshot::Snapshot;
 use super::target::{Service, Target};
 
@@ -26,7 +28,8 @@ pub struct Running(BTreeMap<String, BTreeMap<String, Replicas>>);
 impl Running {
     pub fn of(application: &str, snapshot: &Snapshot) -> Self {
         let mut running = Self::default();
-        for (name, _) in snapshot.replicas(application) {
+        let is_counted = |name: &UnitName<'_>| name.replica().is_some_and(|(_, number)| number != STAND_IN);
+        for (name, _) in snapshot.replicas(application).filter(|(name, _)| is_counted(name)) {
             let unit = name.unit();
             let Some((version, text)) = snapshot.version_of(&name).zip(snapshot.trusted_text(&unit)) else {
                 continue;

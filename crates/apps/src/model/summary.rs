@@ -14,6 +14,7 @@ use serde::Serialize;
 use super::machine_request::ContainerReport;
 use super::plan::{Action, Plan};
 use super::record::{Outcome, Record, Revision};
+use super::restart::STAND_IN;
 use super::snapshot::Snapshot;
 use super::target::Target;
 
@@ -26,6 +27,7 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [Stri
 /// A unit as the operator knows it, such as `web-2`.
 pub fn label(unit: &str) -> String {
     match UnitName::parse(unit).map(|name| (name.service, name.replica())) {
+        Some((service, Some((_, STAND_IN)))) => format!("{service}-stand-in"),
         Some((service, Some((_, number)))) => format!("{service}-{number}"),
         Some((service, None)) => service.to_owned(),
         None => unit.to_owned(),

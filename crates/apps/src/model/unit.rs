@@ -3,6 +3,7 @@
 //! The text contains no value that could be secret, and no user's text in a command.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
 
 use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::STOP_TIMEOUT;
@@ -60,6 +61,14 @@ pub struct Description {
     pub restarts_unhealthy: bool,
     /// The paths to which other applications may write too.
     pub shared: BTreeSet<String>,
+    /// The service's names in each of its networks.
+    pub names: BTreeMap<String, BTreeSet<String>>,
+    /// Whether those names resolve to stable addresses.
+    pub has_stable_addresses: bool,
+    /// The proxy's tags for each port of the container.
+    pub tags: BTreeMap<u16, BTreeSet<String>>,
+    /// How long a replica that is being stopped may take to finish its requests.
+    pub drain_seconds: u64,
 }
 
 /// The settings for systemd.
@@ -98,8 +107,11 @@ impl Description {
             lines
                 .extend((*restart == "on-failure").then(|| format!("RestartForceExitStatus={EXIT_STOPPED}")));
         }
-        let timeout =
-            if self.rules.exclusive { STOP_TIMEOUT.as_secs() } else { stop_seconds + STOP_MARGIN_SECONDS };
+        let timeout = if self.rules.exclusive {
+            STOP_TIMEOUT.as_secs()
+        } else {
+            self.drain_seconds + stop_seconds + STOP_MARGIN_SECONDS
+        };
         lines.push(format!("TimeoutStopSec={timeout}\nSyslogIdentifier={service}"));
         lines.extend(self.commands(application, service));
         lines.push(format!("\n[{SECTION}]"));
@@ -144,7 +156,15 @@ impl Description {
         pairs.extend(self.exposures.iter().map(|exposure| (Declaration::EXPOSES, exposure.encode())));
         pairs.extend(self.follows.iter().map(|service| ("Follows", service.clone())));
         pairs.extend(self.shared.iter().map(|path| ("Shared", path.clone())));
+        for (network, names) in &self.names {
+            pairs.extend(names.iter().map(|name| (Declaration::NAME, format!("{network} {name}"))));
+        }
+        for (port, tags) in &self.tags {
+            pairs.extend(tags.iter().map(|tag| (Declaration::TAG, format!("{port} {tag}"))));
+        }
+        pairs.extend((self.drain_seconds > 0).then(|| ("Drain", self.drain_seconds.to_string())));
         let flags = [
+            (Declaration::STABLE, self.has_stable_addresses),
             ("Job", self.is_job),
             ("InPlace", self.is_in_place),
             ("OnePerMachine", self.is_one_per_machine),
@@ -209,6 +229,10 @@ impl Description {
             may_finish: last("MayFinish").is_some(),
             restarts_unhealthy: last(Declaration::RESTARTS_UNHEALTHY).is_some(),
             shared: all("Shared").collect(),
+            names: by_first_word(all(Declaration::NAME)),
+            has_stable_addresses: last(Declaration::STABLE).is_some(),
+            tags: by_first_word(all(Declaration::TAG)),
+            drain_seconds: last("Drain").and_then(|seconds| seconds.parse().ok()).unwrap_or_default(),
             rules: Requirements::read("app.service", text).unwrap_or_default(),
         }
     }
@@ -237,6 +261,18 @@ impl Description {
             Some((Store::of_source(&source.replace("%i", instance))?, *is_writable))
         })
     }
+}
+
+fn by_first_word<K: FromStr + Ord>(values: impl Iterator<Item = String>) -> BTreeMap<K, BTreeSet<String>> {
+    let mut groups: BTreeMap<K, BTreeSet<String>> = BTreeMap::new();
+    for value in values {
+        if let Some((word, rest)) = value.split_once(' ')
+            && let Ok(key) = word.parse()
+        {
+            groups.entry(key).or_default().insert(rest.to_owned());
+        }
+    }
+    groups
 }
 
 /// The name of the version with this sealed text.

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_catalog::schedule::rows::Phase;
 use corediscover_fleet::commands::scheduled::{MoveRequest, move_unit};
 use corediscover_host::console::{Console, EXIT_SUCCESS};
-use corediscover_host::hint::fault;
+use corediscover_host::hint::{causes, fault};
+use corediscover_scheduler::model::progress::{Progress, progress};
 use corediscover_scheduler::operations::interruption::Interruption;
 use corediscover_scheduler::operations::sealing::Sealer;
 
@@ -16,11 +18,12 @@ use super::ledger::Ledger;
 use super::remote::Remote;
 use super::revision::Request;
 use super::ssh::connect;
-use super::submission::{Signed, update_anchors};
+use super::submission::{Signed, destroy, update_anchors};
 use super::{Access, Reporter, UNCHANGED, diagnosis, refusal};
 use crate::model::REPLICAS_MAX;
 use crate::model::data::DataOptions;
 use crate::model::record::{Outcome, ROLLBACK, Record};
+use crate::model::restart::{self, Restart};
 use crate::model::rollout::Rollout;
 use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
@@ -194,29 +197,64 @@ impl Controller<'_> {
     pub(super) fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         let remote = &Remote::new(self.connection)?;
         let mut ledger = Ledger::read_idle(remote, self.application, reporter.console)?;
-        let (snapshot, mut units) =
-            (remote.existing(self.application, services)?, BTreeMap::<String, Vec<String>>::new());
-        for (name, _) in snapshot.replicas(self.application) {
-            if services.is_empty() || services.iter().any(|service| service == name.service) {
-                units.entry(name.service.to_owned()).or_default().push(name.unit());
-            }
-        }
-        if let Some(idle) = services.iter().find(|service| !units.contains_key(*service)) {
+        let snapshot = remote.existing(self.application, services)?;
+        let mut restarts = restart::plan(self.application, services, &snapshot);
+        if let Some(idle) = services.iter().find(|service| !restarts.contains_key(*service)) {
             return Err(fault(
                 format!("{idle} has no replicas"),
                 "to run a job again, use `corediscover app run`",
             ));
         }
+        let signed = sign_stand_ins(remote, &snapshot, &mut restarts, reporter.console);
         let (mut rollout, interruption, begin) = (
-            Rollout::restart(units, self.timeout),
+            Rollout::restart(&restarts, self.timeout),
             &*remote.process.defer_signals()?,
             remote.process.timestamp().as_second(),
         );
         let failure = ledger.locked(remote, |ledger| {
-            Driver { remote, ledger, interruption, reporter }.run(&mut rollout, &Signed::default())
+            let Some(failure) =
+                Driver { remote, ledger, interruption, reporter }.run(&mut rollout, &signed)?
+            else {
+                return Ok(None);
+            };
+            let error = diagnosis::explain(remote, &failure, begin);
+            // A stand-in keeps serving for a replica that has not come back.
+            let overview = remote.cluster.overview()?;
+            let is_back = |restart: &&Restart| {
+                restart.units.iter().all(|unit| progress(&overview, unit, None, true) == Progress::Done)
+            };
+            let needless = restarts.values().filter(is_back).flat_map(|restart| &restart.stand_in);
+            destroy(remote, &overview, needless.map(|wanted| wanted.unit.name.clone()))?;
+            Ok(Some(error))
         })?;
-        failure.map_or(Ok(EXIT_SUCCESS), |failure| Err(diagnosis::explain(remote, &failure, begin)))
+        failure.map_or(Ok(EXIT_SUCCESS), Err)
     }
+}
+
+/// A restart has never needed a signing key, so without one it continues without stand-ins.
+fn sign_stand_ins(
+    remote: &Remote<'_>,
+    snapshot: &Snapshot,
+    restarts: &mut BTreeMap<String, Restart>,
+    console: &mut dyn Console,
+) -> Signed {
+    let new = restarts.values().flat_map(|restart| &restart.stand_in).filter(|wanted| !wanted.is_stored);
+    let wanted: Vec<_> = new.map(|wanted| (wanted, Phase::Launched)).collect();
+    if wanted.is_empty() {
+        return Signed::default();
+    }
+    Signed::new(remote, &snapshot.overview, wanted.into_iter(), &Sealer::default(), console).unwrap_or_else(
+        |error| {
+            console.note(&format!(
+                "WARNING: a service with one replica is unavailable while it restarts: {}",
+                causes(&error)
+            ));
+            for restart in restarts.values_mut() {
+                restart.stand_in.take_if(|wanted| !wanted.is_stored);
+            }
+            Signed::default()
+        },
+    )
 }
 
 fn set_replicas(target: &mut Target, name: &str, count: u32) -> anyhow::Result<()> {

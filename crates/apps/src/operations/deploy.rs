@@ -21,15 +21,17 @@ use super::remote::{Remote, UPGRADE, check_abilities, machines_with_release_0_4}
 use super::revision::{Checked, Request};
 use super::ssh::connect;
 use super::{Access, Reporter, UNCHANGED, containers, refusal, spares, submission};
-use crate::model::clashes;
 use crate::model::compose::Project;
-use crate::model::data::{Claim, DataOptions, LeftBehind, Replacement, upgraded_services};
+use crate::model::data::{
+    Claim, DataOptions, LeftBehind, Replacement, services_that_gain_draining, upgraded_services,
+};
 use crate::model::plan::Plan;
 use crate::model::record::Revision;
 use crate::model::snapshot::Snapshot;
 use crate::model::summary::PlanRow;
 use crate::model::target::{Service, Target};
 use crate::model::translate::{Choice, Inputs, check_application, local_paths, translate};
+use crate::model::{clashes, shared_names};
 use crate::workstation::{Compose, ProjectOptions, read_local};
 
 /// The command's help describes the flags with the same names.
@@ -217,6 +219,16 @@ pub(super) fn deploy(
             "note: this deployment restarts the services of release 0.4 ({upgraded}). From now on, each replica keeps its \
              container through crashes and reboots, and without `restart:` it has finished when it exits with status 0"
         ));
+    }
+    let renewed =
+        Vec::from_iter(services_that_gain_draining(&checked.request.target, &checked.snapshot)).join(", ");
+    if !renewed.is_empty() {
+        reporter.console.note(&format!(
+            "note: this deployment restarts {renewed}, to give them stable addresses and draining"
+        ));
+    }
+    for note in shared_names::notes(&checked.request.target, &checked.snapshot) {
+        reporter.console.note(&note);
     }
     checked.warn(&remote, reporter);
     if options.dry_run {

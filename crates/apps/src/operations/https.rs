@@ -81,6 +81,21 @@ fn request(
             .request(&Request::Put { path: acme::PATH.to_owned(), body: serde_json::to_string(&change)? })?;
     }
     anyhow::ensure!(report.has_proxy, "no proxy uses ACME; run `corediscover doctor` on a machine");
+    // The operator may have removed the cause of a failure, so the backoff ends now.
+    let has_failed = |name: &&HostName| {
+        report
+            .certificates
+            .get(*name)
+            .is_some_and(|view| view.state != State::Valid && view.last_error.is_some() && !view.rate_limited)
+    };
+    let failed: Vec<&HostName> = names.iter().filter(has_failed).collect();
+    for name in &failed {
+        remote
+            .request(&Request::Put { path: format!("{}/{name}", acme::RENEW_PATH), body: String::new() })?;
+    }
+    if !failed.is_empty() {
+        report = remote.get(acme::PATH, &[])?;
+    }
     let is_awaited = |report: &Report, name: &HostName| {
         let view = report.certificates.get(name);
         report.error.is_none()
@@ -110,8 +125,8 @@ fn problem(report: &Report, name: &HostName) -> Option<String> {
     (view.state != State::Valid).then(|| match &view.unreachable {
         Some(reason) => format!(
             "{name} does not point at the cluster yet: {reason}. Point its DNS record at the machines, and open their ports 80 \
-             and 443; the certificate then follows by itself.\n  Last error: {error}"
+             and 443; the cluster keeps trying, and `corediscover acme renew {name}` on a machine, or another deployment, tries at once.\n  Last error: {error}"
         ),
-        None => format!("{name} has no valid certificate: {error}. The cluster keeps trying; run `corediscover acme status` on a machine"),
+        None => format!("{name} has no valid certificate: {error}. The cluster keeps trying; on a machine, `corediscover acme status` shows when, and `corediscover acme renew {name}` tries at once"),
     })
 }

@@ -75,6 +75,9 @@ pub struct Host {
     pub routed: bool,
     pub certificate: Option<Certificate>,
     pub progress: Progress,
+    /// The token of the latest challenge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
 }
 
 /// Each kind of order has its own share of the CA's rate limit, so that failing names cannot delay the others.

@@ -64,6 +64,11 @@ pub enum AcmeCommand {
         order: Option<(i64, OrderKind)>,
         certificate: Option<Box<Certificate>>,
     },
+    /// Makes the proxies respond to a challenge. Requires [`TOKENS_PROTOCOL`](super::TOKENS_PROTOCOL).
+    SetToken {
+        name: HostName,
+        token: String,
+    },
 }
 
 impl fmt::Display for AcmeCommand {
@@ -76,6 +81,7 @@ impl fmt::Display for AcmeCommand {
             Self::SetError(_) => f.write_str("set the error"),
             Self::SetRoutes { routed, .. } => write!(f, "set {} names", routed.len()),
             Self::Update { name, .. } => write!(f, "update {name}"),
+            Self::SetToken { name, .. } => write!(f, "set the token of {name}"),
         }
     }
 }
@@ -87,6 +93,7 @@ impl Acme {
         next.execute(command);
         let affects_proxies = match command {
             AcmeCommand::Update { certificate, .. } => certificate.is_some(),
+            AcmeCommand::SetToken { .. } => true,
             AcmeCommand::SetRoutes { .. } => !next.hosts.keys().eq(self.hosts.keys()),
             _ => next.settings != self.settings || next.account != self.account,
         };
@@ -113,6 +120,11 @@ impl Acme {
                 self.error = None;
                 if let Some(host) = self.hosts.get_mut(name).map(Arc::make_mut) {
                     (host.progress.renew_at, host.progress.retry_at, host.progress.error) = (0, 0, None);
+                }
+            }
+            AcmeCommand::SetToken { name, token } => {
+                if let Some(host) = self.hosts.get_mut(name).map(Arc::make_mut) {
+                    host.token = Some(token.clone());
                 }
             }
             AcmeCommand::SetAccount(account) => self.account.clone_from(account),

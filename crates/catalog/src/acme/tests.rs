@@ -134,3 +134,13 @@ fn commands_and_table_keep_the_format_of_protocol_13() {
         &[ServerQuery::AcmeReport(5), ServerQuery::AcmeBundle("m1".into())],
     );
 }
+
+#[test]
+fn tokens_keep_the_format_of_protocol_14() {
+    let token = AcmeCommand::SetToken { name: name("example.com"), token: "token-1".into() };
+    assert_recorded::<Acme>(
+        include_bytes!("../../../../tests/fixtures/protocol-14/acme"),
+        issued("chain").into_iter().chain([token]).map(TableCommand::Acme).collect(),
+        &[ServerQuery::AcmeBundle("m1".into())],
+    );
+}

@@ -22,6 +22,9 @@ pub struct Bundle {
     pub thumbprint: String,
     /// The names for which the proxy responds to challenges, each with its certificate and key in PEM format.
     pub hosts: BTreeMap<HostName, Option<Secret>>,
+    /// The token of each name's latest challenge. With `None`, the tokens are unknown, so the proxy responds to all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<BTreeMap<HostName, String>>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +110,12 @@ impl Acme {
             registered: self.proxies.contains_key(&node.to_ascii_lowercase()),
             thumbprint: self.current_account().map(|account| account.thumbprint.clone()).unwrap_or_default(),
             hosts: self.covered().map(|(name, host)| (name.clone(), pem(host))).collect(),
+            tokens: None,
         }
+    }
+
+    pub fn tokens(&self) -> BTreeMap<HostName, String> {
+        self.covered().filter_map(|(name, host)| Some((name.clone(), host.token.clone()?))).collect()
     }
 
     /// The time from which a name needs a new certificate, apart from any backoff.

@@ -2,8 +2,10 @@
 //!
 //! The cluster's range is divided into one subnet for each network, and each subnet into one block for each machine.
 //! The log therefore assigns only two kinds of numbers: one to each network, and a slot to each machine.
+//! No container has the first or the last address of a block, so these are the network's [`StablePool`].
 
 mod command;
+mod pool;
 mod settings;
 mod table;
 #[cfg(test)]
@@ -11,11 +13,12 @@ mod tests;
 mod validation;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::command::{Join, NetworkCommand, NetworkError};
+pub use self::pool::StablePool;
 pub use self::settings::{PORT_DEFAULT, RequestedSettings, Settings, gateway};
 pub use self::table::ContainerNetwork;
 pub use self::validation::{check_name, check_public_key};
@@ -26,6 +29,11 @@ pub const DEFAULT_NETWORK: &str = "corediscover";
 pub const DOCKER_LABEL: &str = "corediscover.network";
 /// The name of the WireGuard device.
 pub const DEVICE: &str = "wg-corediscover";
+/// The address of each machine's resolver for containers.
+pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 1);
+/// The source that a container sees if the proxy cannot pass on the address of a client. RFC 7600 reserves it as a
+/// dummy address, and it is in no private range.
+pub const OUTSIDE_CLIENT: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
 /// The response of `GET /v1/network/topology`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

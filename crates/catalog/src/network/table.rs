@@ -11,7 +11,7 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use super::settings::NETWORKS_MAX;
-use super::{DEFAULT_NETWORK, Join, NetworkCommand, NetworkError, Peer, Settings, Topology};
+use super::{DEFAULT_NETWORK, Join, NetworkCommand, NetworkError, Peer, Settings, StablePool, Topology};
 
 /// The container network's settings, networks and peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,19 @@ impl ContainerNetwork {
     /// The subnet of a network; `None` if the network does not exist or no machine takes part.
     pub fn subnet(&self, name: &str) -> Option<Ipv4Net> {
         self.settings?.subnet(*self.networks.get(name)?)
+    }
+
+    /// The stable addresses of a network; `None` if it has no subnet.
+    pub fn pool(&self, name: &str) -> Option<StablePool> {
+        Some(StablePool { subnet: self.subnet(name)?, block_prefix: self.settings?.block_prefix })
+    }
+
+    pub fn range(&self) -> Option<Ipv4Net> {
+        self.settings.map(|settings| settings.range)
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.networks.keys().map(String::as_str)
     }
 
     pub fn topology(&self) -> Topology {

@@ -21,6 +21,11 @@ pub const ANCHOR_PREFIX: &str = "app-data.";
 pub const JOB_PREFIX: &str = "job-";
 pub const RUN_PREFIX: &str = "run-";
 
+/// The KV entry with the revisions of an application has this prefix and the application's name.
+pub const RECORD_PREFIX: &str = "corediscover/apps/";
+/// The number of replicas in one application.
+pub const REPLICAS_MAX: u32 = 256;
+
 /// The start of a unit's command that runs our binary. Every way of installing it uses one of these directories.
 pub const PROGRAM: &str = "/usr/bin/env PATH=/opt/bin:/usr/local/bin:/usr/bin:/bin corediscover";
 
@@ -37,6 +42,13 @@ impl<'a> UnitName<'a> {
     pub fn parse(name: &'a str) -> Option<Self> {
         let (stem, instance) = name.strip_prefix(PREFIX)?.strip_suffix(".service")?.split_once('@')?;
         // The name of a Compose project has no dots, but that of a service may.
+        let (application, service) = stem.split_once('.')?;
+        Some(Self { application, service, instance })
+    }
+
+    /// The inverse of [`Self::container`].
+    pub fn of_container(name: &'a str) -> Option<Self> {
+        let (stem, instance) = name.strip_prefix(PREFIX)?.rsplit_once('.')?;
         let (application, service) = stem.split_once('.')?;
         Some(Self { application, service, instance })
     }
@@ -99,6 +111,12 @@ impl Declaration {
     pub const RESTARTS_UNHEALTHY: &'static str = "RestartsUnhealthy";
     /// A route or a port that the service is meant to serve.
     pub const EXPOSES: &'static str = "Exposes";
+    /// A network, a space, and one of the service's names in that network.
+    pub const NAME: &'static str = "Name";
+    /// Set if the service's names resolve to stable addresses.
+    pub const STABLE: &'static str = "StableAddresses";
+    /// A port of the container, a space, and one of the proxy's tags for that port.
+    pub const TAG: &'static str = "Tag";
     /// Another service of the application that may write to the same data at the same time.
     pub const SHARES_DATA_WITH: &'static str = "SharesDataWith";
 

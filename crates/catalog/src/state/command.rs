@@ -16,6 +16,7 @@ use super::tables::prepared_queries::PreparedQueryError;
 use super::tables::sessions::Sessions;
 use super::tables::{Holder, Table as _, TableCommand};
 use super::txn::{self, TxnAnswer, TxnOp};
+use crate::acme::{AcmeCommand, TOKENS_PROTOCOL};
 
 /// One change to the catalog. The only input of [`super::Catalog::apply`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -110,6 +111,7 @@ impl Command {
             Self::Protocol { number } => *number,
             Self::Table(TableCommand::Schedule(command)) => command.protocol(),
             Self::Table(TableCommand::ClusterCa(command)) => command.protocol(),
+            Self::Table(TableCommand::Acme(AcmeCommand::SetToken { .. })) => TOKENS_PROTOCOL,
             Self::Table(command) => command.protocol().max(crate::state::syntax_version::of(command)),
             Self::Batch(commands) => commands.iter().map(Self::protocol).max().unwrap_or(protocol::FIRST),
             Self::KvWrite(write) if write.condition.is_lock() => Sessions::PROTOCOL,

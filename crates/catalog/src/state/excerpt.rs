@@ -56,6 +56,7 @@ impl Selection {
                     && others.into_iter().all(|other| may.allows(other, Access::Read))
             }
             Self::Table(TableName::ContainerNetwork) => may.allows(Resource::Operator, Access::Read),
+            Self::Table(TableName::Applications) => may.reads_all(Kind::Service),
             Self::Table(name) if *name != TableName::Coordinates => false,
             _ => may.reads_all(Kind::Node) && may.reads_all(Kind::Service),
         }

@@ -18,6 +18,10 @@ impl Catalog {
         self.kv_reader(None).query(query).0
     }
 
+    pub fn kv_value(&self, key: &str) -> Option<&[u8]> {
+        self.kv.get(key).map(|entry| &*entry.value)
+    }
+
     /// A reader for which only the keys that `may` allows have ever been written. `None` allows all keys.
     pub(super) fn kv_reader<'a>(&'a self, may: Option<&'a Permissions>) -> KvReader<'a> {
         KvReader { catalog: self, may }

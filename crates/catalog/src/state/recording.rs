@@ -11,10 +11,13 @@ type Recording = (Vec<TableCommand>, Bytes, Vec<(ServerQuery, ServerAnswer)>);
 
 impl Catalog {
     pub(crate) fn after_commands(commands: impl IntoIterator<Item = TableCommand>) -> Self {
+        Self::with_protocol(protocol::CURRENT, commands)
+    }
+
+    fn with_protocol(number: u32, commands: impl IntoIterator<Item = TableCommand>) -> Self {
         let mut catalog = Self::default();
-        for command in [Command::Protocol { number: protocol::CURRENT }]
-            .into_iter()
-            .chain(commands.into_iter().map(Command::Table))
+        for command in
+            [Command::Protocol { number }].into_iter().chain(commands.into_iter().map(Command::Table))
         {
             catalog.apply(catalog.index() + 1, &command).result.unwrap();
         }
@@ -36,7 +39,8 @@ pub(crate) fn assert_recorded<T: Listed>(
     commands: Vec<TableCommand>,
     queries: &[ServerQuery],
 ) {
-    let catalog = Catalog::after_commands(commands.clone());
+    let needed = commands.iter().map(|command| Command::Table(command.clone()).protocol()).max().unwrap();
+    let catalog = Catalog::with_protocol(needed, commands.clone());
     let reads: Vec<_> = queries.iter().map(|query| (query.clone(), catalog.server_query(query))).collect();
     let recorded: Recording = rmp_serde::from_slice(fixture).unwrap();
     assert_eq!(Catalog::from_bytes(&recorded.1).unwrap().table::<T>(), catalog.table::<T>());

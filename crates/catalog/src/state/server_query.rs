@@ -248,7 +248,8 @@ impl Catalog {
             }
             ServerQuery::AcmeBundle(node) => {
                 let table = self.table::<Acme>();
-                let rows = ServerRows::AcmeBundle(Box::new(table.bundle(node)));
+                let tokens = (self.protocol >= acme::TOKENS_PROTOCOL).then(|| table.tokens());
+                let rows = ServerRows::AcmeBundle(Box::new(Bundle { tokens, ..table.bundle(node) }));
                 ServerAnswer { index: table.bundle_index.max(1), rows }
             }
             ServerQuery::Backups(now) => {

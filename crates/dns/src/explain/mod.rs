@@ -5,6 +5,7 @@
 //! [`explain`] uses only the agent's own data. [`containers::add`] then adds one machine's unregistered
 //! containers, which are visible only to Docker.
 
+mod applications;
 mod chain;
 mod check;
 pub mod containers;

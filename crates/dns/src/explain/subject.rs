@@ -2,13 +2,14 @@
 
 use corediscover_base::count::counted;
 use corediscover_base::dns::{Name, RecordType};
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, Source};
 use corediscover_catalog::state::{Catalog, key_of};
 
 use super::chain::{self, LookupKind};
 use super::instances::{self, FoundInstance, container_of};
 use super::report::{Chain, Kind};
-use super::{Facts, wrong_name};
+use super::{Facts, applications, wrong_name};
 use crate::model::{Question, Target, Zones};
 
 /// The object that a name refers to.
@@ -17,6 +18,8 @@ pub(super) enum Subject<'a> {
     Target(Target),
     /// The instances with one service ID, or all instances of a container.
     Instances(Kind, Vec<FoundInstance<'a>>),
+    /// The services of applications that have a short name or a stable address.
+    Applications(Vec<UnitName<'a>>),
 }
 
 /// The summary of a subject, and the chains of its instances.
@@ -55,6 +58,11 @@ impl<'a> Subject<'a> {
             let name = service_name(facts, &first.service.name);
             return (Self::Instances(kind, found), name);
         }
+        let services = applications::find(facts, requested);
+        if let Some(first) = services.first() {
+            let name = service_name(facts, &first.catalog_name());
+            return (Self::Applications(services), name);
+        }
         match requested.parse::<Name>() {
             Ok(name) if requested.contains('.') => {
                 let target = match Question::parse(&name, record, zones).target {
@@ -77,6 +85,7 @@ impl<'a> Subject<'a> {
     pub(super) fn meaning(&self, facts: &Facts<'a>, network: Option<&str>) -> SubjectReport {
         let target = match self {
             Self::Instances(kind, found) => return of_instances(facts, *kind, found),
+            Self::Applications(services) => return applications::report(facts, services),
             Self::Target(target) => target,
         };
         let without_chains = |kind, subject: &str, summary: String| SubjectReport {

@@ -1,4 +1,4 @@
-//! `/v1/network`: the peers and named networks of the container network.
+//! `/v1/network`: the peers and named networks of the container network, and the addresses and routes of applications.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use corediscover_agent_core::acl::Caller;
 use corediscover_agent_core::handle::{ReadMode, Topic};
 use corediscover_catalog::acl::{Access, Resource};
+use corediscover_catalog::applications::{Applications, Routes};
 use corediscover_catalog::network::{
     ContainerNetwork, DEFAULT_NETWORK, Join, JoinRequest, NetworkCommand, Settings, check_name,
     check_public_key,
@@ -15,6 +16,7 @@ use corediscover_catalog::network::{
 use corediscover_catalog::state::{Catalog, Command, Reply, Service, TableCommand, TableName};
 use corediscover_gossip::{MemberStatus, TAG_NODE_ID};
 use corediscover_host::runtime::compute;
+use corediscover_registration::directory::Directory;
 
 use super::read::is_large;
 use crate::api::Api;
@@ -32,6 +34,24 @@ pub(crate) async fn topology(api: &Api, request: &Request) -> Result<ApiResponse
     let topic = Topic::Table(TableName::ContainerNetwork);
     let read = api.read(request, topic, Catalog::table_index::<ContainerNetwork>).await?;
     Ok(ApiResponse::value(&read.whole.table::<ContainerNetwork>().topology())?.meta(read.meta))
+}
+
+/// The permission for this route covers every row, because a machine that misses a container would reject its traffic.
+pub(crate) async fn directory(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let topics = [Topic::Discovery, Topic::Table(TableName::Applications)];
+    let read = api.read_unfiltered(request, topics, Directory::index).await?;
+    let build = || ApiResponse::value(&Directory::of(&read.whole, &api.agent.identity.node_name));
+    Ok(compute(read.is_large(), build).await?.meta(read.meta))
+}
+
+pub(crate) async fn routes(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let topic = Topic::Table(TableName::Applications);
+    let read = api.read(request, topic, Catalog::table_index::<Applications>).await?;
+    let services = read.catalog.table::<Applications>().routes();
+    // The range is only of use with a route, so a token that sees none does not learn it.
+    let range = read.whole.table::<ContainerNetwork>().range().filter(|_| !services.is_empty());
+    Ok(ApiResponse::value(&Routes { node: api.agent.identity.node_name.clone(), range, services })?
+        .meta(read.meta))
 }
 
 pub(crate) async fn join(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {

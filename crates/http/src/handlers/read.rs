@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corediscover_agent_core::acl::{Readable, Reading, Subject};
-use corediscover_agent_core::handle::{Freshness, ReadMode, blocking};
+use corediscover_agent_core::handle::{Freshness, ReadMode, Topic, blocking};
 use corediscover_catalog::encoding::json;
 use corediscover_catalog::state::{Catalog, Selection};
 use corediscover_host::runtime::compute;
@@ -121,6 +121,26 @@ impl Api {
             }
         }
         Ok(self.snapshot(request, &subject, index, &options, freshness))
+    }
+
+    /// Like [`Api::read`], for a route whose permission covers its whole response, and which depends on two topics.
+    pub(crate) async fn read_unfiltered(
+        &self,
+        request: &Request,
+        topics: [Topic; 2],
+        index: impl Fn(&Catalog) -> u64,
+    ) -> Result<Read, HttpError> {
+        let options = request.read_options(&self.agent.identity)?;
+        let [first, second] = topics.map(|topic| {
+            blocking(&self.agent.replica, topic, options.index, options.wait, |catalog| (index(catalog), ()))
+        });
+        tokio::select! {
+            biased;
+            _ = first => {}
+            _ = second => {}
+        }
+        let read = self.read_now(request).await?;
+        Ok(Read { meta: ReadMeta { index: index(&read.whole), ..read.meta }, ..read })
     }
 
     /// Like [`Api::read`], but with `?cached` reads the local replica without contacting the leader. The

@@ -1,5 +1,6 @@
 //! Reads and changes the kernel's links, routes and firewall rules.
 
+pub(crate) mod conntrack;
 mod programs;
 pub(crate) mod wireguard;
 
@@ -15,10 +16,14 @@ use crate::model::firewall::Rules;
 use crate::model::plan::Plan;
 use crate::model::routing::{Route, Routing};
 
+const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
+
 pub(crate) async fn routing() -> anyhow::Result<Routing> {
     let links = IP.run(&["-json", "address", "show"], "").await?;
     let routes = IP.run(&["-json", "-4", "route", "show", "table", "all"], "").await?;
+    let rules = IP.run(&["-json", "-4", "rule", "show"], "").await?;
     Ok(Routing {
+        rules: serde_json::from_str(&rules).context("cannot parse the output of `ip -json rule`")?,
         links: serde_json::from_str(&links).context("cannot parse the output of `ip -json address`")?,
         routes: serde_json::from_str(&routes).context("cannot parse the output of `ip -json route`")?,
     })
@@ -51,15 +56,14 @@ pub(crate) async fn with_rules<T>(evaluate: impl FnOnce(&Rules<'_>) -> T) -> any
     Ok(evaluate(&Rules::parse(&saved)?))
 }
 
-/// Runs the script that `script` derives from the current firewall rules.
-pub(crate) async fn change_rules(script: impl FnOnce(&Rules<'_>) -> String) -> anyhow::Result<()> {
-    let script = with_rules(script).await?;
+/// Runs a script that [`Rules`] has written.
+pub(crate) async fn change_rules(script: &str) -> anyhow::Result<()> {
     if !script.is_empty() {
         IPTABLES_RESTORE
-            .run(&["--noflush", "--wait"], &script)
+            .run(&["--noflush", "--wait"], script)
             .await
             .context("cannot change the firewall rules")?;
-        tracing::info!("updated the firewall rules");
+        tracing::info!(lines = script.lines().count(), "updated the firewall rules");
     }
     Ok(())
 }
@@ -71,6 +75,14 @@ pub(crate) fn enable_proxy_arp(plan: &Plan) -> anyhow::Result<()> {
         set_parameter(&format!("/proc/sys/net/ipv4/conf/{bridge}/proxy_arp"), "1")?;
     }
     Ok(())
+}
+
+pub(crate) fn is_forwarding() -> bool {
+    !bounded::read_to_string(IP_FORWARD).is_ok_and(|value| value.trim() == "0")
+}
+
+pub(crate) fn enable_forwarding() -> anyhow::Result<()> {
+    set_parameter(IP_FORWARD, "1")
 }
 
 fn set_parameter(path: &str, value: &str) -> anyhow::Result<()> {

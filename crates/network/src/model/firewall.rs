@@ -1,158 +1,124 @@
-//! The firewall rules that isolate the networks, as input for `iptables-restore --noflush`.
+//! Compares our chains with the kernel's, and writes the difference as input for `iptables-restore --noflush`.
 //!
 //! Each rule is written exactly as `iptables-save` prints it, so that the rules can be compared as text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::bail;
-use corediscover_catalog::network::DEVICE;
-
-use super::plan::{BRIDGE_PREFIX, Network, Plan};
+use anyhow::ensure;
 
 /// Docker evaluates this chain before its own rules, and keeps it when it restarts.
-const DOCKER_USER: &str = "DOCKER-USER";
+pub(super) const DOCKER_USER: &str = "DOCKER-USER";
+/// Begins the names of all our chains.
+pub(super) const PREFIX: &str = "COREDISCOVER-";
 
 /// One of our chains.
-struct Chain {
+pub(crate) struct Chain {
     table: &'static str,
-    name: &'static str,
-    /// The chains that jump to this one.
+    name: String,
+    /// The chains of others that jump to this one.
     parents: &'static [&'static str],
-    rules: fn(&Plan) -> Vec<String>,
+    rules: Vec<String>,
+    /// Whether the order of the rules has no effect, so that single rules can be added and deleted.
+    is_set: bool,
 }
 
-const CHAINS: [Chain; 5] = [
-    // Nothing jumps to DOCKER-USER before Docker has started, after a flush, or if Docker uses nftables.
-    Chain {
-        table: "filter",
-        name: "COREDISCOVER-FORWARD",
-        parents: &[DOCKER_USER, "FORWARD"],
-        rules: forward,
-    },
-    Chain { table: "filter", name: "COREDISCOVER-INPUT", parents: &["INPUT"], rules: input },
-    Chain { table: "filter", name: "COREDISCOVER-OUTPUT", parents: &["OUTPUT"], rules: output },
-    Chain { table: "nat", name: "COREDISCOVER-POSTROUTING", parents: &["POSTROUTING"], rules: postrouting },
-    Chain { table: "raw", name: "COREDISCOVER-PREROUTING", parents: &["PREROUTING"], rules: prerouting },
-];
-
-/// Traffic between containers and the outside returns from this chain, so Docker's and the operator's rules decide on it.
-fn forward(plan: &Plan) -> Vec<String> {
-    let range = plan.settings.range;
-    let mut rules = Vec::new();
-    for Network { subnet, block, bridge, .. } in &plan.networks {
-        rules.extend([
-            format!("-s {subnet} -d {block} -i {DEVICE} -o {bridge} -j ACCEPT"),
-            format!("-s {block} -d {subnet} -i {bridge} -o {DEVICE} -j ACCEPT"),
-            format!("-i {bridge} -o {bridge} -j ACCEPT"),
-        ]);
+impl Chain {
+    /// `name` lacks the [`PREFIX`].
+    pub(super) fn new(
+        table: &'static str,
+        name: &str,
+        parents: &'static [&'static str],
+        rules: Vec<String>,
+    ) -> Self {
+        Self { table, name: format!("{PREFIX}{name}"), parents, rules, is_set: false }
     }
-    // For a network without its masquerading, Docker forwards a connection to a port that this machine publishes
-    // directly to the other bridge, where its own isolation would drop the connection.
-    let published = format!("-m conntrack --ctstate DNAT --ctorigsrc {range} ! --ctorigdst 127.0.0.0/8");
-    rules.extend([
-        format!("-i {DEVICE} -j DROP"),
-        format!("-o {DEVICE} -j DROP"),
-        // Policy routing, as VPN clients use it, can send the range past our routes and thus past WireGuard.
-        format!("-d {range} ! -o {BRIDGE_PREFIX}+ -j DROP"),
-        format!("-o docker0 {published} -j ACCEPT"),
-        format!("-o br-+ {published} -j ACCEPT"),
-        format!("-d {range} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP"),
-    ]);
-    rules
+
+    /// A chain in which no two rules match the same packet.
+    pub(super) fn set(table: &'static str, name: &str, rules: Vec<String>) -> Self {
+        Self { is_set: true, ..Self::new(table, name, &[], rules) }
+    }
 }
 
-/// Remote containers must not reach this machine's own ports past the firewalls between the machines. `doctor` needs ICMP.
-fn input(_: &Plan) -> Vec<String> {
-    vec![
-        format!("-i {DEVICE} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"),
-        format!("-i {DEVICE} -p icmp -j ACCEPT"),
-        format!("-i {DEVICE} -j DROP"),
-    ]
+/// The output of `iptables-save`.
+#[derive(Default)]
+pub(crate) struct Rules<'a> {
+    /// The rules by table and chain.
+    chains: BTreeMap<(&'a str, &'a str), Vec<&'a str>>,
+    unreadable_tables: BTreeSet<&'a str>,
+    /// Whether the policy of the chain FORWARD is DROP.
+    pub drops_forwarded: bool,
 }
-
-/// The machine's own connections to containers must not bypass WireGuard either.
-fn output(plan: &Plan) -> Vec<String> {
-    let range = plan.settings.range;
-    vec![
-        format!("-o {DEVICE} -j RETURN"),
-        "-o lo -j RETURN".to_owned(),
-        format!("-d {range} ! -o {BRIDGE_PREFIX}+ -j DROP"),
-    ]
-}
-
-fn postrouting(plan: &Plan) -> Vec<String> {
-    let range = plan.settings.range;
-    vec![
-        format!("-o {DEVICE} -j ACCEPT"),
-        format!("-s {range} ! -d {range} ! -o {BRIDGE_PREFIX}+ -j MASQUERADE"),
-        // The responses from a published port must pass this machine, which reverses the translation.
-        format!("-s {range} -m conntrack --ctstate DNAT -j MASQUERADE"),
-    ]
-}
-
-/// Drops forged source addresses. Such packets could otherwise pass as part of a connection between two containers.
-fn prerouting(plan: &Plan) -> Vec<String> {
-    let range = plan.settings.range;
-    let mut rules = vec![
-        format!("! -s {range} -j RETURN"),
-        // Docker 28 appends a rule for each container, which drops packets that do not come from the container's bridge.
-        format!("-d {range} -i {DEVICE} -j ACCEPT"),
-    ];
-    rules.extend(
-        plan.networks.iter().map(|Network { block, bridge, .. }| format!("-s {block} -i {bridge} -j RETURN")),
-    );
-    rules.push("! -i lo -j DROP".to_owned());
-    rules
-}
-
-/// The output of `iptables-save`: the rules of each table and chain.
-pub(crate) struct Rules<'a>(BTreeMap<(&'a str, &'a str), Vec<&'a str>>);
 
 impl<'a> Rules<'a> {
     pub(crate) fn parse(saved: &'a str) -> anyhow::Result<Self> {
-        let mut chains: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        let mut table = "";
+        let (mut rules, mut table) = (Self::default(), "");
         for line in saved.lines().map(str::trim_end) {
             if let Some(name) = line.strip_prefix('*') {
                 table = name;
-            } else if let Some((chain, _policy)) =
-                line.strip_prefix(':').and_then(|rest| rest.split_once(' '))
+            } else if let Some((chain, policy)) = line.strip_prefix(':').and_then(|rest| rest.split_once(' '))
             {
-                chains.entry((table, chain)).or_default();
+                rules.chains.entry((table, chain)).or_default();
+                rules.drops_forwarded |=
+                    (table, chain) == ("filter", "FORWARD") && policy.starts_with("DROP");
             } else if let Some((chain, rule)) = line.strip_prefix("-A ").and_then(|rest| rest.split_once(' '))
             {
-                chains.entry((table, chain)).or_default().push(rule);
-            } else if let Some(chain) = CHAINS
-                .iter()
-                .find(|chain| line.starts_with(&format!("# Table `{}' ", chain.table)))
-                .filter(|_| line.contains("is incompatible"))
+                rules.chains.entry((table, chain)).or_default().push(rule);
+            } else if let Some((name, _)) =
+                line.strip_prefix("# Table `").and_then(|rest| rest.split_once("' is incompatible"))
             {
-                // The table would seem empty, and each repair would add our jumps once more.
-                bail!("iptables cannot read the table `{}`, because nft has added rules to it", chain.table);
+                rules.unreadable_tables.insert(name);
             }
         }
-        Ok(Self(chains))
+        ["filter", "nat", "raw"].into_iter().try_for_each(|table| rules.require_table(table))?;
+        Ok(rules)
     }
 
-    /// The script that restores our chains and the jumps to them. It is empty if they are complete.
-    pub(crate) fn changes(&self, plan: &Plan) -> String {
-        CHAINS.iter().map(|chain| transaction(chain, &self.changes_of(chain, plan))).collect()
+    /// An unreadable table would seem empty, and each repair would add our jumps once more.
+    fn require_table(&self, table: &str) -> anyhow::Result<()> {
+        ensure!(
+            !self.unreadable_tables.contains(table),
+            "iptables cannot read the table `{table}`, because nft has added rules to it"
+        );
+        Ok(())
     }
 
-    fn changes_of(&self, chain: &Chain, plan: &Plan) -> Vec<String> {
-        let Chain { table, name, .. } = *chain;
+    /// The script that leaves exactly these chains of ours in their tables, with the jumps to them. It is empty if they
+    /// are complete. A chain must precede those that jump to it.
+    pub(crate) fn changes(&self, wanted: &[Chain]) -> anyhow::Result<String> {
+        let mut script = String::new();
+        for table in wanted.iter().map(|chain| chain.table).collect::<BTreeSet<_>>() {
+            self.require_table(table)?;
+            let own = || wanted.iter().filter(|chain| chain.table == table);
+            let mut lines: Vec<String> = own().flat_map(|chain| self.changes_of(chain)).collect();
+            lines.extend(self.deletions(table, |name| own().all(|chain| chain.name != name)));
+            script += &transaction(table, &lines);
+        }
+        Ok(script)
+    }
+
+    fn changes_of(&self, chain: &Chain) -> Vec<String> {
+        let Chain { table, name, rules: wanted, .. } = chain;
+        let append = |rule: &str| format!("-A {name} {rule}");
         let mut lines = Vec::new();
-        let wanted = (chain.rules)(plan);
-        if self.0.get(&(table, name)).is_none_or(|found| *found != wanted) {
-            // Declaring a chain creates or flushes it.
-            lines.push(format!(":{name} - [0:0]"));
-            lines.extend(wanted.iter().map(|rule| format!("-A {name} {rule}")));
+        match self.chains.get(&(*table, name.as_str())) {
+            Some(found) if chain.is_set => {
+                let mut missing: BTreeSet<&str> = wanted.iter().map(String::as_str).collect();
+                let obsolete = found.iter().filter(|rule| !missing.remove(**rule));
+                lines.extend(obsolete.map(|rule| format!("-D {name} {rule}")));
+                lines.extend(missing.into_iter().map(append));
+            }
+            Some(found) if found == wanted => {}
+            _ => {
+                // Declaring a chain creates or flushes it.
+                lines.push(format!(":{name} - [0:0]"));
+                lines.extend(wanted.iter().map(|rule| append(rule)));
+            }
         }
         for &parent in chain.parents {
-            let jumps = self.jumps(chain, parent);
+            let jumps = self.jumps(table, parent, name);
             // An earlier RETURN in DOCKER-USER would skip the isolation. Elsewhere, other programs compete for the top.
             if parent == DOCKER_USER && jumps != [0] || jumps.is_empty() {
-                if parent == DOCKER_USER && !self.0.contains_key(&(table, parent)) {
+                if parent == DOCKER_USER && !self.chains.contains_key(&(*table, parent)) {
                     lines.push(format!("-N {parent}"));
                 }
                 lines.extend(jumps.iter().map(|_| format!("-D {parent} -j {name}")));
@@ -164,31 +130,37 @@ impl<'a> Rules<'a> {
 
     /// The script that removes our chains and the jumps to them.
     pub(crate) fn removal(&self) -> String {
-        let present = CHAINS.iter().filter(|chain| self.0.contains_key(&(chain.table, chain.name)));
-        present
-            .map(|chain| {
-                let name = chain.name;
-                let mut lines = Vec::new();
-                for parent in chain.parents {
-                    lines.extend(self.jumps(chain, parent).iter().map(|_| format!("-D {parent} -j {name}")));
-                }
-                lines.extend([format!("-F {name}"), format!("-X {name}")]);
-                transaction(chain, &lines)
-            })
-            .collect()
+        let tables = self.chains.keys().map(|(table, _)| *table).collect::<BTreeSet<_>>();
+        tables.into_iter().map(|table| transaction(table, &self.deletions(table, |_| true))).collect()
     }
 
-    /// The positions of the jumps to `chain` among the rules of `parent`.
-    fn jumps(&self, chain: &Chain, parent: &'a str) -> Vec<usize> {
-        let rules = self.0.get(&(chain.table, parent)).into_iter().flatten().enumerate();
+    fn deletions(&self, table: &str, is_obsolete: impl Fn(&str) -> bool) -> Vec<String> {
+        let names = self.chains.keys().filter(|(other, _)| *other == table).map(|(_, name)| *name);
+        let (mut own, others): (Vec<&str>, Vec<&str>) = names.partition(|name| name.starts_with(PREFIX));
+        own.retain(|name| is_obsolete(name));
+        let mut lines = Vec::new();
+        for name in &own {
+            for parent in &others {
+                lines
+                    .extend(self.jumps(table, parent, name).iter().map(|_| format!("-D {parent} -j {name}")));
+            }
+            lines.push(format!("-F {name}"));
+        }
+        lines.extend(own.iter().map(|name| format!("-X {name}")));
+        lines
+    }
+
+    /// The positions of the jumps to the chain `name` among the rules of `parent`.
+    fn jumps(&self, table: &str, parent: &str, name: &str) -> Vec<usize> {
+        let rules = self.chains.get(&(table, parent)).into_iter().flatten().enumerate();
         rules
-            .filter(|(_, rule)| rule.strip_prefix("-j ") == Some(chain.name))
+            .filter(|(_, rule)| rule.strip_prefix("-j ") == Some(name))
             .map(|(position, _)| position)
             .collect()
     }
 }
 
 /// The kernel applies these lines at once, so no packet sees an empty chain.
-fn transaction(chain: &Chain, lines: &[String]) -> String {
-    if lines.is_empty() { String::new() } else { format!("*{}\n{}\nCOMMIT\n", chain.table, lines.join("\n")) }
+fn transaction(table: &str, lines: &[String]) -> String {
+    if lines.is_empty() { String::new() } else { format!("*{table}\n{}\nCOMMIT\n", lines.join("\n")) }
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corediscover_catalog::network::{Peer, Settings, Topology, gateway};
+use corediscover_catalog::network::{Peer, Settings, StablePool, Topology, gateway};
 use ipnet::Ipv4Net;
 
 /// Firewall rules for Docker's bridges, which match `br-*`, also cover ours. Docker's own names continue in hexadecimal.
@@ -32,6 +32,7 @@ pub(crate) struct Plan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Network {
     pub name: String,
+    pub number: u32,
     pub subnet: Ipv4Net,
     /// This machine's part of the subnet.
     pub block: Ipv4Net,
@@ -70,6 +71,18 @@ impl Plan {
         }))
     }
 
+    pub(crate) fn network(&self, name: &str) -> Option<&Network> {
+        self.networks.iter().find(|network| network.name == name)
+    }
+
+    /// The first and the last addresses of all blocks in the range, each as an address with a mask for iptables.
+    pub(crate) fn pool_patterns(&self) -> [String; 2] {
+        let Settings { range, block_prefix, .. } = self.settings;
+        let host_mask = Ipv4Addr::from_bits(StablePool { subnet: range, block_prefix }.host_mask());
+        [range.network(), range.network() | host_mask]
+            .map(|address| format!("{address}/{}", range.netmask() | host_mask))
+    }
+
     pub(crate) fn has_bridge(&self, bridge: &str) -> bool {
         self.networks.iter().any(|network| network.bridge == bridge)
     }
@@ -82,11 +95,20 @@ impl Network {
         // later network that gets the same number.
         let digest = crc32fast::hash(format!("{name} {subnet} {block}").as_bytes()) >> 8;
         let bridge = format!("{BRIDGE_PREFIX}{:02x}{digest:06x}", u8::try_from(number).ok()?);
-        Some(Self { name: name.to_owned(), subnet, block, bridge })
+        Some(Self { name: name.to_owned(), number, subnet, block, bridge })
     }
 
     pub(crate) fn gateway(&self) -> Ipv4Addr {
         gateway(self.block)
+    }
+
+    pub(crate) fn pool(&self) -> StablePool {
+        StablePool { subnet: self.subnet, block_prefix: self.block.prefix_len() }
+    }
+
+    /// The addresses of this machine's block that belong to the pool, and therefore to no container.
+    pub(crate) fn unassigned_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        self.reserved_addresses().map(|(_, address)| address)
     }
 
     /// Docker withholds the first and last address of the subnet. Reserving those of the block gives every machine room

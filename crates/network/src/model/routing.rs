@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use corediscover_catalog::network::DEVICE;
+use corediscover_catalog::network::{DEVICE, OUTSIDE_CLIENT};
 use ipnet::Ipv4Net;
 use serde::Deserialize;
 
+use super::client_address::{MARK, ROUTING_TABLE};
 use super::plan::{Network, Plan, is_own_bridge};
 use super::status::{Problem, ProblemKind};
 
@@ -67,7 +68,13 @@ impl Route {
 
     /// The arguments of `ip route` that describe this route, if it is one of ours.
     fn as_own(&self) -> Option<String> {
-        let destination = self.destination().filter(|_| self.protocol == PROTOCOL && self.table.is_none())?;
+        if self.protocol != PROTOCOL {
+            return None;
+        }
+        if let Some(table) = &self.table {
+            return Some(local_route(&self.dst, table));
+        }
+        let destination = self.destination()?;
         match &self.dev {
             Some(device) => Some(device_route(destination, device, self.prefsrc?)),
             None => Some(fallback_route(destination)),
@@ -79,24 +86,50 @@ fn device_route(destination: Ipv4Net, device: &str, source: Ipv4Addr) -> String 
     format!("{destination} dev {device} src {source} proto {PROTOCOL}")
 }
 
+/// Delivers packets to this machine. Unlike an address on a device, such a route is invisible to programs that choose
+/// an address to advertise.
+fn local_route(destination: &str, table: &str) -> String {
+    format!("local {destination} dev lo table {table} metric {FALLBACK_METRIC} proto {PROTOCOL}")
+}
+
+fn local_routes() -> [String; 2] {
+    [local_route(&OUTSIDE_CLIENT.to_string(), "local"), local_route("default", ROUTING_TABLE)]
+}
+
+/// The arguments of `ip rule`. The rule precedes those of VPN clients, which would send the packets into their tunnel.
+///
+/// Without `from`, the reverse path check would find the container's address to be local if `src_valid_mark` is set.
+/// systemd-networkd deletes foreign rules, except for the kernel's.
+fn marked_rule(range: Ipv4Net) -> String {
+    format!("from {range} fwmark {MARK} table {ROUTING_TABLE} priority {PROTOCOL} protocol kernel")
+}
+
 /// Makes connections to an unknown network fail at once, and keeps Docker from choosing the range for other networks.
 fn fallback_route(range: Ipv4Net) -> String {
     format!("unreachable {range} metric {FALLBACK_METRIC} proto {PROTOCOL}")
 }
 
 /// The kernel routes the whole subnet to the bridge. The two halves of the subnet override that route, and the block
-/// overrides them in turn.
+/// overrides them in turn. The bridge responds to ARP requests for the block's stable addresses only if they lead elsewhere.
 fn routes_of(network: &Network) -> impl Iterator<Item = String> {
     let halves = network.subnet.subnets(network.subnet.prefix_len() + 1).into_iter().flatten();
-    let remote = halves.map(|half| device_route(half, DEVICE, network.gateway()));
+    let remote = halves.chain(network.unassigned_addresses().map(Ipv4Net::from));
+    let remote = remote.map(|destination| device_route(destination, DEVICE, network.gateway()));
     std::iter::once(device_route(network.block, &network.bridge, network.gateway())).chain(remote)
 }
 
-/// The machine's links, and the IPv4 routes of all its tables.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Rule {
+    table: String,
+}
+
+/// The machine's links, and the IPv4 routes of all its tables with the rules that select among them.
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     pub links: Vec<Link>,
     pub routes: Vec<Route>,
+    pub rules: Vec<Rule>,
 }
 
 impl Routing {
@@ -130,13 +163,21 @@ impl Routing {
             commands.extend(self.bridge_changes(network));
         }
         let mut wanted = vec![fallback_route(plan.settings.range)];
+        wanted.extend(local_routes());
         wanted.extend(plan.networks.iter().flat_map(routes_of));
         let mut obsolete: BTreeSet<String> = self.routes.iter().filter_map(Route::as_own).collect();
         wanted.retain(|route| !obsolete.remove(route));
         commands.extend(obsolete.iter().map(|route| format!("route delete {route}")));
         commands.extend(wanted.iter().map(|route| format!("route add {route}")));
+        commands.extend(
+            (!self.has_marked_rule()).then(|| format!("rule add {}", marked_rule(plan.settings.range))),
+        );
         commands.extend(self.reassigned_addresses(plan));
         commands
+    }
+
+    fn has_marked_rule(&self) -> bool {
+        self.rules.iter().any(|rule| rule.table == ROUTING_TABLE)
     }
 
     /// An obsolete bridge stays until its containers are removed, but its address may now belong to a peer.
@@ -182,7 +223,8 @@ impl Routing {
         let routes =
             self.routes.iter().filter_map(Route::as_own).map(|route| format!("route delete {route}"));
         let links = self.bridges().chain(self.link(DEVICE).map(|_| DEVICE));
-        routes.chain(links.map(|link| format!("link delete {link}"))).collect()
+        let rule = self.has_marked_rule().then(|| format!("rule delete table {ROUTING_TABLE}"));
+        routes.chain(rule).chain(links.map(|link| format!("link delete {link}"))).collect()
     }
 
     /// Describes the widest foreign route that overlaps the range.

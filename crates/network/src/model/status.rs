@@ -18,6 +18,8 @@ pub struct Status {
     pub networks: Vec<NetworkStatus>,
     /// The other machines.
     pub peers: Vec<PeerStatus>,
+    #[serde(default)]
+    pub stable_addresses: Vec<StableAddress>,
     /// The problems of this machine. A peer without a handshake is not among them, because it may just be down.
     pub problems: Vec<Problem>,
 }
@@ -47,6 +49,26 @@ pub struct NetworkStatus {
     pub block: Ipv4Net,
     /// The number of running containers on this machine, or `None` if Docker does not have the network.
     pub containers: Option<usize>,
+}
+
+/// An address to which a service's names resolve.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StableAddress {
+    pub application: String,
+    pub service: String,
+    pub replica: u32,
+    pub network: String,
+    pub address: Ipv4Addr,
+    /// `None` if this machine refuses connections to the address.
+    pub target: Option<StableTarget>,
+}
+
+/// The container to which this machine forwards a stable address.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StableTarget {
+    pub container: String,
+    pub node: String,
+    pub address: Ipv4Addr,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,11 +112,13 @@ pub enum ProblemKind {
     /// A deleted network still has containers.
     Leftover,
     FullBlock,
+    /// The names, the stable addresses or the published ports of applications do not work fully.
+    Applications,
 }
 
 impl ProblemKind {
     /// Whether the running containers of all networks can communicate in spite of the problem.
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::Leftover | Self::FullBlock)
+        matches!(self, Self::Leftover | Self::FullBlock | Self::Applications)
     }
 }

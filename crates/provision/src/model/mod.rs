@@ -40,6 +40,7 @@ pub mod template;
 mod tests;
 pub mod tokens;
 pub mod units;
+pub mod upgrade;
 pub mod vagrant;
 pub mod wan;
 mod yaml;

@@ -8,12 +8,20 @@ use super::directives::Directives;
 use super::render::{RenderError, render};
 use super::spec::Spec;
 use super::units::{Manager, UnitFile};
+use super::upgrade::PROXY_SETTINGS;
 
 pub const PROXY: &str = "corediscover-proxy.service";
 /// The variable that stands for the flag `--only-routes`.
 pub const ONLY_ROUTES_VARIABLE: &str = "COREDISCOVER_PROXY_ONLY_ROUTES";
 /// The drop-in with which `fleet up --apps` sets that variable.
 pub const ONLY_ROUTES_DROP_IN: &str = "corediscover-only-routes.conf";
+
+/// The variable that stands for the flag `--ipv6`.
+pub const IPV6_VARIABLE: &str = "COREDISCOVER_PROXY_IPV6";
+/// The KV entry that overrides that flag.
+pub const IPV6_KEY: &str = "service/haproxy/ipv6";
+/// The variable with which the proxy leaves HAProxy running during a restart of its unit.
+pub const HAND_OVER_VARIABLE: &str = "COREDISCOVER_PROXY_HAND_OVER";
 
 pub fn only_routes_drop_in() -> String {
     format!(
@@ -27,7 +35,7 @@ pub fn only_routes_drop_in() -> String {
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError> {
-    unit_file_with(spec, &AcmeOptions::default(), manager)
+    unit_file_with(spec, &AcmeOptions::default(), false, manager)
 }
 
 #[derive(Serialize)]
@@ -35,11 +43,14 @@ struct Values<'a> {
     #[serde(flatten)]
     unit: ClientUnit<'a>,
     flags: String,
+    ipv6: bool,
+    hand_over: &'static str,
 }
 
 pub(super) fn unit_file_with(
     spec: &Spec,
     acme: &AcmeOptions,
+    ipv6: bool,
     manager: Manager,
 ) -> Result<UnitFile, RenderError> {
     let mut directives = Directives::new(spec, manager);
@@ -48,6 +59,7 @@ pub(super) fn unit_file_with(
     // HAProxy rejects a configuration with a regular expression if PCRE's JIT compiler cannot work.
     directives.allow_generated_code();
     let flags = acme.pairs().map(|(name, value)| format!(" --{}={value}", name.replace('_', "-"))).collect();
-    let values = Values { unit: ClientUnit::new(spec, manager, directives), flags };
+    let values =
+        Values { unit: ClientUnit::new(spec, manager, directives), flags, ipv6, hand_over: PROXY_SETTINGS };
     Ok(UnitFile { name: PROXY, text: render("proxy", &values)? })
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corediscover_catalog::acme::{Bundle, HostName, PROXY_PATH, ProxyRegistration};
+use corediscover_catalog::acme::{Bundle, HostName, PROXY_PATH, ProxyRegistration, is_token};
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::hint::causes;
 use tokio::sync::{Notify, watch};
@@ -133,6 +133,10 @@ impl Follower {
         bundle.thumbprint.retain(|character| character.is_ascii_alphanumeric() || "-_".contains(character));
         let is_valid = |name: &HostName| name.as_str().parse().as_ref() == Ok(name);
         bundle.hosts.retain(|name, _| is_valid(name));
+        bundle
+            .tokens
+            .iter_mut()
+            .for_each(|tokens| tokens.retain(|name, token| is_valid(name) && is_token(token)));
         // HAProxy would prefer an exact name to the operator's wildcard.
         // The name stays, because the CA may send the challenge for another proxy to this one.
         for (name, pem) in &mut bundle.hosts {

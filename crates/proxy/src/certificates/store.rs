@@ -2,6 +2,7 @@
 //!
 //! A renewal uses HAProxy's runtime API, because a reload would limit all open connections to one more hour.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -25,6 +26,10 @@ fn state(pem: Option<&Secret>) -> &'static str {
     if pem.is_some() { SECURED } else { PENDING }
 }
 
+fn token_keys(bundle: &Bundle) -> BTreeSet<String> {
+    bundle.tokens.iter().flatten().map(|(name, token)| format!("{name}/{token}")).collect()
+}
+
 impl CertificateStore {
     pub(crate) fn new(run_directory: &Path) -> Self {
         let (directory, map) = (run_directory.join("acme-certificates"), run_directory.join("acme-hosts"));
@@ -45,6 +50,7 @@ impl CertificateStore {
                 .values()
                 .any(Option::is_some)
                 .then(|| self.directory.display().to_string()),
+            knows_tokens: bundle.tokens.is_some(),
         })
     }
 
@@ -62,8 +68,9 @@ impl CertificateStore {
         for (name, pem) in self.wanted.hosts.iter().filter_map(|(name, pem)| Some((name, pem.as_ref()?))) {
             write_atomic(&self.file(name), pem.expose().as_bytes(), MODE_PRIVATE)?;
         }
+        let hosts = self.wanted.hosts.iter().map(|(name, pem)| format!("{name} {}\n", state(pem.as_ref())));
         let map: String =
-            self.wanted.hosts.iter().map(|(name, pem)| format!("{name} {}\n", state(pem.as_ref()))).collect();
+            hosts.chain(token_keys(&self.wanted).iter().map(|key| format!("{key} {PENDING}\n"))).collect();
         write_atomic(&self.map, map.as_bytes(), MODE_PRIVATE)
     }
 
@@ -107,6 +114,14 @@ impl CertificateStore {
             run(process, &format!("del map {map} {name}"), "").await?;
         }
         self.loaded.hosts.retain(|name, _| wanted.contains_key(name));
+        let (old, new) = (token_keys(&self.loaded), token_keys(&self.wanted));
+        for key in new.difference(&old) {
+            run(process, &format!("add map {map} {key} {PENDING}"), "").await?;
+        }
+        for key in old.difference(&new) {
+            run(process, &format!("del map {map} {key}"), "").await?;
+        }
+        self.loaded.tokens.clone_from(&self.wanted.tokens);
         Ok(true)
     }
 

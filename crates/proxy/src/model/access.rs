@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use corediscover_base::address::networks::Network;
 
+use super::preferences::normalised;
 use super::route::Route;
 
 /// The maximum number of networks, and of different tags with routes, of a restricted service. Its networks
@@ -25,11 +26,7 @@ impl AddressList {
     pub(super) fn parse(allows: bool, value: &str) -> Result<Self, String> {
         let network = |item: &str| {
             let (_, text) = item.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("ip"))?;
-            let base = text.parse::<Network>().ok()?.base();
-            Some(match text.split_once('/') {
-                Some((_, bits)) => format!("{base}/{}", bits.parse::<u8>().ok()?),
-                None => base.to_string(),
-            })
+            normalised(text)
         };
         let networks = value.split(',').map(|item| {
             network(item).ok_or_else(|| {

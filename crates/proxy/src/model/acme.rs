@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
-use corediscover_catalog::acme::{Acme, CHALLENGE_PATH, HostName, ProxyFlags};
+use corediscover_catalog::acme::{Acme, CHALLENGE_PATH, HostName, PROBE_TOKEN, ProxyFlags};
+use corediscover_catalog::applications::Applications;
 use corediscover_catalog::state::Catalog;
 use corediscover_provision::model::spec::Domain;
 
 use super::Settings;
+use super::applications::with_placeholders;
 use super::config::{HTTP_PORT, HTTPS_PORT, quoted};
+use super::forwarding::CLAIMS_HTTPS;
 use super::instance::{Instance, services_of};
 use super::lookups::HOST;
 use super::route::Route;
@@ -31,6 +34,8 @@ pub(crate) struct AcmeRules {
     pub(crate) map: String,
     /// The directory of the certificates; `None` while there are none.
     pub(crate) directory: Option<String>,
+    /// Whether the map also has the key `NAME/TOKEN` for each of the cluster's challenges.
+    pub(crate) knows_tokens: bool,
 }
 
 impl AcmeRules {
@@ -39,15 +44,23 @@ impl AcmeRules {
         const IS_PLAIN: &str = "!{ ssl_fc }";
         let Self { thumbprint, map, .. } = self;
         writeln!(text, "    http-request set-var(txn.acme) {HOST},map_str({})", quoted(map))?;
+        let is_challenge = format!("{{ var(txn.acme) -m found }} {{ path_beg {CHALLENGE_PATH} }}");
+        let mut is_own = is_challenge.clone();
+        // Other tokens belong to a service with its own ACME client.
+        if self.knows_tokens {
+            writeln!(text, "    http-request set-var(txn.token) path,field(-1,/) if {is_challenge}")?;
+            write!(is_own, " {{ {HOST},concat(/,txn.token),map_str({}) -m found }}", quoted(map))?;
+            write!(is_own, " || {is_challenge} {{ var(txn.token) -m str {PROBE_TOKEN} }}")?;
+        }
         // The response repeats a part of the URL, so browsers must not interpret it.
         writeln!(
             text,
             "    http-request return status 200 content-type text/plain lf-string '%[path,field(-1,/)].{thumbprint}' \
-             hdr x-content-type-options nosniff if {{ var(txn.acme) -m found }} {{ path_beg {CHALLENGE_PATH} }}"
+             hdr x-content-type-options nosniff if {is_own}"
         )?;
         // Behind a load balancer that terminates TLS, the redirects would never end.
         let condition = format!(
-            "{IS_PLAIN} {{ var(txn.acme) -m str {SECURED} }} !{{ req.hdr(x-forwarded-proto) -i https }}"
+            "{IS_PLAIN} {{ var(txn.acme) -m str {SECURED} }} !{CLAIMS_HTTPS} !{{ path_beg {CHALLENGE_PATH} }}"
         );
         let mut redirect = |port: &str, more: &str| {
             writeln!(
@@ -82,7 +95,7 @@ pub fn certificate_names(catalog: &Catalog) -> BTreeSet<HostName> {
         acme.proxies.values().filter(|_| acme.settings.is_on()).map(|proxy| &proxy.flags).collect();
     let mut names = BTreeSet::new();
     for flags in variants {
-        let mut services = services_of(catalog);
+        let mut services = with_placeholders(services_of(catalog), &catalog.table::<Applications>().routes());
         if flags.only_routes {
             services.values_mut().flat_map(Arc::make_mut).for_each(Instance::drop_named_routes);
         }

@@ -29,6 +29,11 @@ impl Build {
         alerts.contains(&format!("unknown option '{IDLE_CLOSE}"))
     }
 
+    /// Whether any option keeps it from making HTTP/2 clients repeat a POST (HAProxy's issue 3414).
+    pub(super) fn can_prevent_repeats(self) -> bool {
+        self.version >= (3, 0)
+    }
+
     /// Whether it warns if it is started as root without a `chroot` directive.
     pub(super) fn expects_chroot(self) -> bool {
         self.version >= (3, 4)

@@ -5,18 +5,20 @@
 //! When started as root, HAProxy binds its ports and then runs as user 65534. It uses no chroot, because the
 //! unit or the container restricts its access to files.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use super::acme::AcmeRules;
-use super::build::{Build, IDLE_CLOSE};
-use super::groups::{CLOSED, Kind, UNKNOWN};
+use super::build::Build;
+use super::client_address::Source;
+use super::groups::Kind;
 use super::rules::HostHeader;
 use super::runtime::{server, server_id};
 use super::site::{Backend, Site};
 use super::tags::Wire;
 use super::weights::WEIGHT_DEFAULT;
-use super::{Limits, Settings};
+use super::{Limits, Preferences, Settings, forwarding};
 
 /// Placeholder address for empty server slots. Nothing is sent there.
 const NOWHERE: &str = "127.0.0.1:1";
@@ -63,197 +65,167 @@ pub fn config_for(
     process: &Process,
     build: Build,
 ) -> String {
-    config_with(site, settings, limits, process, build, None)
+    config_with(site, settings, limits, process, build, &Extras::default())
 }
 
-/// Like [`config_for`], with the rules for ACME.
+/// The inputs of a configuration that only a running proxy has.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Extras {
+    pub(crate) acme: Option<AcmeRules>,
+    pub(crate) preferences: Preferences,
+    /// The ports that are also opened for IPv6.
+    pub(crate) ipv6_ports: BTreeSet<u16>,
+}
+
+/// All inputs of a configuration.
+pub(super) struct Inputs<'a> {
+    pub(super) site: &'a Site,
+    pub(super) settings: &'a Settings,
+    pub(super) limits: &'a Limits,
+    pub(super) process: &'a Process,
+    pub(super) build: Build,
+    pub(super) extras: &'a Extras,
+}
+
+/// Like [`config_for`], with all inputs.
 pub(crate) fn config_with(
     site: &Site,
     settings: &Settings,
     limits: &Limits,
     process: &Process,
     build: Build,
-    acme: Option<&AcmeRules>,
+    extras: &Extras,
 ) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
-    let _infallible = write(&mut text, site, settings, limits, process, build, acme);
+    let _infallible = Inputs { site, settings, limits, process, build, extras }.write(&mut text);
     text
 }
 
-fn write(
-    text: &mut String,
-    site: &Site,
-    settings: &Settings,
-    limits: &Limits,
-    process: &Process,
-    build: Build,
-    acme: Option<&AcmeRules>,
-) -> fmt::Result {
-    global(text, limits, process, build)?;
-    http(text, settings, limits, build, acme)?;
-    site.lookups.write_port(text)?;
-    forwarded(text, settings)?;
-    routes(text, site, &quoted(&process.map))?;
-    statistics(text, settings.stats)?;
-    let (mut http, mut tcp) = (Vec::new(), Vec::new());
-    for (name, backend) in &site.backends {
-        match backend.kind {
-            Kind::Http { strip } => http.push((name, backend, strip)),
-            Kind::Tcp(port) => tcp.push((name, backend, port)),
+/// The addresses on which a configuration listens.
+pub(crate) fn listeners(config: &str) -> BTreeSet<SocketAddr> {
+    config
+        .lines()
+        .filter_map(|line| line.strip_prefix("    bind ")?.split(' ').next()?.parse().ok())
+        .collect()
+}
+
+impl Inputs<'_> {
+    fn write(&self, text: &mut String) -> fmt::Result {
+        self.write_global(text)?;
+        self.write_frontend(text)?;
+        statistics(text, self.settings.stats)?;
+        let mut tcp = Vec::new();
+        for (name, backend) in &self.site.backends {
+            match backend.kind {
+                Kind::Http { strip } => self.write_http_backend(text, name, backend, strip)?,
+                Kind::Tcp(port) => tcp.push((name, backend, port)),
+            }
         }
+        if !tcp.is_empty() {
+            let Limits { connect, .. } = self.limits;
+            // The algorithm is named because HAProxy 3.3 changed its default to `random`. Clients of databases
+            // keep idle connections, so the timeouts are HAProxy's maximum, and keepalives find the dead peers.
+            write!(
+                text,
+                "\ndefaults\n    mode tcp\n    balance roundrobin\n    option redispatch 1\n    retries 3\n    timeout connect {connect}\n    \
+                 option tcpka\n    timeout client 24d\n    timeout server 24d\n"
+            )?;
+        }
+        tcp.into_iter().try_for_each(|(name, backend, port)| self.write_port(text, name, backend, port))
     }
-    for (name, backend, strip) in http {
+
+    fn write_http_backend(
+        &self,
+        text: &mut String,
+        name: &str,
+        backend: &Backend,
+        strip: usize,
+    ) -> fmt::Result {
+        let rules = &backend.rules;
         writeln!(text, "\nbackend {name}")?;
-        backend.rules.write_http(text, strip, &backend.slots)?;
-        servers(text, backend)?;
+        // A restriction also applies to the forwarded addresses, so it precedes their removal.
+        rules.write_access(text)?;
+        if rules.replaces_forwarded {
+            forwarding::write_replacement(text, self.settings)?;
+        }
+        // If an instance closes a reused connection without a response, HAProxy tells an HTTP/2 client that the request
+        // was never processed, and the client repeats it. Plain HTTP accepts HTTP/2 too, but few clients try that.
+        let expects_http2 =
+            self.offers_http2() || (rules.replaces_forwarded && self.extras.preferences.http2 != Some(false));
+        if expects_http2 && self.build.can_prevent_repeats() && !backend.has_wire(Wire::Http2) {
+            writeln!(text, "    option http-server-close")?;
+        }
+        rules.write_http(text, strip, &backend.slots)?;
+        servers(text, backend)
     }
-    if !tcp.is_empty() {
-        let Limits { connect, .. } = limits;
-        // The algorithm is named because HAProxy 3.3 changed its default to `random`. Clients of databases
-        // keep idle connections, so the timeouts are HAProxy's maximum, and keepalives find the dead peers.
-        write!(
-            text,
-            "\ndefaults\n    mode tcp\n    balance roundrobin\n    option redispatch 1\n    retries 3\n    timeout connect {connect}\n    \
-             option tcpka\n    timeout client 24d\n    timeout server 24d\n"
-        )?;
-    }
-    for (name, backend, port) in tcp {
+
+    fn write_port(&self, text: &mut String, name: &str, backend: &Backend, port: u16) -> fmt::Result {
+        if matches!(backend.rules.source, Source::Client { .. }) {
+            writeln!(text, "\nbackend {name}")?;
+            return servers(text, backend);
+        }
         // Since 3.3, HAProxy rejects a frontend and a backend with the same name. A `listen` section acts as
         // both, so statistics and metrics show the same name for each side.
         writeln!(text, "\nlisten {name}")?;
-        binds(text, settings, port, "")?;
+        self.write_binds(text, port, "")?;
         backend.rules.write_tcp(text)?;
-        servers(text, backend)?;
+        for (direct, (_, condition)) in
+            self.direct_backends(backend.kind).filter(|(_, (main, _))| *main == name)
+        {
+            writeln!(text, "    use_backend {direct} if {condition}")?;
+        }
+        servers(text, backend)
     }
-    Ok(())
-}
 
-fn global(text: &mut String, limits: &Limits, process: &Process, build: Build) -> fmt::Result {
-    let Process { socket, is_root, owner, files_max, .. } = process;
-    let connections = u64::from(limits.connections).min(files_max.saturating_sub(OTHER_FILES) / 2).max(1);
-    let owner = owner.map_or_else(String::new, |(user, group)| format!(" uid {user} gid {group}"));
-    write!(
-        text,
-        "# Written by `corediscover proxy`, which replaces it when services come or go.\n\
+    /// The direct backends of one kind, each with the result of [`Source::precedence`].
+    pub(super) fn direct_backends(&self, kind: Kind) -> impl Iterator<Item = (&String, (&str, String))> {
+        let alike = self.site.backends.iter().filter(move |(_, backend)| backend.kind == kind);
+        alike.filter_map(|(name, backend)| Some((name, backend.rules.source.precedence(name)?)))
+    }
+
+    pub(super) fn write_binds(&self, text: &mut String, port: u16, options: &str) -> fmt::Result {
+        for ip in &self.settings.bind {
+            let address = SocketAddr::new(*ip, port);
+            // As in other programs, `::` also listens on IPv4.
+            let both = if *ip == IpAddr::V6(Ipv6Addr::UNSPECIFIED) { " v4v6" } else { "" };
+            writeln!(text, "    bind {address}{both}{options}")?;
+        }
+        // A socket for both families would write IPv4 clients as `::ffff:ADDRESS` in headers.
+        if self.extras.ipv6_ports.contains(&port) {
+            writeln!(text, "    bind [::]:{port} v6only{options}")?;
+        }
+        Ok(())
+    }
+
+    fn write_global(&self, text: &mut String) -> fmt::Result {
+        let Self { site, limits, process, build, .. } = self;
+        let Process { socket, is_root, owner, files_max, .. } = process;
+        let connections = u64::from(limits.connections).min(files_max.saturating_sub(OTHER_FILES) / 2).max(1);
+        let owner = owner.map_or_else(String::new, |(user, group)| format!(" uid {user} gid {group}"));
+        write!(
+            text,
+            "# Written by `corediscover proxy`, which replaces it when services come or go.\n\
          global\n    \
          stats socket {}{owner} mode 600 level admin expose-fd listeners\n    \
          maxconn {connections}\n    \
          no strict-limits\n    \
-         hard-stop-after 1h\n    \
          ssl-default-bind-options ssl-min-ver TLSv1.2\n",
-        quoted(socket)
-    )?;
-    if *is_root {
-        write!(text, "    uid {NOBODY}\n    gid {NOBODY}\n")?;
-        if build.expects_chroot() {
-            // This value means "no chroot". A real one needs CAP_SYS_CHROOT, which the unit and the container
-            // lack; they restrict the file system themselves. Older versions would call chroot(2) and fail.
-            writeln!(text, "    chroot /")?;
+            quoted(socket)
+        )?;
+        if *is_root {
+            write!(text, "    uid {NOBODY}\n    gid {NOBODY}\n")?;
+            if site.backends.values().any(|backend| matches!(backend.rules.source, Source::Client { .. })) {
+                writeln!(text, "    setcap cap_net_raw")?;
+            }
+            if build.expects_chroot() {
+                // This value means "no chroot". A real one needs CAP_SYS_CHROOT, which the unit and the container
+                // lack; they restrict the file system themselves. Older versions would call chroot(2) and fail.
+                writeln!(text, "    chroot /")?;
+            }
         }
+        Ok(())
     }
-    Ok(())
-}
-
-fn http(
-    text: &mut String,
-    settings: &Settings,
-    limits: &Limits,
-    build: Build,
-    acme: Option<&AcmeRules>,
-) -> fmt::Result {
-    let Limits { connect, client, server, .. } = limits;
-    let resend = if settings.resends { " empty-response" } else { "" };
-    let idle_close = if build.has_idle_close { format!("option {IDLE_CLOSE}\n    ") } else { String::new() };
-    // `static-rr` would rebuild a table in quadratic time whenever a server is enabled or disabled.
-    write!(
-        text,
-        "\ndefaults\n    \
-         mode http\n    \
-         balance roundrobin\n    \
-         option forwardfor\n    \
-         {idle_close}\
-         option redispatch 1\n    \
-         retries 3\n    \
-         retry-on conn-failure{resend}\n    \
-         timeout connect {connect}\n    \
-         timeout client {client}\n    \
-         timeout server {server}\n    \
-         timeout tunnel 1h\n    \
-         timeout http-keep-alive 10s\n    \
-         timeout http-request 10s\n    \
-         http-error status 503 content-type text/plain string \"No healthy instance of this service answers.\\n\"\n\
-         \nfrontend http:\n"
-    )?;
-    let header = if settings.accept_proxy { " accept-proxy" } else { "" };
-    binds(text, settings, settings.http_port, header)?;
-    if let Some(certificate) = &settings.certificate {
-        // The first certificate is the default for clients that name no host.
-        let issued =
-            acme.and_then(|acme| acme.directory.as_ref()).filter(|directory| *directory != certificate);
-        let paths: String =
-            [certificate].into_iter().chain(issued).map(|path| format!(" crt {}", quoted(path))).collect();
-        binds(text, settings, settings.https_port, &format!(" ssl{paths} alpn h2,http/1.1{header}"))?;
-    }
-    if let Some(acme) = acme {
-        acme.write(text, settings)?;
-    }
-    if settings.certificate.is_some() && settings.only_https {
-        redirect(text, settings)?;
-    }
-    if settings.resends {
-        writeln!(text, "    http-request disable-l7-retry unless METH_GET")?;
-    }
-    Ok(())
-}
-
-/// Writes the rules that redirect HTTP to HTTPS. HAProxy builds the new URL from the `Host` header, so the
-/// port in that header is replaced first.
-fn redirect(text: &mut String, settings: &Settings) -> fmt::Result {
-    const REPLACE: &str = "    http-request replace-header host";
-    const WITH_PORT: &str = "'^(.+):[0-9]+$'";
-    const IF_PLAIN: &str = "unless { ssl_fc }";
-    let port = settings.https_port;
-    if port == HTTPS_PORT {
-        writeln!(text, r"{REPLACE} {WITH_PORT} '\1' {IF_PLAIN}")?;
-    } else if settings.http_port == HTTP_PORT {
-        writeln!(text, r"{REPLACE} {WITH_PORT} '\1' {IF_PLAIN}")?;
-        writeln!(text, r"{REPLACE} '^(.+)$' '\1:{port}' {IF_PLAIN}")?;
-    } else {
-        // A request without a port was sent to port 80 of a load balancer or port mapping, which presumably
-        // forwards port 443 too. Its header stays as it is.
-        writeln!(text, r"{REPLACE} {WITH_PORT} '\1:{port}' {IF_PLAIN}")?;
-    }
-    writeln!(text, "    http-request redirect scheme https {IF_PLAIN}")
-}
-
-/// Writes the `X-Forwarded-*` headers. Values that are the same for all requests are written as constants, to
-/// avoid a lookup per request.
-fn forwarded(text: &mut String, settings: &Settings) -> fmt::Result {
-    const SET: &str = "    http-request set-header X-Forwarded";
-    if settings.certificate.is_some() {
-        write!(text, "{SET}-Proto http unless {{ ssl_fc }}\n{SET}-Proto https if {{ ssl_fc }}\n")?;
-    } else {
-        writeln!(text, "{SET}-Proto http")?;
-    }
-    if settings.certificate.is_some() || settings.accept_proxy {
-        writeln!(text, "{SET}-Port %[dst_port]")
-    } else {
-        writeln!(text, "{SET}-Port {}", settings.http_port)
-    }
-}
-
-/// Writes the routing rules that end the HTTP frontend, and the backends for requests that reach no service.
-fn routes(text: &mut String, site: &Site, map: &str) -> fmt::Result {
-    site.lookups.write(text, map)?;
-    write!(
-        text,
-        "    default_backend {UNKNOWN}\n\
-         \nbackend {UNKNOWN}\n    \
-         http-request return status 404 content-type text/plain string \"No service has this name.\\n\"\n\
-         \nbackend {CLOSED}\n    \
-         http-request return status 403 content-type text/plain string \"This service is closed. The proxy's log has the reason.\\n\"\n"
-    )
 }
 
 fn statistics(text: &mut String, address: SocketAddr) -> fmt::Result {
@@ -271,17 +243,8 @@ fn statistics(text: &mut String, address: SocketAddr) -> fmt::Result {
     )
 }
 
-fn binds(text: &mut String, settings: &Settings, port: u16, options: &str) -> fmt::Result {
-    for ip in &settings.bind {
-        let address = SocketAddr::new(*ip, port);
-        // As in other programs, `::` also listens on IPv4.
-        let both = if *ip == IpAddr::V6(Ipv6Addr::UNSPECIFIED) { " v4v6" } else { "" };
-        writeln!(text, "    bind {address}{both}{options}")?;
-    }
-    Ok(())
-}
-
 fn servers(text: &mut String, backend: &Backend) -> fmt::Result {
+    backend.rules.source.write(text)?;
     for (number, slot) in backend.slots.iter().enumerate() {
         let mut options = String::from(match slot.wire {
             Wire::Plain => "",
@@ -370,7 +333,7 @@ mod tests {
         has(
             &text,
             "\n    bind [::]:80 v4v6 accept-proxy\n    \
-             bind [::]:443 v4v6 ssl crt '/etc/it'\\''s.pem' alpn h2,http/1.1 accept-proxy\n    \
+             bind [::]:443 v4v6 ssl crt '/etc/it'\\''s.pem' alpn http/1.1 accept-proxy\n    \
              http-request replace-header host '^(.+):[0-9]+$' '\\1' unless { ssl_fc }\n    \
              http-request redirect scheme https unless { ssl_fc }\n",
         );

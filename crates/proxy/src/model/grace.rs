@@ -2,11 +2,13 @@
 //!
 //! Gossip marks an agent as failed about a second after it exits, although its services keep running. If a
 //! route has no other healthy instance, trying those services is better than a certain 503. The period is
-//! limited, because nobody checks them and their addresses may be reused.
+//! limited, because nobody checks them and their addresses may be reused. After it, an application's route leads to
+//! the service's stable address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::applications::is_stable_address;
 use super::groups::{Groups, Services};
 
 const PERIOD: Duration = Duration::from_secs(15);
@@ -19,6 +21,11 @@ pub(crate) struct Grace {
 }
 
 impl Grace {
+    /// For a proxy that has just been restarted, whose first catalog has only recent failures.
+    pub(crate) fn resumed() -> Self {
+        Self { ends: Some(BTreeMap::new()) }
+    }
+
     /// Marks instances in their grace period as healthy, in the groups that have no healthy instance. Returns
     /// the time at which the next period ends.
     pub(crate) fn apply(
@@ -43,6 +50,11 @@ impl Grace {
         {
             for (id, member) in &mut group.members {
                 member.healthy = usable.contains(&(id.node.as_str(), id.id.as_str()));
+            }
+            if group.members.values().all(|member| !member.healthy) {
+                for (id, member) in &mut group.members {
+                    member.healthy = is_stable_address(id, member);
+                }
             }
         }
         self.ends.insert(ends).values().copied().filter(|end| now < *end).min()

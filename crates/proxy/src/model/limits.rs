@@ -50,6 +50,16 @@ struct Entry {
     value: Option<String>,
 }
 
+/// The names and values of the entries below [`LIMIT_KEYS`] that are not empty.
+pub(super) fn entries(body: &[u8]) -> serde_json::Result<impl Iterator<Item = (String, String)>> {
+    let all = serde_json::from_slice::<Option<Vec<Entry>>>(body)?.unwrap_or_default();
+    Ok(all.into_iter().filter_map(|Entry { key, value }| {
+        let bytes = STANDARD.decode(value?).ok()?;
+        let text = String::from_utf8_lossy(&bytes).trim().to_owned();
+        Some((key.strip_prefix(LIMIT_KEYS)?.to_owned(), text)).filter(|(_, text)| !text.is_empty())
+    }))
+}
+
 impl Limits {
     /// Parses the entries under [`LIMIT_KEYS`] from `GET /v1/kv/…?recurse`. Also returns a message for each
     /// invalid entry.
@@ -57,16 +67,10 @@ impl Limits {
     /// # Errors
     /// If the body does not match the API's format.
     pub fn read(body: &[u8]) -> serde_json::Result<(Self, Vec<String>)> {
-        let entries = serde_json::from_slice::<Option<Vec<Entry>>>(body)?.unwrap_or_default();
         let (mut limits, mut faults) = (Self::default(), Vec::new());
-        for Entry { key, value } in entries {
-            let bytes = STANDARD.decode(value.unwrap_or_default()).unwrap_or_default();
-            let text = String::from_utf8_lossy(&bytes).trim().to_owned();
-            let name = key.strip_prefix(LIMIT_KEYS).unwrap_or_default();
-            if text.is_empty() {
-                continue;
-            }
-            let time = match name {
+        for (name, text) in entries(body)? {
+            let key = format!("{LIMIT_KEYS}{name}");
+            let time = match name.as_str() {
                 "maxconn" => {
                     match text.parse::<u32>() {
                         Ok(number) if (1..=CONNECTIONS_MAX).contains(&number) => limits.connections = number,

@@ -65,8 +65,9 @@ impl Lookups {
         Ok(())
     }
 
-    /// Writes the lookups, from the most specific to the least. `map` is the quoted path of the map.
-    pub(super) fn write(&self, text: &mut String, map: &str) -> fmt::Result {
+    /// Writes the lookups, from the most specific to the least. `map` is the quoted path of the map. `preferred`
+    /// has the rules that replace the backend of a route with a path.
+    pub(super) fn write(&self, text: &mut String, map: &str, preferred: &str) -> fmt::Result {
         if !self.paths {
             return writeln!(text, "    use_backend %[{HOST},concat(./),map_beg({map},{UNKNOWN})]");
         }
@@ -97,6 +98,6 @@ impl Lookups {
         }
         look_up("var(txn.host)", "")?;
         writeln!(text, "{SET}(txn.backend) path,concat(/),map_beg({map}) if !{FOUND}")?;
-        writeln!(text, "    use_backend %[var(txn.backend)] if {FOUND}")
+        writeln!(text, "{preferred}    use_backend %[var(txn.backend)] if {FOUND}")
     }
 }

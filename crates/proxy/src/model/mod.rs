@@ -6,8 +6,12 @@
 
 mod access;
 mod acme;
+mod applications;
 mod build;
+mod client_address;
 mod config;
+mod forwarding;
+mod frontend;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod grace;
@@ -17,6 +21,7 @@ mod instance;
 mod limits;
 mod lookups;
 mod loops;
+mod preferences;
 mod problem;
 mod redirect;
 mod report;
@@ -36,14 +41,17 @@ use corediscover_provision::model::spec::Domain;
 
 pub(crate) use self::acme::{AcmeRules, PENDING, SECURED};
 pub use self::acme::{certificate_names, check_flags};
+pub(crate) use self::applications::with_placeholders;
 pub use self::build::Build;
-pub(crate) use self::config::config_with;
+pub(crate) use self::client_address::Sources;
+pub(crate) use self::config::{Extras, config_with, listeners};
 pub use self::config::{Process, config, config_for, map};
 pub(crate) use self::grace::Grace;
 pub use self::groups::{DesiredRouting, Group, Groups, InstanceId, Kind, Member, Services, groups};
 pub use self::instance::{Instance, instances, services_of};
 pub use self::limits::{LIMIT_KEYS, Limits};
 pub use self::loops::Listeners;
+pub(crate) use self::preferences::Preferences;
 pub use self::report::{AssumedFlags, Report};
 pub use self::rules::Rules;
 pub use self::runtime::{COMMANDS_MAX, Command, refusal, request};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use corediscover_base::duration;
 use corediscover_catalog::limits::LimitError;
 use corediscover_catalog::state::{CONSUL_SERVICE, Catalog};
 use corediscover_provision::model::spec::Domain;
@@ -138,6 +139,7 @@ fn options(route: &Route, target: &Target<'_>) -> BTreeSet<String> {
     if let (Route::Url { path, .. }, Kind::Http { strip: strip @ 1.. }) = (route, target.kind) {
         options.extend(path.get(..strip).map(|prefix| format!("strip={prefix}")));
     }
+    options.extend(target.rules.timeout.map(|timeout| format!("timeout={}", duration::format(timeout))));
     let Rewrite { prepend, host, redirect } = &target.rules.rewrite;
     options.extend((!prepend.is_empty()).then(|| format!("prepend={prepend}")));
     options.extend(redirect.as_ref().map(ToString::to_string));

@@ -1,8 +1,10 @@
 //! The rules that a backend applies to each request, and their lines in HAProxy's configuration.
 
 use std::fmt::{self, Write as _};
+use std::time::Duration;
 
 use super::access::{Access, Restriction};
+use super::client_address::Source;
 use super::redirect::Redirect;
 use super::runtime::server;
 use super::site::Slot;
@@ -10,6 +12,8 @@ use super::site::Slot;
 /// The maximum number of addresses in `X-Forwarded-For` on a restricted route. HAProxy has no loops, so each
 /// position needs its own rule.
 const FORWARDED_MAX: usize = 8;
+/// The least time for which a WebSocket may be silent.
+const TUNNEL_TIMEOUT: Duration = Duration::from_hours(1);
 const FORBID: &str = r#"    http-request return status 403 content-type text/plain string "This address may not use this service.\n""#;
 
 /// The options of a route that only a new configuration can change.
@@ -17,6 +21,11 @@ const FORBID: &str = r#"    http-request return status 403 content-type text/pla
 pub struct Rules {
     pub(super) access: Access,
     pub(super) rewrite: Rewrite,
+    /// How long an instance may be silent, if that differs from the cluster's limit.
+    pub(super) timeout: Option<Duration>,
+    /// Whether the forwarding headers of untrusted senders are replaced.
+    pub(super) replaces_forwarded: bool,
+    pub(super) source: Source,
 }
 
 /// The changes to a request's URL, apart from `strip=`.
@@ -37,9 +46,20 @@ pub(super) enum HostHeader {
 }
 
 impl Rules {
-    /// Writes the rules of an HTTP backend that removes `strip` bytes from the path.
+    /// Adds the rules of further instances of the route, whose rewrites must be the same.
+    pub(super) fn add(&mut self, other: Self) {
+        self.access.add(other.access);
+        self.timeout = self.timeout.max(other.timeout);
+        self.replaces_forwarded |= other.replaces_forwarded;
+        self.source = other.source.max(self.source.clone());
+    }
+
+    /// Writes the timeouts and the rewrites of an HTTP backend that removes `strip` bytes from the path.
     pub(super) fn write_http(&self, text: &mut String, strip: usize, slots: &[Slot]) -> fmt::Result {
-        self.write_access(text)?;
+        if let Some(timeout) = self.timeout {
+            writeln!(text, "    timeout server {}ms", timeout.as_millis())?;
+            writeln!(text, "    timeout tunnel {}ms", timeout.max(TUNNEL_TIMEOUT).as_millis())?;
+        }
         let Rewrite { prepend, host, redirect } = &self.rewrite;
         if strip > 0 {
             // Strip the following slash too and prepend one, so that a fully stripped path becomes `/`.
@@ -73,7 +93,7 @@ impl Rules {
         Ok(())
     }
 
-    fn write_access(&self, text: &mut String) -> fmt::Result {
+    pub(super) fn write_access(&self, text: &mut String) -> fmt::Result {
         if self.access.checks_paths {
             // The route was chosen by the last host in a list, but an instance may use the first.
             writeln!(text, "    http-request deny deny_status 400 if {{ req.hdr_cnt(host) gt 1 }}")?;

@@ -177,6 +177,10 @@ impl Backend {
         backend
     }
 
+    pub(super) fn has_wire(&self, wire: Wire) -> bool {
+        self.slots.iter().any(|slot| slot.wire == wire)
+    }
+
     fn suits(&self, group: &Group) -> bool {
         self.kind == group.kind && self.rules == group.rules
     }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use corediscover_provision::model::spec::Domain;
+use corediscover_registration::application::{KEEP_CLIENT, REPLACE_FORWARDED};
 
 use super::access::{AddressList, ServiceAccess};
+use super::client_address::Source;
 use super::groups::{Kind, Member, Services};
 use super::instance::Instance;
 use super::problem::{Problem, ProblemKind, shortened};
@@ -65,15 +67,34 @@ pub(super) struct Claim<'a> {
 }
 
 /// The served instances of a service.
+#[derive(Default)]
 struct Service<'a> {
     /// The name for reports.
     name: &'a str,
     instances: Vec<&'a Instance>,
+    /// Whether any instance has the tag [`REPLACE_FORWARDED`].
+    replaces_forwarded: bool,
+    /// Whether any instance of an application has the tag [`KEEP_CLIENT`].
+    keeps_client: bool,
 }
 
 impl Service<'_> {
     fn is_of_application(&self) -> bool {
         self.instances.iter().any(|instance| instance.is_of_application())
+    }
+
+    /// The rules that the service's tags request for all its routes.
+    fn rules(&self, route: &Route) -> Rules {
+        let is_published_port = match route {
+            Route::Port(_) => true,
+            Route::Url { host, path, .. } => host.is_empty() && path.is_empty(),
+            Route::Name(_) => false,
+        };
+        Rules {
+            replaces_forwarded: self.replaces_forwarded && !matches!(route, Route::Port(_)),
+            source: if is_published_port && self.keeps_client { Source::Outside } else { Source::Machine },
+            ..Rules::default()
+        }
     }
 }
 
@@ -81,9 +102,13 @@ impl<'a> Table<'a> {
     pub(super) fn new(services: &'a Services, scope: &Scope<'_>) -> Self {
         let mut served = BTreeMap::new();
         for (name, instances) in services.iter().filter(|(name, _)| *name != CONSUL) {
-            let empty = Service { name: shortened(name), instances: Vec::new() };
-            let instances = instances.iter().filter(|instance| is_served(instance, scope));
-            served.entry(name.to_ascii_lowercase()).or_insert(empty).instances.extend(instances);
+            let empty = Service { name: shortened(name), ..Service::default() };
+            let service = served.entry(name.to_ascii_lowercase()).or_insert(empty);
+            for instance in instances.iter().filter(|instance| is_served(instance, scope)) {
+                service.replaces_forwarded |= instance.has_tag(REPLACE_FORWARDED);
+                service.keeps_client |= instance.has_tag(KEEP_CLIENT) && instance.is_of_application();
+                service.instances.push(instance);
+            }
         }
         served.retain(|_, service| !service.instances.is_empty());
         let mut table = Self::default();
@@ -154,7 +179,7 @@ impl<'a> Table<'a> {
                 None
             }
         };
-        for (tag, TagRoute { route, kind, wire, share, rewrite, .. }, instances) in &wishes {
+        for (tag, TagRoute { route, kind, wire, share, rewrite, timeout, .. }, instances) in &wishes {
             if is_foreign && self.reserved.contains(&route.origin()) {
                 let reason = "an application of `corediscover deploy` uses this host or port";
                 self.report(ProblemKind::IgnoredTag, service, tag, reason.to_owned());
@@ -171,9 +196,12 @@ impl<'a> Table<'a> {
             }
             let members = instances.iter().map(|(instance, _)| (*instance, *wire));
             let target = Target::new(service, *kind, (3, route.label()), members, *share);
-            let rules = access
-                .as_ref()
-                .map(|access| Rules { access: access.by_tag(route), rewrite: rewrite.clone() });
+            let rules = access.as_ref().map(|access| Rules {
+                access: access.by_tag(route),
+                rewrite: rewrite.clone(),
+                timeout: *timeout,
+                ..service.rules(route)
+            });
             if let Err(reason) = self.add(route, target, rules) {
                 self.report(ProblemKind::IgnoredTag, service, tag, reason);
             }
@@ -190,7 +218,7 @@ impl<'a> Table<'a> {
             let is_explicit = explicit.contains(&route);
             let rules = access.as_ref().map(|access| Rules {
                 access: if is_explicit { access.by_tag(&route) } else { access.by_name() },
-                ..Rules::default()
+                ..service.rules(&route)
             });
             let target = Target::new(service, Kind::Http { strip: 0 }, label, instances.into_iter(), 0);
             if let Err(reason) = self.add(&route, target, rules)
@@ -226,7 +254,7 @@ impl<'a> Table<'a> {
                  `host=` and `redirect=` for all its instances"
             ));
         }
-        target.rules.access.add(new.rules.access);
+        target.rules.add(new.rules);
         target.services.extend(new.services);
         if new.label < target.label {
             target.label = new.label;

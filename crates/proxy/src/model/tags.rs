@@ -1,7 +1,10 @@
 //! Parses the instance tags that configure the proxy: domains as in haproxy-consul, and paths and ports as in
 //! fabio.
 
+use std::time::Duration;
+
 use corediscover_provision::model::spec::Domain;
+use corediscover_registration::application::route_timeout;
 
 use super::access::AddressList;
 use super::groups::Kind;
@@ -24,7 +27,7 @@ const ROUTE: &str = "urlprefix-";
 const PATH_BYTES_MAX: usize = 200;
 /// The supported route options.
 const OPTIONS: &str =
-    "allow, deny, host, prepend, proto, pxyproto, redirect, strip, tlsskipverify and weight";
+    "allow, deny, host, prepend, proto, pxyproto, redirect, strip, timeout, tlsskipverify and weight";
 
 /// The protocol between HAProxy and an instance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +60,7 @@ pub(super) struct TagRoute {
     pub(super) share: u32,
     pub(super) rewrite: Rewrite,
     pub(super) lists: Vec<AddressList>,
+    pub(super) timeout: Option<Duration>,
 }
 
 /// Parses a tag that adds a domain to the service's name: `example_com` or `example.com`. Versions such as
@@ -149,6 +153,7 @@ struct Options<'a> {
     share: u32,
     rewrite: Rewrite,
     lists: Vec<AddressList>,
+    timeout: Option<Duration>,
 }
 
 impl<'a> Options<'a> {
@@ -163,6 +168,7 @@ impl<'a> Options<'a> {
                 }
                 Some(("pxyproto", value @ ("true" | "false"))) => options.has_header = value == "true",
                 Some(("weight", value)) => options.share = weights::share(value)?,
+                Some(("timeout", value)) => options.timeout = Some(route_timeout(value)?),
                 Some(("prepend", path)) => {
                     options.rewrite.prepend = parse_path(path.trim_start_matches('/'))?;
                 }
@@ -191,13 +197,22 @@ impl<'a> Options<'a> {
             Route::Url { path, .. } => self.url(path)?,
             Route::Name(_) => self.url("")?,
         };
-        Ok(TagRoute { route, kind, wire, share: self.share, rewrite: self.rewrite, lists: self.lists })
+        Ok(TagRoute {
+            route,
+            kind,
+            wire,
+            share: self.share,
+            rewrite: self.rewrite,
+            lists: self.lists,
+            timeout: self.timeout,
+        })
     }
 
     fn port(&self, port: u16) -> Result<(Kind, Wire), String> {
         if self.proto != "tcp"
             || self.strip.is_some()
             || self.skips_verification
+            || self.timeout.is_some()
             || self.rewrite != Rewrite::default()
         {
             return Err(

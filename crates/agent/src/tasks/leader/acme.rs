@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corediscover_acme::{Cluster, model};
 use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic};
-use corediscover_catalog::acme::{Acme, AcmeCommand};
+use corediscover_catalog::acme::{Acme, AcmeCommand, TOKENS_PROTOCOL};
 use corediscover_catalog::state::{Command, Reply, TableCommand, TableName};
 use corediscover_host::{clock, runtime};
 use corediscover_proxy::model::certificate_names;
@@ -75,6 +75,10 @@ impl AcmeTask {
 impl Cluster for AcmeTask {
     fn table(&self) -> Acme {
         self.replica.load().table::<Acme>().clone()
+    }
+
+    fn records_tokens(&self) -> bool {
+        self.replica.load().protocol() >= TOKENS_PROTOCOL
     }
 
     fn write(&self, command: AcmeCommand) -> BoxFuture<'_, bool> {

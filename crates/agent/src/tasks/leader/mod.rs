@@ -6,6 +6,7 @@
 mod acl;
 mod acl_policy;
 mod acme;
+mod applications;
 mod cluster_ca;
 mod dead_nodes;
 mod security;
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::acl::AclDuty;
 pub(crate) use self::acl_policy::AclPolicyTask;
 pub(crate) use self::acme::AcmeTask;
+pub(crate) use self::applications::ApplicationsTask;
 pub(crate) use self::cluster_ca::{CaSettings, CaTask};
 pub use self::dead_nodes::follow_dead_nodes;
 pub(crate) use self::dead_nodes::{Connectivity, follow_dead_nodes_with};

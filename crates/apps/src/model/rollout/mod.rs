@@ -21,6 +21,7 @@ use self::monitor::Monitor;
 use self::steps::Step;
 use super::plan::{Action, Plan};
 use super::record::{Condition, Revision};
+use super::restart::Restart;
 use super::snapshot::Snapshot;
 use super::target::{Service, Target};
 
@@ -198,15 +199,17 @@ impl Rollout {
     }
 
     /// Restarts the units of each service, one at a time.
-    pub fn restart(units: BTreeMap<String, Vec<String>>, timeout: Duration) -> Self {
-        let lane = |units: Vec<String>| Lane {
-            steps: units.into_iter().map(Step::Restart).collect(),
-            patience: PATIENCE_WITH_NEW_DEPENDENCIES,
-            ..Lane::default()
+    pub fn restart(services: &BTreeMap<String, Restart>, timeout: Duration) -> Self {
+        let lane = |Restart { units, stand_in }: &Restart| {
+            let stand_in = stand_in.iter().map(|wanted| vec![wanted.unit.name.clone()]);
+            let restarts = units.iter().cloned().map(Step::Restart);
+            let steps = stand_in.clone().map(Step::Start).chain(restarts).chain(stand_in.map(Step::Stop));
+            Lane { steps: steps.collect(), patience: PATIENCE_WITH_NEW_DEPENDENCIES, ..Lane::default() }
         };
+        let stand_ins = services.values().flat_map(|service| &service.stand_in);
         Self::with_lanes(
-            units.into_iter().map(|(name, units)| (name, lane(units))).collect(),
-            BTreeSet::new(),
+            services.iter().map(|(name, service)| (name.clone(), lane(service))).collect(),
+            stand_ins.filter(|wanted| !wanted.is_stored).map(|wanted| wanted.unit.name.clone()).collect(),
             timeout,
         )
     }

@@ -75,11 +75,15 @@ pub(super) fn of_service(
         }
         _ => {
             let mut missing = others.len();
+            // The stable address of a replica has moved to its successor, so that replica is idle first.
+            serving.sort_by_key(|unit| {
+                UnitName::parse(unit).and_then(|name| name.replica()).map(|(_, number)| number)
+            });
             for chunk in others.chunks(size) {
                 missing -= chunk.len();
                 steps.push(Step::Start(names(chunk.iter().copied())));
                 // Ready replicas of both versions together never drop below the wanted number.
-                steps.push(Step::Stop(serving.split_off(missing.min(serving.len()))));
+                steps.push(Step::Stop(serving.drain(..serving.len().saturating_sub(missing)).collect()));
             }
         }
     }

@@ -6,6 +6,8 @@ mod mounts;
 mod networks;
 mod placement;
 mod ports;
+mod resolver;
+mod routes;
 mod settings;
 mod supervision;
 

@@ -3,19 +3,13 @@
 use corediscover_catalog::network::check_name;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_registration::application::names_service;
-use serde_json::json;
 
 use super::Builder;
 use crate::model::Problem;
 use crate::model::compose::{entries, is_unset, text, texts};
 use crate::model::container::Membership;
 
-/// The address on which each machine's resolver serves containers.
-const RESOLVER: &str = "169.254.53.1";
 const LABEL_BYTES_MAX: usize = 63;
-/// musl ignores a longer search list, and old versions of glibc ignore further domains.
-const SEARCH_BYTES_MAX: usize = 240;
-const SEARCH_DOMAINS_MAX: usize = 6;
 
 pub(super) fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
@@ -51,9 +45,27 @@ impl Builder<'_> {
             let network = self.add_network(key)?;
             let aliases = self.names(texts(&settings["aliases"]))?;
             self.registration.names.insert(network.clone(), aliases.clone());
+            if self.description.is_lasting {
+                self.description.names.insert(network.clone(), aliases.iter().cloned().collect());
+            }
             self.container.networks.push(Membership { network, aliases });
         }
+        // Docker takes the default route from the first network by name, and the proxy connects through the first one.
+        self.container.networks.sort_by(|one, other| one.network.cmp(&other.network));
+        self.description.has_stable_addresses = self.wants_stable_addresses()?;
         self.add_resolver()
+    }
+
+    fn wants_stable_addresses(&self) -> Result<bool, Problem> {
+        match self.service["deploy"]["endpoint_mode"].as_str() {
+            None | Some("vip") => Ok(!self.description.names.is_empty() && !self.description.is_job),
+            Some("dnsrr") => Ok(false),
+            Some(mode) => Err(self.problem(
+                "deploy.endpoint_mode",
+                format!("`{mode}` is not a mode"),
+                "write vip or dnsrr",
+            )),
+        }
     }
 
     /// Returns the network's name in the cluster.
@@ -104,53 +116,5 @@ impl Builder<'_> {
             }
         }
         Ok(names)
-    }
-
-    fn most_dots_in_peer_names(&self) -> usize {
-        let mut names = texts(&self.service["links"]);
-        for (name, peer) in self.project.services().filter(|(name, _)| *name != self.name) {
-            names.push(name.to_owned());
-            names.extend(["container_name", "hostname"].into_iter().filter_map(|key| text(&peer[key])));
-            names.extend(entries(&peer["networks"]).flat_map(|(_, settings)| texts(&settings["aliases"])));
-        }
-        names.iter().map(|name| name.matches('.').count()).max().unwrap_or_default()
-    }
-
-    fn add_resolver(&mut self) -> Result<(), Problem> {
-        let [mut servers, own_domains, mut options] =
-            ["dns", "dns_search", "dns_opt"].map(|key| texts(&self.service[key]));
-        let networks = self.description.networks.keys();
-        let mut domains: Vec<String> =
-            networks.map(|network| format!("{network}.app.{}", self.inputs.domain)).collect();
-        if !domains.is_empty() {
-            // musl skips the search domains for a name that has at least this many dots. Docker's default is 0.
-            if !options.iter().any(|option| option.starts_with("ndots:")) {
-                options.push(format!("ndots:{}", self.most_dots_in_peer_names() + 1));
-            }
-            let has_peers = self.project.services().count() > 1;
-            if !servers.is_empty() && has_peers {
-                servers.insert(0, RESOLVER.to_owned());
-                self.note("dns", "these servers are only a fallback, because the cluster's resolver has the names of services");
-            } else if !servers.is_empty() {
-                self.note(
-                    "dns",
-                    "with these servers, the container cannot resolve the names of other containers",
-                );
-                domains.clear();
-            }
-        }
-        domains.extend(own_domains);
-        if domains.len() > SEARCH_DOMAINS_MAX || domains.join(" ").len() > SEARCH_BYTES_MAX {
-            let reason = format!(
-                "a service is limited to {SEARCH_DOMAINS_MAX} networks and search domains, with {SEARCH_BYTES_MAX} characters"
-            );
-            return Err(self.problem("networks", reason, "use fewer networks, or shorter names"));
-        }
-        for (field, values) in [("Dns", servers), ("DnsSearch", domains), ("DnsOptions", options)] {
-            if !values.is_empty() {
-                *self.host_config(field) = json!(values);
-            }
-        }
-        Ok(())
     }
 }

@@ -1,20 +1,20 @@
-//! `ports`, `expose` and `x-routes`.
+//! `ports`, `expose` and `x-proxy-protocol`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use corediscover_registration::application::Endpoint;
+use corediscover_catalog::network::OUTSIDE_CLIENT;
+use corediscover_registration::application::{Endpoint, KEEP_CLIENT, REPLACE_FORWARDED};
 use serde_json::{Value, json};
 
 use super::Builder;
-use super::networks::is_dns_name;
 use crate::model::Problem;
-use crate::model::compose::{is_unset, items, text, texts};
+use crate::model::compose::{items, text, texts};
 use crate::model::exposure::Exposure;
 
 /// Each port of the proxy is a service in the catalog, and a listener on every machine.
 const PROXIED_MAX: usize = 32;
-const HTTP_PORT: u16 = 80;
+pub(super) const HTTP_PORT: u16 = 80;
 
 /// Parses `80` or `80-90`.
 fn range(text: &str) -> Option<(u16, u16)> {
@@ -43,24 +43,14 @@ impl Builder<'_> {
         }
         let tcp: Vec<u16> =
             exposed.iter().filter(|(_, protocol)| protocol == "tcp").map(|(port, _)| *port).collect();
-        let routes = &self.service["x-routes"];
-        if !is_unset(routes) && texts(routes).len() != routes.as_array().map_or(1, Vec::len) {
-            return Err(self.problem(
-                "x-routes",
-                "it must be a list of strings",
-                "write [shop.example.com, example.com/api:8080]",
-            ));
-        }
-        for route in texts(routes) {
-            let exposure = self.route(&route, &tcp)?;
-            self.description.exposures.push(exposure);
-        }
+        let mut tags = self.port_tags()?;
+        tags.extend(self.add_routes(&tcp)?);
         if !exposed.is_empty() {
             let ports = exposed.iter().map(|(port, protocol)| (format!("{port}/{protocol}"), json!({})));
             self.container.create["ExposedPorts"] = Value::Object(ports.collect());
         }
         self.description.exposures.dedup();
-        self.register(tcp.first().copied().unwrap_or_default())
+        self.register(tcp.first().copied().unwrap_or_default(), tags)
     }
 
     /// Compose does not validate the long syntax, and a default in place of an invalid address would make the port public.
@@ -113,46 +103,47 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Parses `HOST[/PATH][:PORT]`.
-    fn route(&self, written: &str, tcp: &[u16]) -> Result<Exposure, Problem> {
-        let problem = |reason: String| {
-            self.problem("x-routes", reason, "write HOST[/PATH][:CONTAINER_PORT], as in example.com/api:8080")
-        };
-        let (url, port) = written.rsplit_once(':').map_or((written, None), |(url, port)| (url, Some(port)));
-        let (host, path) = url.split_once('/').unwrap_or((url, ""));
-        let is_path = path.len() <= 200
-            && path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte));
-        let is_host = is_dns_name(host.strip_prefix("*.").unwrap_or(host)) || url.starts_with('/');
-        let target = match (port.map(str::parse), tcp) {
-            _ if !is_host || !is_path => return Err(problem(format!("`{written}` is not a route"))),
-            (Some(Ok(port @ 1..)), _) => port,
-            (Some(_), _) => return Err(problem(format!("`{written}` is not a route"))),
-            (None, [port]) => *port,
-            (None, []) => HTTP_PORT,
-            (None, _) if tcp.contains(&HTTP_PORT) => HTTP_PORT,
-            (None, _) => {
-                return Err(problem(format!("the service has several ports, and `{written}` names none")));
-            }
-        };
-        if self.service["network_mode"].as_str().is_some_and(|mode| ["none", "bridge"].contains(&mode)) {
-            return Err(self.problem(
-                "x-routes",
-                "the proxy cannot reach this network_mode",
-                "remove `network_mode`",
-            ));
+    /// The tags for the ports that the proxy publishes.
+    fn port_tags(&mut self) -> Result<Vec<(Exposure, String)>, Problem> {
+        let published: Vec<Exposure> =
+            self.description.exposures.iter().filter(|one| !one.is_host()).cloned().collect();
+        let mut with_header = BTreeSet::new();
+        let written = &self.service["x-proxy-protocol"];
+        for port in written
+            .as_array()
+            .map_or_else(|| Vec::from_iter((!written.is_null()).then_some(written)), Vec::from_iter)
+        {
+            let number = text(port).and_then(|port| port.parse().ok());
+            let found =
+                published.iter().find(|one| number.is_some() && one.socket().map(|(port, _)| port) == number);
+            with_header.insert(found.ok_or_else(|| {
+                let fix = "list published TCP ports other than 80, as in [2525]. HTTP routes get X-Forwarded-For instead";
+                self.problem("x-proxy-protocol", format!("{port} is not a port that the proxy opens for this service"), fix)
+            })?);
         }
-        let route = format!("{}/{}", host.to_ascii_lowercase(), path.trim_end_matches('/'));
-        Ok(Exposure::Route { route, target })
+        if self.description.is_lasting && published.len() > with_header.len() {
+            let text = format!(
+                "a client appears as {OUTSIDE_CLIENT}, unless it connects over IPv4 to the replica's own machine, and that has \
+                 HAProxy 2.8 or later. X-Forwarded-For on port 80, x-proxy-protocol and `mode: host` keep every address"
+            );
+            self.note("ports", text);
+        }
+        let tag = |exposure: &Exposure| {
+            let option = if with_header.contains(exposure) { " pxyproto=true" } else { "" };
+            Some((exposure.clone(), exposure.tag()?.1 + option))
+        };
+        Ok(published.iter().filter_map(tag).collect())
     }
 
-    fn register(&mut self, first_port: u16) -> Result<(), Problem> {
+    fn register(&mut self, first_port: u16, tags: Vec<(Exposure, String)>) -> Result<(), Problem> {
         let exposures = &self.description.exposures;
         let mut endpoints: BTreeMap<u16, Endpoint> = BTreeMap::new();
-        for (exposure, (port, tag)) in
-            exposures.iter().filter_map(|exposure| Some((exposure, exposure.tag()?)))
-        {
+        for (exposure, tag) in tags {
+            let port = exposure.target();
             let endpoint = endpoints.entry(port).or_insert_with(|| Endpoint { port, ..Endpoint::default() });
-            endpoint.tags.push(tag);
+            if !endpoint.tags.contains(&tag) {
+                endpoint.tags.push(tag);
+            }
             // Many images publish further ports on which they listen only with some settings.
             endpoint.is_checked |= matches!(exposure, Exposure::Route { .. }) || exposures.len() == 1;
         }
@@ -171,6 +162,11 @@ impl Builder<'_> {
             } else {
                 Err(self.problem("ports", reason, "remove them"))
             };
+        }
+        for Endpoint { port, tags, .. } in endpoints.values_mut().filter(|_| self.description.is_lasting) {
+            tags.push(REPLACE_FORWARDED.to_owned());
+            tags.extend((!self.description.networks.is_empty()).then(|| KEEP_CLIENT.to_owned()));
+            self.description.tags.insert(*port, tags.iter().cloned().collect());
         }
         if endpoints.is_empty() {
             endpoints.insert(first_port, Endpoint { port: first_port, ..Endpoint::default() });

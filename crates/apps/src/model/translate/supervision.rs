@@ -6,6 +6,8 @@ use crate::model::compose::{is_unset, nanoseconds};
 use crate::model::unit::Supervision;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
+const DRAIN_SECONDS: u64 = 30;
+const DRAIN_SECONDS_MAX: u64 = 3600;
 
 impl Builder<'_> {
     /// Sets the declarations about restarts, and returns the settings for systemd.
@@ -30,6 +32,7 @@ impl Builder<'_> {
         description.restarts_unhealthy = is_lasting
             && !description.is_job
             && self.service["x-restart-unhealthy"].as_bool().unwrap_or(by_default);
+        self.description.drain_seconds = self.drain_seconds()?;
         let restart_seconds =
             nanoseconds(&policy["delay"]).map_or(2, |time| time.unsigned_abs() / NANOSECONDS_PER_SECOND);
         Ok(Supervision {
@@ -37,6 +40,35 @@ impl Builder<'_> {
             restart_seconds: restart_seconds.max(1),
             stop_seconds: self.stop_seconds(),
         })
+    }
+
+    fn drain_seconds(&mut self) -> Result<u64, Problem> {
+        let (written, description) = (&self.service["x-drain"], &self.description);
+        let seconds = match nanoseconds(written).map(u64::try_from) {
+            _ if written.is_null() => DRAIN_SECONDS,
+            _ if *written == 0 => 0,
+            Some(Ok(time)) if time <= DRAIN_SECONDS_MAX * NANOSECONDS_PER_SECOND => {
+                time.div_ceil(NANOSECONDS_PER_SECOND)
+            }
+            _ => {
+                return Err(self.problem(
+                    "x-drain",
+                    format!("{written} is not a duration from 0s to 1h"),
+                    "write it as in 90s or 2m",
+                ));
+            }
+        };
+        // The lease of an exclusive unit leaves no time for it.
+        if description.is_lasting && !description.is_job && !description.rules.exclusive {
+            return Ok(seconds);
+        }
+        if !written.is_null() && seconds > 0 {
+            self.note(
+                "x-drain",
+                "it has no effect for a job, with shared storage, or while a machine has release 0.4",
+            );
+        }
+        Ok(0)
     }
 
     pub(super) fn monitor_seconds(&self) -> u64 {

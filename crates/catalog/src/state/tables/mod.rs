@@ -6,6 +6,7 @@
 
 pub mod acl;
 mod acme;
+mod applications;
 mod backups;
 pub mod cluster_ca;
 pub mod config_entries;
@@ -42,6 +43,7 @@ use super::command::{CatalogError, Reply};
 use super::{Catalog, Key};
 use crate::acl::Permissions;
 use crate::acme::Acme;
+use crate::applications::Applications;
 use crate::backups::Backups;
 use crate::network::ContainerNetwork;
 use crate::schedule::Schedule;
@@ -326,4 +328,5 @@ tables! {
     container_network: ContainerNetwork,
     acme: Acme,
     backups: Backups,
+    applications: Applications,
 }

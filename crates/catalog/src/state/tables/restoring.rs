@@ -127,6 +127,8 @@ impl Catalog {
         saved.tables.reboot_lock = self.tables.reboot_lock.clone();
         saved.tables.acl_enforcement = self.tables.acl_enforcement.clone();
         saved.tables.acl_security = self.tables.acl_security.clone();
+        // Running clients use the current stable addresses. The leader adds those of restored applications.
+        saved.tables.applications = self.tables.applications.clone();
         saved.tables.datacenters = self.tables.datacenters.clone();
         saved.tables.acl_replication.rows.restart_with(&self.tables.acl_replication.rows);
         let rows = self.tables.schedule.rows.restored(std::mem::take(&mut saved.tables.schedule.rows));

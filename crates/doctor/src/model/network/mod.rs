@@ -36,6 +36,9 @@ fn finding(problem: &Problem) -> Finding {
         }
         ProblemKind::Docker => "containers can join a network only if this machine's Docker has it",
         ProblemKind::Leftover => "Docker cannot remove a network while containers are attached to it",
+        ProblemKind::Applications => {
+            "the names of applications resolve to stable addresses, which this machine forwards to containers"
+        }
         ProblemKind::FullBlock => "each container needs an address from this machine's block",
     };
     let create = if problem.kind.is_warning() { Finding::warning } else { Finding::error };

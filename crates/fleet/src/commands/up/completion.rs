@@ -3,12 +3,15 @@
 use corediscover_catalog::acl::SecurityMode;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::console::Console;
+use corediscover_host::hint::causes;
+use corediscover_provision::model::proxy::IPV6_KEY;
 
 use super::Options;
 use super::federation::Federation;
 use super::network::NetworkRollout;
 use super::protection::Protection;
 use super::restore::Restore;
+use crate::Machine;
 use crate::commands::connected::Fleet;
 use crate::commands::formed::{print_members, until_units_have_tokens, until_units_run};
 use crate::commands::machines::MachineOptions;
@@ -56,6 +59,16 @@ impl Completion {
                 (0..facts.len()).filter(|at| !fleet.machines[*at].survey.has_scheduler).collect();
             setup::start(fleet, &facts, signers, &unchanged, wait, output)?;
             supply_new_machines(fleet, &added, output);
+        }
+        let is_new = restore.is_none() && facts.iter().all(|facts| facts.unit.is_none());
+        if is_new
+            && proxies.contains(&true)
+            && let Some(Err(error)) = fleet.machines.first().map(Machine::enable_proxy_ipv6)
+        {
+            output.note(&format!(
+                "warning: {}; run `corediscover kv put {IPV6_KEY} true` on a machine",
+                causes(&error)
+            ));
         }
         let acme = acme::configure(fleet, &options.acme, wait, output);
         let next_steps = restore.map(|restore| restore.finish(fleet, &signers.unwrap_or_default(), wait));

@@ -9,6 +9,16 @@ routes! {
         permission: OperatorRead, acls: Optional, recheck: Read, audit: NoRows,
         new_member: FailsIfStale, forward: OnRequest, body: General, headers: Plain, log: Path;
 
+    /// Returns the names, stable addresses and containers of all applications.
+    GET "/v1/network/directory" => network::directory.await,
+        permission: OperatorRead, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: FailsIfStale, forward: Never, body: General, headers: Plain, log: Path;
+
+    /// Returns the routes of the applications' services that the token may read, even of those without containers.
+    GET "/v1/network/routes" => network::routes.await,
+        permission: Visible, acls: Optional, recheck: FilteredRead, audit: NoRows,
+        new_member: EmptyIfStale, forward: Never, body: General, headers: Plain, log: Path;
+
     /// Adds this machine to the container network, or updates its peer.
     PUT "/v1/network/peer" => network::join.await,
         permission: OperatorWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,

@@ -204,7 +204,7 @@ pub struct Place<'a> {
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn unit_files(spec: &Spec, manager: Manager) -> Result<Vec<UnitFile>, RenderError> {
-    full_unit_files(&spec.clone().into(), manager)
+    all_files(&spec.clone().into(), manager, Agent::default())
 }
 
 /// Like [`unit_files`], with all settings.
@@ -212,7 +212,7 @@ pub fn unit_files(spec: &Spec, manager: Manager) -> Result<Vec<UnitFile>, Render
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn full_unit_files(spec: &FullSpec, manager: Manager) -> Result<Vec<UnitFile>, RenderError> {
-    all_files(spec, manager, Agent::default())
+    all_files(spec, manager, Agent { proxy_has_ipv6: true, ..Agent::default() })
 }
 
 /// Like [`unit_files`], but for a single machine.
@@ -227,7 +227,11 @@ pub fn unit_files_at(spec: &Spec, place: Place<'_>) -> Result<Vec<UnitFile>, Ren
 /// so the agent's unit checks the architecture.
 pub(super) fn unit_files_after_download(full: &FullSpec) -> Result<Vec<UnitFile>, RenderError> {
     let spec = &full.base;
-    let agent = Agent { architecture_check: spec.binary.architecture_check(), ..Agent::default() };
+    let agent = Agent {
+        architecture_check: spec.binary.architecture_check(),
+        proxy_has_ipv6: true,
+        ..Agent::default()
+    };
     let installed = Spec { binary: Binary::Path(spec.binary_path().to_owned()), ..spec.clone() };
     all_files(&FullSpec { base: installed, ..full.clone() }, Manager::Systemd, agent)
 }
@@ -257,11 +261,13 @@ struct Agent<'a> {
     place: Option<Place<'a>>,
     config_dir: &'a str,
     architecture_check: Option<String>,
+    /// User-data has no other way to give a new cluster IPv6. `fleet up` sets the KV entry instead.
+    proxy_has_ipv6: bool,
 }
 
 fn all_files(full: &FullSpec, manager: Manager, settings: Agent<'_>) -> Result<Vec<UnitFile>, RenderError> {
     let spec = &full.base;
-    let mut files = Vec::new();
+    let (mut files, ipv6) = (Vec::new(), settings.proxy_has_ipv6);
     if let Some(text) = install(spec, manager)? {
         files.push(UnitFile { name: INSTALL, text });
     }
@@ -275,7 +281,7 @@ fn all_files(full: &FullSpec, manager: Manager, settings: Agent<'_>) -> Result<V
     }
     files.push(UnitFile { name: RESOLVED, text: resolved::unit(spec, manager)? });
     if spec.proxy {
-        files.push(proxy::unit_file_with(spec, &full.acme, manager)?);
+        files.push(proxy::unit_file_with(spec, &full.acme, ipv6, manager)?);
     }
     if full.network.is_enabled() {
         files.push(network::unit_file(full, manager)?);
@@ -287,7 +293,7 @@ fn all_files(full: &FullSpec, manager: Manager, settings: Agent<'_>) -> Result<V
 }
 
 fn agent(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<String, RenderError> {
-    let Agent { place, config_dir, architecture_check } = settings;
+    let Agent { place, config_dir, architecture_check, .. } = settings;
     let directives = Directives::new(spec, manager);
     let head = directives.head();
     let source = || unit_word(&spec.address.to_string());

@@ -1,16 +1,15 @@
 //! Keeps one HAProxy process running and in sync with the catalog.
 
+mod ports;
+mod succession;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use corediscover_catalog::acme::Bundle;
-use corediscover_host::descriptors;
-use corediscover_host::interfaces::{self, not_bound};
-use futures_util::future::join_all;
-use rustix::process::{Signal, getegid, geteuid};
+use corediscover_host::{descriptors, interfaces};
+use rustix::process::{getegid, geteuid};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -18,9 +17,12 @@ use tokio_util::sync::CancellationToken;
 use super::Settings;
 use super::certificates::CertificateStore;
 use super::follow::Catalog;
-use super::process::{Files, Process};
+use super::process::{Files, Launch, Process};
 use super::program::Program;
-use crate::model::{self as proxy, Build, DesiredRouting, Grace, Groups, Kind, Limits, Listeners, Site};
+use crate::model::{
+    self as proxy, Build, DesiredRouting, Extras, Grace, Groups, Kind, Limits, Listeners, Preferences, Site,
+    with_placeholders,
+};
 
 /// Minimum interval between reloads. It doubles after each failure, up to the maximum.
 const RENEW_DELAY: Duration = Duration::from_secs(1);
@@ -30,13 +32,13 @@ const RENEW_DELAY_MAX: Duration = Duration::from_mins(1);
 const TIDY_INTERVAL: Duration = Duration::from_mins(1);
 /// How long an old process may still hold a port after the reload that has closed it.
 const CLOSE_TIME: Duration = Duration::from_mins(1);
-/// Maximum number of old processes. Each exits when its last connection, such as a WebSocket, closes.
-const RETIRED_MAX: usize = 8;
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Supervisor {
     /// Without `--certificate`, `site.certificate` is the directory of the ACME certificates while there are any.
     settings: Settings,
     has_own_certificate: bool,
+    has_ipv6_flag: bool,
     certificates: CertificateStore,
     program: Program,
     /// The process that accepts new connections.
@@ -46,6 +48,9 @@ pub(super) struct Supervisor {
     /// The state of the current process.
     site: Site,
     limits: Limits,
+    preferences: Preferences,
+    /// The addresses of the current process.
+    listening: BTreeSet<SocketAddr>,
     /// Sequence number of the most recent configuration.
     number: u64,
     /// Whether HAProxy has ever listened.
@@ -75,8 +80,9 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) fn new(settings: Settings, program: Program) -> Self {
+    pub(super) fn new(settings: Settings, program: Program, has_ipv6_flag: bool) -> Self {
         Self {
+            has_ipv6_flag,
             has_own_certificate: settings.site.certificate.is_some(),
             certificates: CertificateStore::new(&settings.folder),
             settings,
@@ -85,6 +91,8 @@ impl Supervisor {
             retired: Vec::new(),
             site: Site::default(),
             limits: Limits::default(),
+            preferences: Preferences::default(),
+            listening: BTreeSet::new(),
             number: 0,
             has_served: false,
             is_stale: false,
@@ -138,15 +146,6 @@ impl Supervisor {
         }
     }
 
-    /// Stops all processes, allowing in-flight requests a short grace period.
-    pub(super) async fn end(&mut self) {
-        let all = self.current.iter_mut().chain(&mut self.retired);
-        join_all(all.map(|process| process.end(Signal::USR1))).await;
-        if let Err(error) = self.certificates.remove() {
-            tracing::warn!("{error:#}");
-        }
-    }
-
     /// Selects the ACME certificates to serve. If another program has the HTTPS port, the proxy continues without them,
     /// because every reload would otherwise fail.
     fn choose_certificates(&mut self, mut bundle: Bundle) {
@@ -178,15 +177,27 @@ impl Supervisor {
         if is_tidying {
             let still = self.busy.iter().copied().filter(|port| self.in_use(*port).is_some());
             self.busy = still.collect();
-            self.retired.retain_mut(|process| !process.has_ended());
+            self.tidy_retired();
         }
-        let (DesiredRouting { groups, mut faults }, must_close_port) = self.plan(catalog);
+        let (mut wanted, must_close_port) = self.plan(catalog);
+        let ipv6_ports = if self.wants_ipv6(&catalog.preferences) {
+            self.ipv6_ports(&mut wanted)
+        } else {
+            BTreeSet::new()
+        };
+        let lacks_ipv6 =
+            ipv6_ports.iter().any(|port| !self.listening.contains(&(Ipv6Addr::UNSPECIFIED, *port).into()));
+        let DesiredRouting { groups, mut faults } = wanted;
         faults.extend(catalog.faults.iter().cloned());
         for fault in faults.difference(&self.faults) {
             tracing::warn!("{fault}");
         }
         self.faults = faults;
-        let mut is_needed = self.is_stale || must_close_port || self.limits != catalog.limits;
+        let mut is_needed = self.is_stale
+            || must_close_port
+            || lacks_ipv6
+            || self.limits != catalog.limits
+            || self.preferences != catalog.preferences;
         if let Some(current) = &self.current {
             let enforceable = (self.failures > 0).then(|| self.site.enforceable(&groups));
             let change = self.site.change(enforceable.as_ref().unwrap_or(&groups));
@@ -210,7 +221,7 @@ impl Supervisor {
         self.renew_at = is_needed.then_some(earliest);
         if is_needed && earliest <= now {
             self.renew_at = None;
-            self.renew(groups, &catalog.limits).await?;
+            self.renew(groups, catalog, ipv6_ports).await?;
         }
         Ok(())
     }
@@ -222,11 +233,19 @@ impl Supervisor {
             Ok(addresses) => self.local = addresses.into_iter().map(|(_, address)| address).collect(),
             Err(error) => tracing::warn!("{error:#}; the proxy uses the last known addresses"),
         }
-        let listeners = Listeners { settings: &self.settings.site, local: &self.local };
+        let mut bound = self.settings.site.clone();
+        bound.bind.extend(self.wants_ipv6(&catalog.preferences).then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)));
+        let listeners = Listeners { settings: &bound, local: &self.local };
         let open = if self.current.is_some() { self.site.ports() } else { BTreeSet::new() };
-        let mut wanted = proxy::groups(&catalog.services, &self.settings.site);
+        let mut wanted = proxy::groups(
+            &with_placeholders(catalog.services.clone(), &catalog.routes.services),
+            &self.settings.site,
+        );
         // After a crash of HAProxy's master process, its worker holds the ports for a moment. The new process
         // can bind them all the same, so they are checked only if it fails to start.
+        if self.current.is_none() && self.failures > 0 {
+            self.listening.clear();
+        }
         let own =
             if self.current.is_some() || self.failures == 0 { self.site.ports() } else { BTreeSet::new() };
         // The same applies to an old process, if a service returns right after a reload has closed its port.
@@ -247,6 +266,7 @@ impl Supervisor {
         listeners.remove_loops(&mut wanted, &open);
         let grace_ends = self.grace.apply(&catalog.services, &mut wanted.groups, self.started.elapsed());
         self.grace_ends = grace_ends.map(|end| self.started + end);
+        wanted.faults.extend(self.sources().apply(&mut wanted.groups, &catalog.routes));
         (wanted, !left.is_disjoint(&open))
     }
 
@@ -254,30 +274,31 @@ impl Supervisor {
     ///
     /// # Errors
     /// If this fails and HAProxy has never been started successfully.
-    async fn renew(&mut self, groups: Groups, limits: &Limits) -> anyhow::Result<()> {
+    async fn renew(
+        &mut self,
+        groups: Groups,
+        catalog: &Catalog,
+        ipv6_ports: BTreeSet<u16>,
+    ) -> anyhow::Result<()> {
         if !self.has_served {
             self.check_own_ports()?;
         }
         let site = Site::new(&groups);
-        let started = self.start(&site, limits).await;
+        let extras =
+            Extras { acme: self.certificates.rules(), preferences: catalog.preferences.clone(), ipv6_ports };
+        let started = self.start(&site, &catalog.limits, &extras).await;
         self.renewed = Some(Instant::now());
         match started {
             Ok(process) => {
-                if let Some(old) = self.current.replace(process) {
-                    old.signal(Signal::USR1);
-                    self.retired.push(old);
-                }
-                if self.retired.len() > RETIRED_MAX {
-                    self.retired[0].signal(Signal::TERM);
-                }
-                self.retired.retain_mut(|process| !process.has_ended());
+                self.succeed(process);
                 tracing::info!("HAProxy serves configuration {} (backends: {})", self.number, groups.len());
                 for port in self.site.ports().difference(&site.ports()) {
                     self.closing.insert(*port, Instant::now());
                     // Instances at a port that is now closed can be served again.
                     self.renew_at = Some(Instant::now());
                 }
-                (self.site, self.limits) = (site, limits.clone());
+                (self.site, self.limits, self.preferences) =
+                    (site, catalog.limits.clone(), extras.preferences);
                 self.certificates.mark_loaded();
                 (self.has_served, self.is_stale, self.failures) = (true, false, 0);
                 self.tidy_at.get_or_insert(Instant::now() + TIDY_INTERVAL);
@@ -295,7 +316,7 @@ impl Supervisor {
         Ok(())
     }
 
-    async fn start(&mut self, site: &Site, limits: &Limits) -> anyhow::Result<Process> {
+    async fn start(&mut self, site: &Site, limits: &Limits, extras: &Extras) -> anyhow::Result<Process> {
         self.number += 1;
         let files = Files::new(&self.settings.folder, self.number);
         // In a container, HAProxy runs as root even if this process does not.
@@ -308,11 +329,10 @@ impl Supervisor {
             owner: is_other.then(|| (geteuid().as_raw(), getegid().as_raw())),
         };
         self.certificates.write()?;
-        let (map, acme) = (proxy::map(site), self.certificates.rules());
+        let map = proxy::map(site);
         loop {
             let build = self.program.build;
-            let config =
-                proxy::config_with(site, &self.settings.site, limits, &process, build, acme.as_ref());
+            let config = proxy::config_with(site, &self.settings.site, limits, &process, build, extras);
             match files.check(&config, &map, &self.program).await {
                 Ok(()) => break,
                 Err(error) if build.has_idle_close && Build::rejects_idle_close(&error.to_string()) => {
@@ -325,40 +345,13 @@ impl Supervisor {
                 Err(error) => return Err(error),
             }
         }
-        Process::start(files, &self.program, &self.settings.launcher, self.current.as_ref()).await
-    }
-
-    /// Returns the error if a service's port cannot be bound.
-    fn in_use(&self, port: u16) -> Option<std::io::Error> {
-        self.settings.site.bind.iter().find_map(|ip| self.refusal(SocketAddr::new(*ip, port)))
-    }
-
-    /// Returns the error that HAProxy would get when binding an address. Permission errors are ignored if
-    /// HAProxy runs as root, because this process may be unprivileged.
-    fn refusal(&self, address: SocketAddr) -> Option<std::io::Error> {
-        let error = TcpListener::bind(address).err()?;
-        (!self.program.is_root || error.kind() != ErrorKind::PermissionDenied).then_some(error)
-    }
-
-    /// Checks that HAProxy's own ports are available.
-    fn check_own_ports(&self) -> anyhow::Result<()> {
-        let site = &self.settings.site;
-        let at = |port: u16| site.bind.iter().map(move |ip: &IpAddr| SocketAddr::new(*ip, port));
-        let http = at(site.http_port).map(|address| (address, "--http-port"));
-        let https = at(site.https_port).filter(|_| site.certificate.is_some());
-        let https = https.map(|address| (address, "--https-port"));
-        for (address, flag) in http.chain(https).chain([(site.stats, "--stats")]) {
-            let Some(error) = self.refusal(address) else { continue };
-            let advice = match error.kind() {
-                ErrorKind::PermissionDenied => {
-                    format!("only root may listen on that port: use sudo, or choose another {flag}")
-                }
-                _ => format!("`ss -lntp` shows which program listens there; stop it, or use another {flag}"),
-            };
-            return Err(not_bound(address.ip(), error, &advice))
-                .with_context(|| format!("the proxy cannot listen on {address}"));
-        }
-        Ok(())
+        let launch = Launch {
+            program: &self.program,
+            launcher: &self.settings.launcher,
+            old: self.current.as_ref(),
+            logs_requests: extras.preferences.logs_requests,
+        };
+        Process::start(files, launch).await
     }
 }
 
@@ -372,8 +365,7 @@ async fn until(time: Option<Instant>) {
 /// Waits until the process exits unexpectedly.
 async fn ended(process: &mut Option<Process>) {
     match process {
-        // An error means that it is not our child any more.
-        Some(process) => drop(process.wait().await),
+        Some(process) => process.wait().await,
         None => std::future::pending().await,
     }
 }
