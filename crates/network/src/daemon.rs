@@ -132,7 +132,11 @@ async fn maintain_kernel(
                         listening.and(recorded).err().map(problem::of_kind(ProblemKind::Applications)),
                     );
                 }
-                Err(problem) => round.problems.push(problem),
+                Err(problem) => {
+                    round.problems.push(problem);
+                    // Existing containers need their names all the same. A missing bridge follows from the problem.
+                    drop(resolver.follow(plan));
+                }
             }
         }
         rounds.send_replace(round);

@@ -100,11 +100,13 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
     lost[0].shell(&format!("echo {} later.localhost >>/etc/hosts", network.host()));
     deploy_as_documented(&before, &lost, &ca);
     before.write("compose.yaml", COMPOSE);
-    let output = before.run(&format!(
-        "docker import image.tar {PUSHED}; corediscover deploy 2>&1; docker image rm {PUSHED}"
-    ));
+    let output = before.run(&format!("docker import image.tar {PUSHED}; corediscover deploy 2>&1"));
     assert_has(&output, &format!("web: https://{SHOP}/"));
     assert_has(&output, "later.localhost does not point at the cluster yet");
+    ca.point("later.localhost", &lost[1].address);
+    lost[0].shell("hosts=$(grep -v later.localhost /etc/hosts) && echo \"$hosts\" >/etc/hosts");
+    let output = before.run(&format!("corediscover deploy 2>&1; docker image rm {PUSHED}"));
+    assert_eq!(ca.issued(), 2, "a repeated deployment does not wait for the backoff: {output}");
     assert_serves_https(&before, &lost, &ca);
     only_root_receives_the_keys(&lost[1]);
 
@@ -118,7 +120,7 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
     assert_has(&before.expect(1, &restore), "--restore is for blank machines");
     drop(lost);
     // The certificate has to come from the snapshot.
-    assert_eq!(ca.issued(), 1);
+    assert_eq!(ca.issued(), 2);
     ca.stop();
 
     // One machine has the name and address of a lost one.

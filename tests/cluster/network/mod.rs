@@ -69,8 +69,10 @@ fn scenario(network: &Network, scope: Scope) {
 
     outages::survives_a_restart_of_docker(&workload, two);
     outages::restores_flushed_rules(&workload, two);
+    outages::turns_forwarding_on_again(&workload, two);
     outages::survives_the_loss_of_all_agents(&workload, two);
     outages::survives_an_invalid_setting(&workload, two);
+    outages::resolves_names_after_a_failed_restart(&workload, two);
     outages::follows_a_lower_mtu(&workload);
     doctor::finds_each_fault(three);
 

@@ -39,6 +39,23 @@ pub(super) fn restores_flushed_rules(workload: &Workload<'_>, machine: &Machine)
     workload.check();
 }
 
+pub(super) fn turns_forwarding_on_again(workload: &Workload<'_>, machine: &Machine) {
+    machine.shell("sysctl net.ipv4.ip_forward=0");
+    machine.shell_until("sysctl -n net.ipv4.ip_forward", &|value| value == "1");
+    workload.check_connectivity();
+}
+
+pub(super) fn resolves_names_after_a_failed_restart(workload: &Workload<'_>, machine: &Machine) {
+    let directory = format!("/run/systemd/system/{UNIT}.d");
+    machine.shell(&format!(
+        r"mkdir -p {directory} && printf '[Service]\nExecStart=\nExecStart=/bin/false\n' >{directory}/50-test.conf"
+    ));
+    machine.shell(&format!("systemctl daemon-reload && ! systemctl restart {UNIT}"));
+    machine.shell_until("ss -lnu 'sport = 53'", &|sockets| !sockets.contains("169.254.53.1%"));
+    workload.check_names();
+    machine.shell(&format!("rm -r {directory} && systemctl daemon-reload && systemctl restart {UNIT}"));
+}
+
 /// The unit fails with an invalid setting, but first restores the network, as it must after a reboot.
 pub(super) fn survives_an_invalid_setting(workload: &Workload<'_>, machine: &Machine) {
     let file = "/etc/corediscover/network.env";

@@ -62,7 +62,7 @@ fn forwarding_headers_are_replaced_on_request_unless_the_sender_is_trusted() {
     assert_eq!(
         kept,
         "forwarded: for=192.0.2.3; for: 192.0.2.1; for: 127.0.0.9; host: strict; port: 443; proto: https; \
-         x-real-ip: 192.0.2.1; x_real_ip: 192.0.2.2"
+         x-real-ip: 192.0.2.1"
     );
 }
 

@@ -3,7 +3,7 @@
 //! The launched units alone would not show a service that is scaled to zero, or whose only replica is being replaced.
 //! The application's revisions name those services, and the stored versions describe them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
@@ -90,7 +90,7 @@ impl Sources<'_> {
         // has any more must not stay open.
         definition.routes = match self.stored(self.succeeded, name) {
             Some(stored) if launched.is_empty() => stored.routes,
-            Some(stored) => common(stored.routes, &running_routes),
+            Some(stored) => established(running_routes, &stored.routes),
             None if self.succeeded.is_none() => running_routes,
             None => RouteTags::new(),
         };
@@ -120,12 +120,18 @@ fn read(name: &UnitName<'_>, text: &str, replicas: u32) -> Definition {
     definition
 }
 
-fn common(mut routes: RouteTags, others: &RouteTags) -> RouteTags {
-    routes.retain(|port, tags| {
-        tags.retain(|tag| others.get(port).is_some_and(|others| others.contains(tag)));
+/// The running routes that were also deployed successfully, perhaps with other options or another port.
+fn established(mut running: RouteTags, succeeded: &RouteTags) -> RouteTags {
+    let known: BTreeSet<&str> = succeeded.values().flatten().map(|tag| without_options(tag)).collect();
+    running.retain(|_, tags| {
+        tags.retain(|tag| known.contains(without_options(tag)));
         !tags.is_empty()
     });
-    routes
+    running
+}
+
+fn without_options(tag: &str) -> &str {
+    tag.split_once(' ').map_or(tag, |(route, _)| route)
 }
 
 impl Definition {

@@ -101,14 +101,17 @@ fn commands_and_table_keep_the_format_of_protocol_14() {
     );
 }
 
-/// Version `vN` of the service `web` has the route `N.test`. Each revision is an outcome, a version and a replica count.
+/// Version `vN` of the service `web` has the route `N.test`, except that `v3` restricts the route of `v1`. Each revision
+/// is an outcome, a version and a replica count.
 fn derive(launched: &[&str], revisions: &[(&str, &str, u32)]) -> Option<Definition> {
     let mut schedule = Schedule::default();
     for instance in ["v1", "v2"].iter().chain(launched) {
-        let text = format!(
-            "[X-Application]\nName=front Web\nStableAddresses=true\nTag=80 urlprefix-{}.test/\n",
-            &instance[1..2]
-        );
+        let route = match &instance[1..2] {
+            "3" => "1.test/ allow=ip:::1".to_owned(),
+            version => format!("{version}.test/"),
+        };
+        let text =
+            format!("[X-Application]\nName=front Web\nStableAddresses=true\nTag=80 urlprefix-{route}\n");
         let desired = if instance.contains('-') { Phase::Launched } else { Phase::Inactive };
         let unit = Unit {
             signed: Arc::new(SignedUnit { text, ..SignedUnit::default() }),
@@ -137,6 +140,7 @@ fn service_has_its_routes_from_its_first_replica_until_it_is_removed() {
         (&["v1-1"], &[("unfinished", "v1", 1)], "urlprefix-1.test/", 1),
         (&["v1-1", "v2-1"], &[first, ("unfinished", "v2", 1)], "urlprefix-1.test/", 1),
         (&["v2-1"], &[first, ("failed", "v2", 1)], "", 1),
+        (&["v3-1"], &[first, ("unfinished", "v3", 1)], "urlprefix-1.test/ allow=ip:::1", 1),
         (&["v1-1"], &[first, ("rolled-back", "v2", 3)], "urlprefix-1.test/", 1),
         (&[], &[first, ("succeeded", "v1", 0)], "urlprefix-1.test/", 0),
         (&["v1-1", "v1-3"], &[], "urlprefix-1.test/", 3),

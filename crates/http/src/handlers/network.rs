@@ -48,10 +48,13 @@ pub(crate) async fn routes(api: &Api, request: &Request) -> Result<ApiResponse, 
     let topic = Topic::Table(TableName::Applications);
     let read = api.read(request, topic, Catalog::table_index::<Applications>).await?;
     let services = read.catalog.table::<Applications>().routes();
-    // The range is only of use with a route, so a token that sees none does not learn it.
-    let range = read.whole.table::<ContainerNetwork>().range().filter(|_| !services.is_empty());
-    Ok(ApiResponse::value(&Routes { node: api.agent.identity.node_name.clone(), range, services })?
-        .meta(read.meta))
+    let mut routes = Routes { services, ..Routes::default() };
+    // These are only of use with a route, so a token that sees none does not learn them.
+    if !routes.services.is_empty() {
+        routes.node.clone_from(&api.agent.identity.node_name);
+        routes.range = read.whole.table::<ContainerNetwork>().range();
+    }
+    Ok(ApiResponse::value(&routes)?.meta(read.meta))
 }
 
 pub(crate) async fn join(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {

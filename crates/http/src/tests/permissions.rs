@@ -9,6 +9,7 @@ use corediscover_agent_core::handle::{Consensus as _, Local as _, Members as _};
 use corediscover_base::protocol;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::acl::{self, DefaultPolicy};
+use corediscover_catalog::applications::{Define, Definition};
 use corediscover_catalog::state::tables::acl::{
     AclPolicyCommand, AclTokenCommand, Grants, Link, Policy, Token,
 };
@@ -115,6 +116,7 @@ impl TestApi {
     /// Registers data for every route that could reveal it.
     pub(super) async fn seed(&self) -> Ids {
         self.create_ca();
+        self.define_application();
         for path in [
             REGISTER,
             "/v1/coordinate/update",
@@ -142,6 +144,15 @@ impl TestApi {
             incarnation: 1,
         }]);
         Ids { session, query }
+    }
+
+    fn define_application(&self) {
+        let web = Definition {
+            routes: [(80, ["urlprefix-kept.test/".to_owned()].into())].into(),
+            ..Definition::default()
+        };
+        let define = Define { application: "kept".to_owned(), services: [("web".to_owned(), web)].into() };
+        self.consensus.apply(&Command::Table(TableCommand::Applications(define))).unwrap();
     }
 
     fn create_ca(&self) {

@@ -97,11 +97,15 @@ impl Server {
     async fn respond(&self, message: &[u8], source: Ipv4Addr) -> Option<Vec<u8>> {
         let (query, listing) = (Query::parse(message), self.shared.listings.borrow().clone());
         if let Some(query) = query.as_ref().filter(|query| query.needs_asker(&listing.names, self.range)) {
-            let mut asker =
-                self.shared.askers.find(&self.network.name, source).await.unwrap_or_else(|error| {
+            let mut asker = match self.shared.askers.find(&self.network.name, source).await {
+                Ok(asker) => asker,
+                Err(error) => {
                     tracing::debug!(%source, "cannot inspect the container that has sent a query: {error:#}");
-                    listing.directory.asker(&self.network.name, source)
-                });
+                    // A guess could lead to another application. Without a response, the client asks again.
+                    let listed = listing.directory.asker(&self.network.name, source);
+                    listed.registration.is_some().then_some(listed)?
+                }
+            };
             // A Docker network of this machine alone can have the name of one of the cluster's.
             asker.addresses.retain(|_, address| self.range.contains(&*address));
             if let Some(answer) = query.answer(&listing.names, &asker) {

@@ -17,7 +17,13 @@ ExecStopPost=-/bin/sh -c 'test \"$$SERVICE_RESULT\" = success || systemctl kill 
 CapabilityBoundingSet=CAP_NET_RAW
 SystemCallFilter=capset";
 
-const NETWORK_SETTINGS: &str = "CapabilityBoundingSet=CAP_NET_BIND_SERVICE\nFileDescriptorStoreMax=256\n[Unit]\nAfter=corediscover-containers.service";
+const NETWORK_SETTINGS: &str = "\
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+FileDescriptorStoreMax=256
+NotifyAccess=exec
+ExecStopPost=-/bin/sh -c 'test \"$$SERVICE_RESULT\" = success || exec systemd-notify FDSTOREREMOVE=1 FDNAME=resolver'
+[Unit]
+After=corediscover-containers.service";
 
 const LISTS: [&str; 2] = ["CapabilityBoundingSet=", "SystemCallFilter="];
 
@@ -39,9 +45,13 @@ pub const UPGRADES: &[Upgrade] = &[
 impl Upgrade {
     /// `unit` is the output of `systemctl cat`.
     pub fn drop_in(&self, unit: &str) -> String {
+        let is_ours = |file: &&str| file.lines().next().is_some_and(|path| path.ends_with(DROP_IN));
+        let lines: Vec<&str> =
+            unit.split("\n# /").filter(|file| !is_ours(file)).flat_map(str::lines).collect();
         // If the operator has lifted a restriction, our addition would become its whole list.
         let is_lifted = |key: &str| {
-            unit.lines().rev().find_map(|line| line.trim().strip_prefix(key)).is_none_or(str::is_empty)
+            let last = lines.iter().rev().find_map(|line| line.trim().strip_prefix(key));
+            matches!(last, None | Some("" | "~"))
         };
         let is_wanted = |line: &&str| !LISTS.iter().any(|key| line.starts_with(key) && is_lifted(key));
         let settings: Vec<&str> = self.settings.lines().filter(is_wanted).collect();
@@ -54,7 +64,7 @@ impl Upgrade {
 
 #[cfg(test)]
 mod tests {
-    use super::UPGRADES;
+    use super::{DROP_IN, UPGRADES};
 
     #[test]
     fn drop_in_extends_only_the_restrictions_that_the_unit_has() {
@@ -64,5 +74,7 @@ mod tests {
             text.contains("\nCapabilityBoundingSet=CAP_NET_RAW\n") && !text.contains("SystemCallFilter"),
             "{text}"
         );
+        let lifted = format!("CapabilityBoundingSet=~\n\n# /etc/{DROP_IN}\n{text}");
+        assert!(!UPGRADES[0].drop_in(&lifted).contains("CapabilityBoundingSet"));
     }
 }

@@ -40,3 +40,34 @@ pub(crate) fn with_placeholders(
 pub(super) fn is_stable_address(id: &InstanceId, member: &Member) -> bool {
     id.node.is_empty() && member.address.ip() != OUTSIDE_CLIENT
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{ServiceRoutes, with_placeholders};
+    use crate::model::tests::{services, settings, tagged};
+    use crate::model::{Grace, Instance, groups};
+
+    #[test]
+    fn route_stays_without_replicas_and_prefers_them_to_the_stable_address() {
+        let replica = |healthy| Instance { healthy, ..tagged(&["corediscover-app", "urlprefix-a.test/"]) };
+        for (instances, address, wanted) in [
+            (vec![], None, ""),
+            (vec![], Some([10, 188, 0, 63]), "10.188.0.63:80"),
+            (vec![replica(false)], Some([10, 188, 0, 63]), "10.188.0.63:80"),
+            (vec![replica(true)], Some([10, 188, 0, 63]), "10.0.0.1:80"),
+        ] {
+            let routes = ServiceRoutes {
+                tags: [(80, ["urlprefix-a.test/".to_owned()].into())].into(),
+                address: address.map(Into::into),
+            };
+            let all =
+                with_placeholders(services(&[("a-web", instances)]), &[("a-web".to_owned(), routes)].into());
+            let mut found = groups(&all, &settings()).groups;
+            Grace::default().apply(&all, &mut found, Duration::ZERO);
+            let served = found["a.test"].members.values().filter(|member| member.healthy);
+            assert_eq!(served.map(|member| member.address.to_string()).collect::<String>(), wanted);
+        }
+    }
+}

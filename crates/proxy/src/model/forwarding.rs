@@ -71,8 +71,10 @@ fn spellings(name: &str) -> Vec<String> {
 
 /// Writes a backend's rules that replace the claims of an untrusted sender. HAProxy appends `X-Forwarded-For` afterwards.
 pub(super) fn write_replacement(text: &mut String, settings: &Settings) -> fmt::Result {
-    for start in CLAIMS.into_iter().flat_map(spellings) {
-        writeln!(text, "    http-request del-header {start} -m beg unless {IS_TRUSTED}")?;
+    for start in CLAIMS.into_iter().flat_map(spellings).chain(["x-forwarded_".to_owned()]) {
+        // A trusted proxy sets only the spellings with hyphens, and passes on the others from its client.
+        let condition = if start.contains('_') { String::new() } else { format!(" unless {IS_TRUSTED}") };
+        writeln!(text, "    http-request del-header {start} -m beg{condition}")?;
     }
     write_origin(text, settings, true)?;
     writeln!(

@@ -273,7 +273,7 @@ impl Supervisor {
     /// Generates a new configuration and starts a process for it.
     ///
     /// # Errors
-    /// If this fails and HAProxy has never been started successfully.
+    /// If this fails, and no HAProxy has been started or adopted.
     async fn renew(
         &mut self,
         groups: Groups,
@@ -303,7 +303,7 @@ impl Supervisor {
                 (self.has_served, self.is_stale, self.failures) = (true, false, 0);
                 self.tidy_at.get_or_insert(Instant::now() + TIDY_INTERVAL);
             }
-            Err(error) if !self.has_served => return Err(error),
+            Err(error) if !self.has_served && self.current.is_none() => return Err(error),
             Err(error) => {
                 tracing::warn!(
                     "{error:#}; keeping the previous configuration, and closing any route whose restrictions it lacks"

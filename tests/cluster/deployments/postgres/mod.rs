@@ -124,6 +124,13 @@ impl Shop<'_> {
         self.project.run(&format!("fleetctl up --wait 4m --binary '{}'", binary().display()));
         self.check("the upgrade");
         assert_eq!(self.inspect("State.Pid"), processes, "the upgrade leaves the containers running");
+        // The units of release 0.4 would neither let the resolver listen, nor let HAProxy outlive the proxy.
+        self.machine.shell("corediscover network status --wait 4m");
+        self.machine.shell_until("ss -lnup 'sport = 53'", &|sockets| sockets.contains("169.254.53.1%"));
+        self.machine.shell_until(
+            "systemctl restart corediscover-proxy && journalctl -u corediscover-proxy",
+            &|log| log.contains("still serves"),
+        );
 
         assert_has(&self.project.deploy(&compose("db")), "keeps its container");
         self.check("the deployment with the new release");

@@ -126,6 +126,7 @@ fn scenario(network: &Network, machines: &[Machine; 3], scope: Scope) {
     connections.iter_mut().for_each(assert_redis_responds);
     if scope == Scope::Full {
         shop.other_application_neither_takes_a_name_nor_a_route();
+        shop.hostname_is_stable_and_a_pending_healthcheck_delays_nothing();
         shop.restart_and_drain_api(&orders);
     }
     shop.project.run("corediscover app scale api=1");

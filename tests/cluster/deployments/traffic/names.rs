@@ -79,6 +79,33 @@ impl Shop<'_> {
         }
     }
 
+    pub(super) fn hostname_is_stable_and_a_pending_healthcheck_delays_nothing(&self) {
+        let file = format!(
+            "name: wiki
+x-base: &base {{image: {IMAGE}, init: true, deploy: {{placement: {{constraints: [node.hostname == host-2]}}}}}}
+services:
+  client: {{<<: *base, command: [sleep, 1d]}}
+  pages:
+    <<: *base
+    command: [httpd, -f, -p, '80', -h, /www]
+    hostname: primary
+    ports: ['8082:80']
+    healthcheck: {{test: [CMD, sh, -c, '! cat /tmp/sick'], interval: 2s, retries: 1000}}"
+        );
+        let home = &self.machines[1];
+        self.project.workstation.write("wiki.yaml", &file);
+        self.project.run("corediscover deploy -f wiki.yaml");
+        let resolve = |name| home.run(&["docker", "exec", "app.wiki.client.1", "probe", "resolve", name]);
+        assert_eq!(resolve("primary"), resolve("pages"));
+        assert_ne!(resolve("primary"), resolve("tasks.pages"));
+
+        // The restarted container has no result of its healthcheck for a long time.
+        home.shell("docker exec app.wiki.pages.1 sh -c '>/tmp/sick' && docker kill app.wiki.pages.1");
+        until_ok(TIMEOUT, || curl(&[&format!("http://{}:8082/cgi-bin/headers", self.machines[0].address)]));
+        assert_eq!(inspect(home, "app.wiki.pages.1", "State.Health.Status"), "starting");
+        self.project.run("corediscover app rm wiki");
+    }
+
     pub(super) fn other_application_neither_takes_a_name_nor_a_route(&self) {
         let file = format!(
             "name: blog

@@ -90,7 +90,7 @@ fn values_that_act_differently_than_in_compose_get_a_note() {
     for (service, key) in [
         (json!({"image": "a", "restart": "on-failure:3"}), "restart"),
         (json!({"image": "a", "depends_on": {"db": {"restart": true}}}), "depends_on.db.restart"),
-        (json!({"image": "a", "ports": [{"target": 80, "published": "8000-8010"}]}), "ports"),
+        (json!({"image": "a", "ports": [{"target": 80, "published": "8000-8010", "mode": "host"}]}), "ports"),
         (json!({"image": "a", "network_mode": "host"}), "network_mode"),
         (binding("/tmp/db", false), "volumes"),
         (binding("/srv/media", true), "volumes"),
@@ -101,6 +101,44 @@ fn values_that_act_differently_than_in_compose_get_a_note() {
             matches!(&notes[..], [note] if note.starts_with(&format!("services.a.{key}: "))),
             "{notes:?}"
         );
+    }
+}
+
+#[test]
+fn options_of_routes_and_ports_become_tags() {
+    let project = project(json!({"web": {
+        "image": "web", "networks": {"default": null}, "x-drain": "2m", "x-proxy-protocol": [2525],
+        "ports": [{"target": 25, "published": "2525"}],
+        "x-routes": [{"route": "a.test:80", "timeout": "5m"}, {"route": "a.test/admin:80", "allow": ["10.0.0.0/8", "::1"]}],
+    }}));
+    let text = &translate(&project, &Inputs::default()).unwrap().services["web"].text;
+    for line in [
+        "Tag=25 urlprefix-:2525 proto=tcp pxyproto=true",
+        "Tag=80 urlprefix-a.test/",
+        "Tag=80 urlprefix-a.test/ timeout=300s",
+        "Tag=80 urlprefix-a.test/admin allow=ip:10.0.0.0/8,ip:::1",
+        "TimeoutStopSec=150",
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} is missing in {text}");
+    }
+    assert!(!text.contains("urlprefix-a.test/admin\n"), "{text}");
+}
+
+#[test]
+fn invalid_traffic_settings_are_refused() {
+    for (key, value, reason) in [
+        ("x-routes", json!([{"route": "a.test", "timeout": 300}]), "is not a duration"),
+        ("x-routes", json!([{"route": "a.test", "alow": ["::1"]}]), "has no key"),
+        ("x-routes", json!([{"route": "a.test", "allow": []}]), "must list 1 to 32"),
+        ("x-routes", json!([{"route": "a.test", "allow": ["10.0.0.0/33"]}]), "is not an address"),
+        ("x-routes", json!([{"host": "a.test"}]), "names no route"),
+        ("x-drain", json!(30), "is not a duration"),
+        ("x-drain", json!("2h"), "is not a duration"),
+        ("x-proxy-protocol", json!([25]), "is not a port that the proxy opens"),
+    ] {
+        let problems = translate(&project(json!({"web": {"image": "web", key: value}})), &Inputs::default())
+            .unwrap_err();
+        assert!(format!("{problems:?}").contains(reason), "{problems:?}");
     }
 }
 

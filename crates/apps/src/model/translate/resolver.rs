@@ -29,6 +29,10 @@ impl Builder<'_> {
         names.iter().map(|name| name.matches('.').count()).max().unwrap_or_default()
     }
 
+    fn domain_of(&self, network: &str) -> String {
+        format!("{network}.app.{}", self.inputs.domain)
+    }
+
     pub(super) fn add_resolver(&mut self) -> Result<(), Problem> {
         let [mut servers, own_domains, mut options] =
             ["dns", "dns_search", "dns_opt"].map(|key| texts(&self.service[key]));
@@ -39,8 +43,7 @@ impl Builder<'_> {
             file: None,
         };
         let networks = self.description.networks.keys();
-        let mut domains: Vec<String> =
-            networks.map(|network| format!("{network}.app.{}", self.inputs.domain)).collect();
+        let mut domains: Vec<String> = networks.map(|network| self.domain_of(network)).collect();
         if !domains.is_empty() {
             // musl skips the search domains for a name that has at least this many dots. Docker's default is 0.
             if !options.iter().any(|option| option.starts_with("ndots:")) {
@@ -59,7 +62,7 @@ impl Builder<'_> {
             }
         }
         if self.description.is_lasting && !domains.is_empty() {
-            self.container.resolver = Some(self.with_cluster_resolver(own, &domains));
+            self.container.resolver = Some(self.with_cluster_resolver(own));
         }
         domains.extend(own_domains);
         if domains.len() > SEARCH_DOMAINS_MAX || domains.join(" ").len() > SEARCH_BYTES_MAX {
@@ -76,11 +79,16 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Completes the service's own settings. The domains of its networks are a fallback for a stopped resolver.
-    fn with_cluster_resolver(&mut self, mut resolver: Resolver, network_domains: &[String]) -> Resolver {
+    /// Completes the service's own settings. The domains of its private networks are a fallback for a stopped resolver.
+    /// That of a shared network could lead to another application's service with the same name.
+    fn with_cluster_resolver(&mut self, mut resolver: Resolver) -> Resolver {
         resolver.servers.insert(0, RESOLVER.to_string());
         let has_ndots = resolver.options.iter().any(|option| option.starts_with("ndots:"));
-        let first = if has_ndots { vec![SEARCH_DOMAIN.to_owned()] } else { network_domains.to_vec() };
+        let private = self.description.networks.iter().filter(|(_, is_shared)| !**is_shared);
+        let mut first: Vec<String> = private.map(|(network, _)| self.domain_of(network)).collect();
+        if has_ndots || first.is_empty() {
+            first = vec![SEARCH_DOMAIN.to_owned()];
+        }
         resolver.search.splice(..0, first);
         // Without any option, Docker would copy those of the machine, which may include `ndots`.
         if resolver.options.is_empty() {

@@ -125,6 +125,26 @@ fn restart_stops_one_replica_at_a_time() {
 }
 
 #[test]
+fn stand_in_serves_while_the_only_replica_restarts() {
+    let cluster = cluster_after(&[FIRST]);
+    cluster.run(&Command::Scale { service: "web", replicas: 1 }).assert_success();
+    cluster.take_observations();
+    cluster.run(&Command::Restart { service: "web" }).assert_success();
+    assert_eq!(cluster.containers(), ["db:1", "web:1"]);
+    let observations = cluster.take_observations();
+    assert_eq!(observations.started, ["web:1", "web:1"]);
+    assert_eq!(observations.fewest_serving["web"], 1);
+}
+
+#[test]
+fn database_restarts_without_a_stand_in() {
+    let cluster = cluster_after(&[FIRST]);
+    cluster.run(&Command::Restart { service: "db" }).assert_success();
+    FIRST.assert_runs_on(&cluster);
+    assert_eq!(cluster.take_observations().started, ["db:1"]);
+}
+
+#[test]
 fn removal_keeps_the_volume_for_the_next_deployment() {
     let cluster = cluster_after(&[FIRST]);
     let volumes = cluster.volumes();
