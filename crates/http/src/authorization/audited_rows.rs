@@ -9,6 +9,7 @@ use corediscover_agent_core::acl::Auditor;
 use corediscover_agent_core::handle::{ReadMode, ServerRead};
 use corediscover_base::secret::Secret;
 use corediscover_catalog::acl::{Access, DefaultPolicy, Kind, Resource};
+use corediscover_catalog::applications::Applications;
 use corediscover_catalog::state::tables::config_entries::{ConfigEntries, needed_to_read};
 use corediscover_catalog::state::tables::prepared_queries::{PreparedQueries, PreparedQuery};
 use corediscover_catalog::state::tables::sessions::Sessions;
@@ -94,6 +95,10 @@ impl RowAudit<'_> {
             Discovery::Services => {
                 let services = catalog.nodes().flat_map(|row| row.services.values());
                 self.all(Kind::Service, Resource::Service, services.map(|service| service.name.as_str()));
+            }
+            Discovery::Routes => {
+                let routes = catalog.table::<Applications>().routes();
+                self.all(Kind::Service, Resource::Service, routes.keys().map(String::as_str));
             }
             Discovery::Nodes => {
                 self.all(Kind::Node, Resource::Node, catalog.nodes().map(|row| row.node.node.as_str()));

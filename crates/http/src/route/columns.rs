@@ -66,6 +66,8 @@ pub(crate) enum Discovery {
     Instances,
     /// All services.
     Services,
+    /// All services of applications that have routes.
+    Routes,
     /// All nodes.
     Nodes,
     /// The node in the path.

@@ -152,6 +152,7 @@ mod tests {
         ("ProtectKernelModules=", 232),
         ("ProtectKernelTunables=", 232),
         ("ProtectSystem=strict", 232),
+        ("NotifyAccess=exec", 233),
         ("RestrictNamespaces=", 233),
         ("ConfigurationDirectory=", 235),
         ("LockPersonality=", 235),

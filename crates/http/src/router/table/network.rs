@@ -16,7 +16,7 @@ routes! {
 
     /// Returns the routes of the applications' services that the token may read, even of those without containers.
     GET "/v1/network/routes" => network::routes.await,
-        permission: Visible, acls: Optional, recheck: FilteredRead, audit: NoRows,
+        permission: Visible, acls: Optional, recheck: FilteredRead, audit: Discovery(Routes),
         new_member: EmptyIfStale, forward: Never, body: General, headers: Plain, log: Path;
 
     /// Adds this machine to the container network, or updates its peer.
